@@ -12,6 +12,7 @@ import pytest
 from harness import settings
 from harness.nodes.containers import IMAGE, docker
 from harness.ports import free_port
+from harness.recipes import recipe
 from harness.stores import s3
 from harness.stores.server import NoStore, from_conda_forge
 from harness.waiting import until
@@ -87,8 +88,7 @@ def objects(port: int, directory: str) -> list[str]:
 @pytest.mark.timeout(600)
 def test_fills_the_bucket_when_compose_file_runs(started):
     run, port = started
-    guide = (settings.CHECKOUT / "docs/tiered-storage.md").read_text().partition("## Stores")[0]
-    create, fill, first_local, read = re.findall(r"^    (.*ottla kafka-.*)$", guide, re.MULTILINE)
+    create, fill, first_local, read = (line for line in recipe("Try it", "tiered-storage.md") if "ottla kafka-" in line)
     run(create)
     run(fill)
     until("records that are only in the bucket", lambda: int(run(first_local).rpartition(":")[2]) > 0)

@@ -46,16 +46,16 @@ def test_serves_on_when_certificates_and_passwords_change(release, clients, tmp_
     )
     release.helm("test", "ottla")
 
-    def login(user: str, password: str, bootstrap: str = release.bootstrap) -> dict[str, str]:
+    def auth(user: str, password: str, bootstrap: str = release.bootstrap) -> dict[str, str]:
         secure = {"security.protocol": "SASL_SSL", "ssl.ca.pem": own["ca.crt"], "bootstrap.servers": bootstrap}
         return secure | {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": password}
 
-    outside = login("admin", users["admin"], f"{MACHINE}:30092")
-    with clients.load(login("admin", users["admin"]), "inside"), Clients().load(outside, "outside"):
+    outside = auth("admin", users["admin"], f"{MACHINE}:30092")
+    with clients.load(auth("admin", users["admin"]), "inside"), Clients().load(outside, "outside"):
         ports = [30093, 30094, 30095]
         assert Clients().ask("describe", outside, "outside")["addresses"] == [f"{MACHINE}:{port}" for port in ports]
         release.admin("kafka-topics", "--create", "--topic", "anns")
-        assert clients.ask("write", login("ann", "first"), "anns") == "TOPIC_AUTHORIZATION_FAILED"
+        assert clients.ask("write", auth("ann", "first"), "anns") == "TOPIC_AUTHORIZATION_FAILED"
         release.admin("kafka-acls", "--add", "--allow-principal", "User:ann", "--producer", "--topic", "anns")
 
         pods = release.pods()
@@ -63,8 +63,8 @@ def test_serves_on_when_certificates_and_passwords_change(release, clients, tmp_
         slowly("the new certificate on all brokers", lambda: all(serves(port, renewed) for port in ports))
         release.secret("users", users | {"ann": "second"})
         release.deploy()
-        assert clients.ask("write", login("ann", "second"), "anns") == "written"
-        assert clients.ask("write", login("ann", "first"), "anns") == "_AUTHENTICATION"
+        assert clients.ask("write", auth("ann", "second"), "anns") == "written"
+        assert clients.ask("write", auth("ann", "first"), "anns") == "_AUTHENTICATION"
         assert release.pods() == pods
 
         release.secret("nodes", {"node": "old=#!", "node2": "new"})

@@ -41,7 +41,7 @@ GROUPS = {
     "tiered-replica": tiered.new_replica,
     "mirror-cost": mirrors.cost,
     "mirror-distant": mirrors.distant,
-    "mirror-cutover": mirrors.switch,
+    "mirror-cutover": mirrors.cutover,
     "cluster": cluster.three_nodes,
     "replication": cluster.replication,
     "cluster-partitions": cluster.many_partitions,

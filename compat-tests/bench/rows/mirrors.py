@@ -87,7 +87,7 @@ def distant(run: Run) -> None:
                 run.record(f"{name}, {label}: % of the bare TCP copy", rate / bare * 100)
 
 
-def switch(run: Run) -> None:
+def cutover(run: Run) -> None:
     """Measures `--stop --drain` for 1,000 partitions without lag. Each must then accept a record at once."""
     if run.is_kafka:
         return
@@ -107,7 +107,7 @@ def switch(run: Run) -> None:
         with Connection(destination) as connection:
             assert _append(connection, partitions, build_batch([_VALUE])) == [end + 1 for end in ends]
         assert mirroring.committed(destination, _GROUP, _TOPIC) == (1, ""), "the switch has lost the group's offset"
-    run.record(f"planned switch of {partitions} partitions, s", took)
+    run.record(f"planned cutover of {partitions} partitions, s", took)
 
 
 # ---- the clusters

@@ -20,7 +20,7 @@ _VALUE = bytes(200)
 #: The value of the records that a failover must remove.
 _LOST = b"never acknowledged with acks=all"
 #: The seconds before each measurement, in which the disk regains its burst.
-_REST = 0.05
+_PAUSE = 0.05
 
 
 class _Writer:
@@ -56,7 +56,7 @@ def _syncfs(writer: _Writer, disk: SlowDisk) -> float:
     disk.sync()
     for _ in range(7):
         writer.write(acks=1)
-        time.sleep(_REST)
+        time.sleep(_PAUSE)
         began = time.monotonic()
         disk.sync()
         times.append(time.monotonic() - began)
@@ -81,12 +81,12 @@ def one_node(run: Run) -> None:
         run.record(f"one node: syncfs of {count} changed partitions, ms", floor * 1e3)
         times = []
         for _ in range(run.scaled(20)):
-            time.sleep(_REST)
+            time.sleep(_PAUSE)
             times.append(writer.write(acks=-1))
         _record(run, f"one node: acks=all over {count} partitions p50", statistics.median(times), floor)
         disk.sync()
         writer.write(acks=1)
-        time.sleep(_REST)
+        time.sleep(_PAUSE)
         began = time.monotonic()
         system.kill(node.broker.pid, signal.SIGTERM)
         _record(run, f"one node: clean stop with {count} changed partitions", time.monotonic() - began, floor)

@@ -11,7 +11,7 @@ from harness.checks import metrics
 from harness.disks.client import Client
 from harness.disks.disk import Disk
 from harness.disks.machines import QUICK, Machines
-from harness.disks.rot import COMPACTING
+from harness.disks.bit_rot import COMPACTING
 from harness.nodes import retention
 from harness.nodes.cluster import HTTP_PORT, Node, parse_layout
 from harness.nodes.network import Network
@@ -56,8 +56,8 @@ class SiteCluster(Machines):
         options = {"hosts": network, **_kinds(plan)}
         super().__init__(directory, plan.nodes, self._file_system, overrides, quorum, plan.tiered, **options)
         #: The login of librdkafka's clients, which has ACLs. The rest of the workload needs all permissions.
-        self.application_login = self.login
-        self.login = self.controller_login
+        self.application_auth = self.login
+        self.login = self.controller_auth
         self._timeout = TIMEOUT if plan.needs.unreliable_network and not plan.has_standby else settings.PATIENCE
         #: The client of the runner and of the failures.
         self.client = self.new_client()

@@ -32,7 +32,7 @@ def run(plan: Plan, directory: Path, say: Callable[[str], None] = print) -> Outc
     """Runs a campaign to its end, or to its first anomaly. Then `directory` has the evidence."""
     with Campaign(plan, directory, say) as campaign:
         for failures in plan.schedule():
-            if not campaign.is_sound or (plan.cuts and campaign.site.figures["power cuts"] >= plan.cuts):
+            if not campaign.can_continue or (plan.cuts and campaign.site.figures["power cuts"] >= plan.cuts):
                 break
             campaign.play(*failures)
         campaign.finish()
@@ -67,7 +67,7 @@ class Campaign:
         self._parts.close()
 
     @property
-    def is_sound(self) -> bool:
+    def can_continue(self) -> bool:
         """True if the campaign can go on. A late leader is the only anomaly that leaves the cluster usable."""
         return self.outcome.kinds <= {"late"}
 
@@ -95,9 +95,9 @@ class Campaign:
     def finish(self) -> None:
         """Plays the last rounds that the extensions ask for, and judges the rest of the workload."""
         for extension in self.site.extensions.values():
-            if self.is_sound and (failure := extension.last_round()):
+            if self.can_continue and (failure := extension.last_round()):
                 self.play(failure)
-        if self.is_sound:
+        if self.can_continue:
             with self._noting_errors():
                 self.verdict.retire(self.patience, is_last=True)
 
@@ -207,7 +207,7 @@ class Campaign:
         for extension in self.site.extensions.values():
             extension.after_round()
         self.verdict.judge(self.patience)
-        if self.is_sound and self.site.kept is None:
+        if self.can_continue and self.site.kept is None:
             self._until_working(f"after {one.description}")
         one.ended = time.monotonic()
 

@@ -175,7 +175,7 @@ class Workload(Crew):
         self.busiest = self._spread_topic("numbers", 1 if is_light else 2)
         self.groups = [f"readers-{self.name}"]
         options = {"producers": 1, "rate": 4, "members": 1, "config": _IMPATIENT} if is_light else {}
-        options |= {"group": self.groups[0], "login": self._cluster.application_login}
+        options |= {"group": self.groups[0], "login": self._cluster.application_auth}
         log = str(self._cluster.directory / f"load-{self.name}.log")
         plan = load.Plan(self._cluster.bootstrap, self.busiest[0][0], len(self.busiest), log, **options)
         self.librdkafka = load.Load(plan)

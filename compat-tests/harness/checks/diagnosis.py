@@ -60,11 +60,11 @@ def check_verdict(node, group: str, severity: str, kind: str, words: str = "") -
     verdict, tone = found[0]["findings"][0], TONES[severity]
     assert (verdict["severity"], verdict["kind"]) == (severity, kind), found
     assert words in f"{verdict['evidence']} {verdict['remedy']}", found
-    fact = _ageless(verdict["evidence"])
+    evidence = _ageless(verdict["evidence"])
     boxes = [box for box in alerts(node, "/groups/show", group=group) if "No answer from" not in box[1]]
-    assert boxes[0][0] == tone and fact in _ageless(boxes[0][1]), boxes
+    assert boxes[0][0] == tone and evidence in _ageless(boxes[0][1]), boxes
     assert f'>{group}</a></td><td><span class="badge {tone}">{kind}<' in page(node, "/groups", q=group)
-    named = [(shown, fact in _ageless(text)) for shown, text in alerts(node, "/") if f"Group {group}:" in text]
+    named = [(shown, evidence in _ageless(text)) for shown, text in alerts(node, "/") if f"Group {group}:" in text]
     assert named == ([(tone, True)] if severity in PROBLEMS else []), named
     return found[0]
 
@@ -80,10 +80,10 @@ def until_findings(node, *expected: tuple[str, str, str], paths: tuple[str, ...]
         status = _status(node, expected[0][0])
         pages = [alerts(node, path) for path in paths]
         for severity, kind, words in expected:
-            facts = [
+            all_evidence = [
                 one["evidence"] for one in status["findings"] if (one["severity"], one["kind"]) == (severity, kind)
             ]
-            assert any(words in fact for fact in facts), (kind, status["findings"])
+            assert any(words in evidence for evidence in all_evidence), (kind, status["findings"])
             for boxes in pages:
                 assert any(tone == TONES[severity] and words in text for tone, text in boxes), (kind, boxes)
         return status

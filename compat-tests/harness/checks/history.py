@@ -126,7 +126,7 @@ class Stored:
     digest: str
     #: (offset, producer, number) of each record. Records of other producers are not listed.
     records: tuple[tuple[int, int, int], ...] = ()
-    sound: bool = True
+    valid: bool = True
     origin: Origin | None = None
 
 
@@ -211,7 +211,7 @@ def anomalies(history: History) -> list[Anomaly]:
     for partition, nodes in sorted(history.replicas.items()):
         for node, batches in sorted(nodes.items()):
             where = f"node {node}"
-            found += _damage(partition, where, batches)
+            found += _corruption(partition, where, batches)
             found += _order(partition, where, batches, history.forgiven)
             found += _losses(partition, where, batches, by_partition[partition])
         found += _divergence(partition, nodes)
@@ -242,10 +242,10 @@ def _few(found: list[Anomaly]) -> list[Anomaly]:
     return kept
 
 
-def _damage(partition: int, where: str, batches: list[Stored]):
+def _corruption(partition: int, where: str, batches: list[Stored]):
     after = None
     for batch in batches:
-        if not batch.sound:
+        if not batch.valid:
             yield Anomaly("damaged", partition, f"{where}: the checksum of the batch at {batch.base} fails")
         if batch.last < batch.base or (after is not None and batch.base != after):
             yield Anomaly(
@@ -340,7 +340,7 @@ def _archive(history: History, partition: Partition, batches: set[Stored]):
     served = {batch.base: batch.digest for batch in history.served[partition].batches}
     first: dict[int, str] = {}
     for batch in sorted(batches, key=lambda batch: batch.base):
-        if not batch.sound:
+        if not batch.valid:
             yield Anomaly("damaged", partition, f"the bucket: the checksum of the batch at {batch.base} fails")
         elif first.setdefault(batch.base, batch.digest) != batch.digest:
             yield Anomaly("replaced", partition, f"the bucket has had two different batches at {batch.base}")

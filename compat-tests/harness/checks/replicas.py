@@ -36,13 +36,13 @@ def stored(data: bytes, known: dict[str, tuple] | None = None) -> list[Stored]:
             break
         whole = data[at : at + 12 + length]
         digest = digest_of(whole)
-        sound = magic == 2 and crc32c.crc32c(whole[21:]) == crc
+        valid = magic == 2 and crc32c.crc32c(whole[21:]) == crc
         if digest not in known:
-            known[digest] = _records(whole, base, attributes) if sound else ()
+            known[digest] = _records(whole, base, attributes) if valid else ()
         last = base + struct.unpack_from(">i", whole, 23)[0]
         timestamp, producer_id, producer_epoch, sequence = _PRODUCER.unpack_from(whole, 27)
         origin = Origin(producer_id, producer_epoch, sequence, leader_epoch, timestamp)
-        found.append(Stored(base, last, digest, known[digest], sound, origin))
+        found.append(Stored(base, last, digest, known[digest], valid, origin))
         at += 12 + length
     if data[at:].strip(b"\0"):
         found.append(Stored(found[-1].last + 1 if found else 0, found[-1].last + 1 if found else 0, "torn", (), False))

@@ -211,9 +211,9 @@ class Contents:
 
     def _hidden(self, node, turn: int) -> list[bool] | None:
         """Tells whether ACLs hide `plain` and a turn's secret from the turn's user. None if the login fails."""
-        login = sasl.librdkafka(MECHANISM, f"user-{turn}", f"password of user-{turn}")
+        auth = sasl.librdkafka(MECHANISM, f"user-{turn}", f"password of user-{turn}")
         address = f"{node.host}:{self.sasl_ports[node.number]}"
-        client = rdkafka.admin(address, login | {"allow.auto.create.topics": "false"})
+        client = rdkafka.admin(address, auth | {"allow.auto.create.topics": "false"})
         try:
             errors = [client.list_topics(name, timeout=10).topics[name].error for name in ("plain", f"secret-{turn}")]
         except KafkaException:

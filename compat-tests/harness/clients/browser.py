@@ -84,11 +84,11 @@ class Tab:
         self.context.set_default_timeout(settings.PATIENCE * 1000)
         self.page = self.context.new_page()
         #: Errors of the script, violations of the security policy, dialogs, and requests to other hosts.
-        self.faults: list[str] = []
-        self.page.on("pageerror", lambda error: self.faults.append(str(error)))
-        self.page.on("dialog", lambda dialog: self.faults.append(dialog.message) or dialog.dismiss())
-        self.page.on("console", lambda line: "Content Security" in line.text and self.faults.append(line.text))
-        self.page.on("request", lambda it: it.url.startswith(self.origin) or self.faults.append(it.url))
+        self.errors: list[str] = []
+        self.page.on("pageerror", lambda error: self.errors.append(str(error)))
+        self.page.on("dialog", lambda dialog: self.errors.append(dialog.message) or dialog.dismiss())
+        self.page.on("console", lambda line: "Content Security" in line.text and self.errors.append(line.text))
+        self.page.on("request", lambda it: it.url.startswith(self.origin) or self.errors.append(it.url))
         self.main = self.page.locator("main")
 
     def open(self, path: str, **query) -> int:

@@ -13,9 +13,9 @@ from harness.waiting import until
 QUICK = {"retry.backoff.ms": 20, "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200}
 
 
-def admin(bootstrap: str, login: dict[str, str] | None = None) -> AdminClient:
-    """Returns an admin client. `login` has its settings for TLS and SASL."""
-    return AdminClient({"bootstrap.servers": bootstrap, **QUICK, **(login or {})})
+def admin(bootstrap: str, auth: dict[str, str] | None = None) -> AdminClient:
+    """Returns an admin client. `auth` has its settings for TLS and SASL."""
+    return AdminClient({"bootstrap.servers": bootstrap, **QUICK, **(auth or {})})
 
 
 def with_leaders(client: AdminClient) -> AdminClient:

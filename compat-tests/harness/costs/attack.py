@@ -44,7 +44,7 @@ class Attack:
     def _loop(self, number: int, attacker: Attacker) -> None:
         frame = attacker.request.frame()
         while not self._ended.is_set():
-            with self._broker.log_in(attacker.client) as connection, contextlib.suppress(ConnectionError):
+            with self._broker.authenticate(attacker.client) as connection, contextlib.suppress(ConnectionError):
                 self._connections.append(connection)
                 if not attacker.reads:
                     connection.socket.settimeout(None)

@@ -80,7 +80,7 @@ class Meter:
     def prepare(self, client: state.Client, shape: Shape) -> bytes:
         """Connects the client, and returns the bytes of its request."""
         if client not in self._connections:
-            self._connections[client] = self.broker.log_in(client)
+            self._connections[client] = self.broker.authenticate(client)
         for request in preparation(shape.request.api, self.known):
             self._connections[client].ask(*request)
         return shape.request.frame()

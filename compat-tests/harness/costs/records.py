@@ -61,9 +61,9 @@ def write(connection: Connection, kind: str, target: str) -> None:
     """Creates the topic `kind` with one dead letter, and its share group with the same name."""
     (number, compress), value, empty = KINDS[kind]
     sized = lambda data: varint(len(data)) + data
-    facts = {"topic": target, "partition": "0", "offset": "0", "group": kind}
-    named = b"".join(sized(f"__dlq.errors.{key}".encode()) + sized(text.encode()) for key, text in facts.items())
-    record = bytes(3) + varint(-1) + sized(value()) + varint(empty + len(facts)) + bytes(2 * empty) + named
+    error_headers = {"topic": target, "partition": "0", "offset": "0", "group": kind}
+    named = b"".join(sized(f"__dlq.errors.{key}".encode()) + sized(text.encode()) for key, text in error_headers.items())
+    record = bytes(3) + varint(-1) + sized(value()) + varint(empty + len(error_headers)) + bytes(2 * empty) + named
     batch = resealed(build_batch([b""], attributes=number)[:61] + compress(sized(record)))
     creation = requests.create_topic(4, kind, [[1]])
     creation.body["Topics"][0]["Configs"] = [{"Name": "max.message.bytes", "Value": str(50 * MIB)}]

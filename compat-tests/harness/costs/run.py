@@ -64,7 +64,7 @@ def served_by(broker: state.StatefulBroker) -> dict[str, dict[str, range]]:
     """Returns the versions of each API, by listener. The broker's listener comes first."""
     apis = {}
     for listener in (BROKER, CONTROLLER):
-        with broker.log_in(Client(ALLOWED, listener)) as connection:
+        with broker.authenticate(Client(ALLOWED, listener)) as connection:
             for api, versions in served(connection).items():
                 apis.setdefault(api, {})[listener] = versions
     return apis

@@ -71,7 +71,7 @@ class StatefulBroker(sasl.SaslBroker):
             self.properties |= {f"group.{kind}.{limit}session.timeout.ms": str(_LONG_MS) for limit in ("", "max.")}
         self.write_config()
 
-    def log_in(self, client: Client) -> Connection:
+    def authenticate(self, client: Client) -> Connection:
         """Returns a connection of a client."""
         connection = Connection(self, port=self.ports[client.listener])
         connection.ask("SaslHandshake", 1, {"Mechanism": "PLAIN"})

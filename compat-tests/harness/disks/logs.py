@@ -79,7 +79,7 @@ def surviving(segments: list[Path]) -> list[Record]:
     for segment in segments:
         data, at = segment.read_bytes(), 0
         for batch in replicas.stored(data):
-            if not batch.sound or batch.base != expected:
+            if not batch.valid or batch.base != expected:
                 return found
             size = 12 + int.from_bytes(data[at + 8 : at + 12])
             found += _parsed(data[at : at + size])
@@ -130,7 +130,7 @@ def _halve(file: Path) -> None:
 
 
 #: Ways in which a stopped replica loses records. Each gets the segments, oldest first.
-DAMAGES = {
+CORRUPTIONS = {
     "cut sealed segment": lambda segments: _halve(segments[(len(segments) - 1) // 2]),
     "cut active segment": lambda segments: _halve(segments[-1]),
     "removed first segment": lambda segments: segments[0].unlink(),
@@ -153,7 +153,7 @@ def _empty(directory: Path) -> None:
 
 
 #: Ways in which a stopped voter loses raft's entries and its vote. Each gets the log dir.
-VOTER_DAMAGES = {
+VOTER_CORRUPTIONS = {
     "damaged store": lambda data: _halve(data / "__cluster_metadata-2147483647" / "CURRENT"),
     "wiped disk": _empty,
 }

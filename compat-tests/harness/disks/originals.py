@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from harness.checks.replicas import partition_bytes
-from harness.disks import checks, rot
+from harness.disks import checks, bit_rot
 from harness.disks.client import OFFSET_OUT_OF_RANGE, RETRIABLE, TRANSACTION, Client
 from harness.disks.logs import CONTROL, TRANSACTIONAL, Partition, records
 from harness.disks.machines import Machines
@@ -63,7 +63,7 @@ class Original:
             offset = offsets(batch).stop
         if at < len(data):
             found = data[at : at + _HEADER].hex()
-            raise WrongBytes(f"{source} has wrong bytes for offset {offset} of {rot.name(self.partition)}: {found}")
+            raise WrongBytes(f"{source} has wrong bytes for offset {offset} of {bit_rot.name(self.partition)}: {found}")
         return offset
 
 
@@ -221,7 +221,7 @@ class Originals(dict[Partition, Original]):
             end = self[partition].match(partition_bytes(node.data, *partition), 0, str(node))
         except (WrongBytes, FileNotFoundError) as error:  # the node may be changing the files
             return str(error)
-        return None if end == self[partition].end else f"{node} has {rot.name(partition)} only up to offset {end}"
+        return None if end == self[partition].end else f"{node} has {bit_rot.name(partition)} only up to offset {end}"
 
     def until_stored(self, partitions: Iterable[Partition], *nodes: Node) -> None:
         """Waits until the segments of these nodes, or of all, have the written batches. This sends no request."""
@@ -234,11 +234,11 @@ class Originals(dict[Partition, Original]):
 
         def compacted() -> bool:
             try:
-                sealed = rot.spots(*node.segments(*partition)[:-1])
+                sealed = bit_rot.spots(*node.segments(*partition)[:-1])
             except FileNotFoundError:
                 return False
             hot = [record.offset for spot in sealed for record in records(spot.batch) if record.key == _HOT]
-            return len(hot) == 1 and not list(node.data.glob(f"{rot.name(partition)}/*.swap"))
+            return len(hot) == 1 and not list(node.data.glob(f"{bit_rot.name(partition)}/*.swap"))
 
         self.machines.until(f"{node} to compact {partition}", compacted)
 

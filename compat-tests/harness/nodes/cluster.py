@@ -198,7 +198,7 @@ class Cluster:
     #: librdkafka's settings for TLS and SASL, if the listeners need them.
     login: dict[str, str] | None = None
     #: The same for the listeners of controllers.
-    controller_login: dict[str, str] | None = None
+    controller_auth: dict[str, str] | None = None
 
     def __init__(
         self,

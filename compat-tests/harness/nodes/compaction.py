@@ -33,7 +33,7 @@ def record(number: int, keys: int = 40) -> dict:
     return {"key": f"k{number * 7 % keys}", "value": value, "headers": headers, "timestamp": 1_700_000_000_000 + number}
 
 
-def facts(message: Message) -> tuple:
+def record_fields(message: Message) -> tuple:
     """Returns all parts of a record that compaction must not change."""
     return message.offset(), message.timestamp(), message.key(), message.value(), message.headers()
 
@@ -62,7 +62,7 @@ def compacted(broker, name: str) -> list[tuple]:
     """Waits until the sealed segments are clean. Returns all records."""
 
     def attempt() -> list[tuple] | None:
-        records = [facts(message) for message in read_all(broker.bootstrap, name)]
+        records = [record_fields(message) for message in read_all(broker.bootstrap, name)]
         return records if is_clean(broker, name, records) else None
 
     return until(f"{name} to be compacted", attempt)

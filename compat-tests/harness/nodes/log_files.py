@@ -41,11 +41,11 @@ def indexes(log: bytes, wrong: int = 0) -> tuple[bytes, bytes]:
     return offsets, times
 
 
-def producers(*entries: tuple, damaged: bool = False) -> bytes:
+def producers(*entries: tuple, corrupted: bool = False) -> bytes:
     """Returns a producer snapshot. An entry has the id, epoch, last sequence, last offset, offset delta, timestamp,
     coordinator epoch, and the first offset of the open transaction or -1."""
     body = struct.pack(">i", len(entries)) + b"".join(struct.pack(">qhiqiqiq", *entry) for entry in entries)
-    return struct.pack(">hI", 1, crc32c.crc32c(body) + damaged) + body
+    return struct.pack(">hI", 1, crc32c.crc32c(body) + corrupted) + body
 
 
 def write(directory: Path) -> None:
@@ -82,7 +82,7 @@ def write(directory: Path) -> None:
     put(f"flipped/{base}.log", bytes(flipped))
     put(f"zeros/{base}.log", log + bytes(100))
     put(f"{base}.snapshot", producers((7, 1, 5, 9, 2, 1_700_000_000_000, 3, 8), (8, 0, -1, -1, 0, -1, -1, -1)))
-    put(f"damaged/{base}.snapshot", producers((7, 1, 5, 9, 2, 1_700_000_000_000, 3, -1), damaged=True))
+    put(f"damaged/{base}.snapshot", producers((7, 1, 5, 9, 2, 1_700_000_000_000, 3, -1), corrupted=True))
     put(f"{base}.txnindex", struct.pack(">hqqqq", 0, 7, 1, 5, 6) + struct.pack(">hqqqq", 0, 8, 2, 9, 10))
     put("unknown", b"")
     put("other.txt", b"")

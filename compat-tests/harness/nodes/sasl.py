@@ -31,13 +31,13 @@ def module(mechanism: str, username: str = "", password: str = "", users: dict[s
 
 
 def listener(
-    name: str, login: tuple[str, str], users: dict[str, str], mechanisms: tuple[str, ...] = MECHANISMS
+    name: str, credentials: tuple[str, str], users: dict[str, str], mechanisms: tuple[str, ...] = MECHANISMS
 ) -> dict[str, str]:
-    """Returns the properties of a listener with SASL. `login` is the user as which nodes connect to it."""
+    """Returns the properties of a listener with SASL. `credentials` is the user as which nodes connect to it."""
     prefix = f"listener.name.{name.lower()}"
     return {f"{prefix}.sasl.enabled.mechanisms": ",".join(mechanisms)} | {
         f"{prefix}.{mechanism.lower()}.sasl.jaas.config": module(
-            mechanism, *login, users if mechanism == "PLAIN" else None
+            mechanism, *credentials, users if mechanism == "PLAIN" else None
         )
         for mechanism in mechanisms
     }

@@ -25,8 +25,8 @@ class SecureCluster(Cluster):
 
     def __init__(self, directory: Path, layout: str = "3", overrides: dict[str, str] | None = None, **options):
         self.ca = CA(Path(directory) / "ca")
-        self.login = self.login_of("app")
-        self.controller_login = self.login_of("node")
+        self.login = self.auth_of("app")
+        self.controller_auth = self.auth_of("node")
         super().__init__(
             directory,
             layout,
@@ -46,7 +46,7 @@ class SecureCluster(Cluster):
             },
         )
 
-    def login_of(self, user: str) -> dict[str, str]:
+    def auth_of(self, user: str) -> dict[str, str]:
         """Returns librdkafka's settings for a user."""
         return sasl.librdkafka("PLAIN", user, USERS[user]) | librdkafka(self.ca) | {"security.protocol": "SASL_SSL"}
 
@@ -73,5 +73,5 @@ class SecureCluster(Cluster):
         return self
 
     def _ask(self, node: Node, user: str, *question) -> dict:
-        with Connection(Place(node.host, node.port, self.login_of(user))) as connection:
+        with Connection(Place(node.host, node.port, self.auth_of(user))) as connection:
             return connection.ask(*question)

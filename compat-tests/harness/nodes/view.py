@@ -137,7 +137,7 @@ def quorum(node: Node, timeout: float = 2) -> Quorum | None:
 
 def quorum_of(controller: Node, timeout: float = 2) -> Quorum | None:
     """Returns the quorum if this controller reports that it is the active one."""
-    return quorum(Place(controller.host, controller.controller_port, controller.cluster.controller_login), timeout)
+    return quorum(Place(controller.host, controller.controller_port, controller.cluster.controller_auth), timeout)
 
 
 def newest_quorum(cluster: Cluster, but: tuple[int, ...] = ()) -> Quorum | None:

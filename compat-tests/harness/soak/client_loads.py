@@ -38,7 +38,7 @@ class Librdkafka:
         self._reports = {"error_cb": self._errors.append, "logger": _LostConnections(self._errors)}
 
     def _check(self) -> None:
-        self._soak.rest()
+        self._soak.sleep()
         assert not self._errors, f"a client of {self._topic} has failed: {self._errors[0]}"
 
     def _write(self, steps: int, records: Callable[[int], Iterator[dict]]) -> None:
@@ -114,7 +114,7 @@ class Mix(Librdkafka):
                 assert not self._soak.is_overdue, f"group {group} has only {len(seen)} records"
                 messages = self._poll(member)
                 seen.update(message.key() for message in messages)
-                self._soak.rest(pause if messages else 0)
+                self._soak.sleep(pause if messages else 0)
 
     def _read_backlogs(self) -> None:
         for _ in self._soak.steps(max(1, round(self._soak.seconds / 120)), phase=0.9):
@@ -149,7 +149,7 @@ class Table(Librdkafka):
         assert active > self._KEYS, "the sealed segments have all keys"
         while cleaned_to(self._broker, self._topic) < active:
             assert not self._soak.is_overdue, "the compaction does not end"
-            self._soak.rest(0.2)
+            self._soak.sleep(0.2)
 
     def verify(self) -> None:
         newest = [-1] * self._KEYS

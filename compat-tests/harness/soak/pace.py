@@ -46,7 +46,7 @@ class Soak:
         """True if even a slowed load should have ended."""
         return time.monotonic() > self._began + self.seconds + 2 * SLOWED
 
-    def rest(self, seconds: float = 0) -> None:
+    def sleep(self, seconds: float = 0) -> None:
         """Sleeps, unless a load has failed."""
         if self._failed.wait(seconds):
             raise Stopped
@@ -54,5 +54,5 @@ class Soak:
     def steps(self, count: int, phase: float = 0) -> Iterator[int]:
         """Yields numbers at even times over the whole soak. `phase` delays each by this share of a step."""
         for step in range(count):
-            self.rest(max(0, self._began + (step + phase) / count * self.seconds - time.monotonic()))
+            self.sleep(max(0, self._began + (step + phase) / count * self.seconds - time.monotonic()))
             yield step

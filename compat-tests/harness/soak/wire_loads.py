@@ -109,7 +109,7 @@ class Crowd:
             self._sequences[number] += 1
 
     def _retry_later(self, client: str) -> None:
-        self._soak.rest(0.1)
+        self._soak.sleep(0.1)
         assert not self._soak.is_overdue, f"{client} is still refused long after the end"
 
     def _burst(self) -> None:

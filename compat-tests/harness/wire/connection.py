@@ -69,7 +69,7 @@ class Connection:
         self.client_id, self.correlation = client_id, 0
         self._waiting: deque[tuple[Request, int]] = deque()
         if login := getattr(broker, "login", None):
-            self._log_in(broker.host, login)
+            self._authenticate(broker.host, login)
 
     def _start_tls(self, host: str, login: dict[str, str]) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -78,7 +78,7 @@ class Connection:
             context.load_cert_chain(login["ssl.certificate.location"], login["ssl.key.location"])
         self.socket = context.wrap_socket(self.socket, server_hostname=host)
 
-    def _log_in(self, host: str, login: dict[str, str]) -> None:
+    def _authenticate(self, host: str, login: dict[str, str]) -> None:
         if login.get("security.protocol") != "SASL_PLAINTEXT":
             self._start_tls(host, login)
         if "sasl.mechanism" in login:

@@ -5,7 +5,7 @@ import pytest
 from harness import tiering
 from harness.checks.prometheus import Prometheus
 from harness.disks.client import Client
-from harness.disks.rot import Rotting
+from harness.disks.bit_rot import CorruptibleMachines
 from harness.nodes import view
 
 pytestmark = [
@@ -19,7 +19,7 @@ pytestmark = [
 def shared(tmp_path_factory):
     tiered = tiering.properties(tmp_path_factory.mktemp("store"))
     tiered["rlmm.config.remote.log.metadata.topic.num.partitions"] = "1"
-    with Rotting(tmp_path_factory.mktemp("cluster"), "3", tiered) as machines:
+    with CorruptibleMachines(tmp_path_factory.mktemp("cluster"), "3", tiered) as machines:
         with Prometheus(tmp_path_factory.mktemp("prometheus"), machines.brokers) as prometheus:
             yield machines, prometheus
 
@@ -68,7 +68,7 @@ def test_fires_when_the_quorum_loses_its_majority(cluster):
     prometheus.until_silent("NoActiveController")
 
 
-def test_fires_when_a_broker_steps_aside(cluster):
+def test_fires_when_a_broker_fences_itself(cluster):
     """A cut would delay the page by a second, which is the whole scrape timeout of these tests."""
     machines, prometheus = cluster
     prometheus.until_silent("BrokerIsIsolated")
@@ -92,7 +92,7 @@ def test_fires_when_leaders_die_with_the_quorum(cluster):
 
 
 def test_fires_when_a_broker_restarts_three_times(tmp_path, watch):
-    with Rotting(tmp_path, "1", {}) as machines:
+    with CorruptibleMachines(tmp_path, "1", {}) as machines:
         prometheus = watch(*machines.brokers)
         for _ in range(3):
             prometheus.until_silent("BrokerRestartsOften")
@@ -105,7 +105,7 @@ def test_fires_when_a_broker_restarts_three_times(tmp_path, watch):
 
 def test_fires_when_only_brokers_are_left(tmp_path, watch):
     """No node has the metrics of a controller then."""
-    with Rotting(tmp_path, "1+1", {}) as machines:
+    with CorruptibleMachines(tmp_path, "1+1", {}) as machines:
         prometheus = watch(*machines.nodes.values())
         prometheus.until_silent("NoActiveController")
         machines.kill(*machines.controllers)
@@ -128,7 +128,7 @@ def test_fires_when_the_list_of_remote_segments_is_offline(cluster):
 
 
 def test_fires_when_the_bucket_has_an_unknown_topic(tmp_path, watch):
-    with Rotting(tmp_path, "1", tiering.properties(tmp_path / "store")) as machines:
+    with CorruptibleMachines(tmp_path, "1", tiering.properties(tmp_path / "store")) as machines:
         prometheus = watch(*machines.brokers)
         tiering.offloaded(machines.nodes[1], "tiered")
         prometheus.until_silent("RemoteRecordsOrphaned")
@@ -146,7 +146,7 @@ def test_fires_when_a_cordoned_broker_cannot_be_emptied(tmp_path, watch):
     balancing = {"ottla.balance.enable": "true", "ottla.balance.interval.ms": "200"}
     # The nodes share their disk with other programs, whose files must not cause the alert.
     balancing["ottla.balance.disk.limit.percent"] = "100"
-    with Rotting(tmp_path, "3", balancing) as machines:
+    with CorruptibleMachines(tmp_path, "3", balancing) as machines:
         prometheus, client = watch(*machines.brokers), Client(machines)
         client.create("everywhere", [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
         view.until_whole(machines, "everywhere", 3)

@@ -5,7 +5,7 @@ import pytest
 from harness import tiering
 from harness.checks.prometheus import Prometheus
 from harness.clients.rdkafka import produce
-from harness.disks.rot import Rotting
+from harness.disks.bit_rot import CorruptibleMachines
 from harness.wire import dead_letters
 from harness.wire.groups import Client, Group
 from harness.wire.members import Consumer
@@ -26,7 +26,7 @@ PATIENT = {
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    with Rotting(tmp_path_factory.mktemp("groups"), "1", PATIENT) as machines:
+    with CorruptibleMachines(tmp_path_factory.mktemp("groups"), "1", PATIENT) as machines:
         yield machines.nodes[1]
 
 
@@ -105,7 +105,7 @@ def test_fires_when_too_many_records_wait_for_keys(node, prometheus):
 
 
 def test_fires_when_a_group_without_details_lags(tmp_path):
-    with Rotting(tmp_path / "node", "1", {"ottla.metrics.groups.max.bytes": "0"}) as machines:
+    with CorruptibleMachines(tmp_path / "node", "1", {"ottla.metrics.groups.max.bytes": "0"}) as machines:
         node = machines.nodes[1]
         group = Group(Client(node), "omitted")
         topic = group.client.create("unread", 1)

@@ -49,7 +49,7 @@ def test_fires_when_a_topic_or_partition_is_not_copied(mirror, watch):
     assert prometheus.branches("MirrorFailed") == [True, False]
 
 
-def test_fires_when_the_source_grows_after_the_switch(mirror, watch):
+def test_fires_when_the_source_grows_after_the_cutover(mirror, watch):
     prometheus = watch(mirror.destination)
     mirror.run("--stop", "--drain")
     prometheus.until_silent("MirrorLeftRecordsBehind", "MirrorBehind", "MirrorFailed")

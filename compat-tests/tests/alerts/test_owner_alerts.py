@@ -9,7 +9,7 @@ from harness.restores import with_metrics
 pytestmark = [pytest.mark.only("ottla", reason="the alerts are for Ottla"), pytest.mark.long]
 
 
-def test_fires_when_the_claim_is_damaged(new_broker, tmp_path, watch):
+def test_fires_when_the_claim_is_corrupt(new_broker, tmp_path, watch):
     store = tmp_path / "store"
     broker = new_broker(tiering.properties(store) | with_metrics()).start()
     prometheus = watch(broker)

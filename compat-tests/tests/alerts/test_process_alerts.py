@@ -25,7 +25,7 @@ def page() -> dict[str, str]:
     return {"ottla.http.address": f"127.0.0.1:{free_port()}"}
 
 
-def test_fires_when_a_revocation_list_is_cut_or_expires_soon(new_broker, page, watch, tmp_path):
+def test_fires_when_a_revocation_list_is_truncated_or_expires_soon(new_broker, page, watch, tmp_path):
     ca, file = CA(tmp_path / "ca"), tmp_path / "lists.crl"
     shutil.copy(ca.revocation_list(hours=7), file)
     broker = new_broker(page | {"ottla.ssl.crl.location": str(file)})

@@ -64,21 +64,21 @@ def test_fires_when_compacted_topics_get_no_backup(tiered, proxy, watch):
     prometheus.until_silent("CompactedBackupIsOld")
 
 
-def test_fires_when_the_backup_is_damaged(tiered, bucket, prefix, watch):
+def test_fires_when_the_backup_is_corrupt(tiered, bucket, prefix, watch):
     prometheus = watch(tiered)
     tiering.offloaded(tiered, "orders")
     prometheus.until_silent("BackupObjectsCorrupt")
 
-    def damage() -> None:
+    def corrupt() -> None:
         for name in bucket.names(f"{prefix}/ottla-backup/"):
             if "/metadata." in name:
                 bucket.put(name, b"damaged")
 
-    prometheus.until_firing("BackupObjectsCorrupt", meanwhile=damage)
+    prometheus.until_firing("BackupObjectsCorrupt", meanwhile=corrupt)
     prometheus.until_silent("BackupObjectsCorrupt")
 
 
-def test_fires_when_an_object_is_damaged(tiered, bucket, prefix, watch):
+def test_fires_when_an_object_is_corrupt(tiered, bucket, prefix, watch):
     prometheus, topic = watch(tiered), tiering.offloaded(tiered, "damaged")
     prometheus.until_silent("RemoteObjectsCorrupt")
     bucket.put(min(name for name in bucket.names(f"{prefix}/{topic}-") if name.endswith(".rsm-manifest")), b"{")

@@ -29,7 +29,7 @@ def cluster(new_cluster):
     """A cluster whose third broker has no replicas. The test's own requests come from the super user."""
     quick = {"ottla.balance.interval.ms": "200", "ottla.balance.disk.limit.percent": "100"}
     made = new_cluster("1+3", secure=True, overrides=balancing.PROPERTIES | quick).start()
-    made.login = made.login_of("node")
+    made.login = made.auth_of("node")
     return balancing.lopsided(made)
 
 
@@ -98,7 +98,7 @@ def test_status_is_not_healthy_when_groups_are_hidden(cluster):
     until("a healthy cluster", lambda: run(cluster, *eve, "status").status == 0)
 
 
-def test_status_suggests_a_command_that_can_log_in(cluster):
+def test_status_suggests_a_command_that_can_authenticate(cluster):
     allow(cluster, TO_LOOK)
     balancing.cordon(cluster.nodes[2], "*")
     [finding] = until("the cordon", lambda: run(cluster, *as_eve(cluster), "status", "--json").json["findings"])

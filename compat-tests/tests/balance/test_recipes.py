@@ -60,7 +60,7 @@ def test_adds_and_removes_a_broker_when_page_is_followed(three):
 @pytest.mark.long
 def test_adds_a_broker_in_one_step_when_setting_is_on(three):
     view.configure(three.nodes[1], view.BROKER_CONFIGS, "", {"ottla.balance.disk.limit.percent": "100"})
-    [turn_on] = recipe("The setting", "balancing.md")
+    [turn_on] = recipe("Automatic balancing", "balancing.md")
     run(three, turn_on)
     start(three.add(4, BROKER, "ottla"), recipe("Add a broker")[0])
     balance.until_even(three, {1, 2, 3, 4})

@@ -43,7 +43,7 @@ def new_campaign(tmp_path):
         def start(plan: Plan) -> runner.Campaign:
             with _if_possible():
                 campaign = stack.enter_context(runner.Campaign(plan, tmp_path))
-            assert campaign.is_sound, campaign.outcome.report()
+            assert campaign.can_continue, campaign.outcome.report()
             return campaign
 
         yield start

@@ -26,7 +26,7 @@ def test_control_finds_a_loss_when_records_are_deleted(new_campaign):
     """The one failure that needs a single node comes first, and must cause no anomaly."""
     campaign = new_campaign(Plan("restore-and-return", nodes="1"))
     campaign.play(BY_NAME["restore-and-return"])
-    assert campaign.is_sound, campaign.outcome.report()
+    assert campaign.can_continue, campaign.outcome.report()
     tiering.delete_records(campaign.site.cluster.brokers[0], "single", tiering.BATCH_RECORDS)
     campaign.verdict.judge(campaign.patience)
     [lost] = campaign.outcome.found

@@ -11,27 +11,27 @@ from harness.wire.raw import build_batch
 pytestmark = [pytest.mark.only("ottla", reason="no release of Kafka has mirrors"), pytest.mark.timeout(1800)]
 
 ROOT = pytest.mark.root("mounts file systems on loop devices, and cuts links")
-SWITCHES = "emergency-switch,planned-switch"
+CUTOVERS = "emergency-switch,planned-switch"
 
 
 def interrupted(outcome) -> set[str]:
     return {name.split()[-1] for name in outcome.figures if name.startswith("interrupted steps")}
 
 
-def test_switches_and_fails_back_when_a_leader_is_killed(run_campaign):
-    assert interrupted(run_campaign(Plan(f"{SWITCHES},kill", in_order=True, aim="switch"))) == {"stop", "drain"}
+def test_cuts_over_and_fails_back_when_a_leader_is_killed(run_campaign):
+    assert interrupted(run_campaign(Plan(f"{CUTOVERS},kill", in_order=True, aim="switch"))) == {"stop", "drain"}
 
 
 @ROOT
 @pytest.mark.long
-def test_switches_and_fails_back_when_failures_mix(run_campaign):
+def test_cuts_over_and_fails_back_when_failures_mix(run_campaign):
     assert interrupted(run_campaign(Plan("mirror", rounds=3)))
 
 
 @ROOT
 @pytest.mark.explore
 @pytest.mark.parametrize("part", range(10))
-def test_switches_and_fails_back_a_hundred_times(run_campaign, part):
+def test_cuts_over_and_fails_back_a_hundred_times(run_campaign, part):
     options = {"fs": ("ext4", "xfs")[part // 2 % 2], "fsync": ("alone", "always")[part % 2]}
     run_campaign(Plan("mirror", 10 * settings.SEED + part, rounds=10, **options))
 
@@ -40,28 +40,28 @@ def test_switches_and_fails_back_a_hundred_times(run_campaign, part):
 @pytest.mark.explore
 @pytest.mark.parametrize("aim", ["source", "copy"])
 @pytest.mark.parametrize("failure", ["kill", "cut-all-mirror-links", "power-cut"])
-def test_switches_and_fails_back_when_each_step_fails(run_campaign, failure, aim):
-    outcome = run_campaign(Plan(f"{SWITCHES},{failure}", settings.SEED, in_order=True, aim=aim))
+def test_cuts_over_and_fails_back_when_each_step_fails(run_campaign, failure, aim):
+    outcome = run_campaign(Plan(f"{CUTOVERS},{failure}", settings.SEED, in_order=True, aim=aim))
     assert interrupted(outcome) >= {"copy", "drain", "start", "truncate"}
 
 
 @pytest.fixture
-def new_switcher(new_campaign):
-    return lambda failures: new_campaign(Plan(failures)).site.extensions[mirror.Switcher]
+def new_cutover_driver(new_campaign):
+    return lambda failures: new_campaign(Plan(failures)).site.extensions[mirror.CutoverDriver]
 
 
 @pytest.mark.long
-def test_control_finds_each_anomaly_when_it_is_planted(new_switcher):
-    switcher = new_switcher(SWITCHES)
-    main, standby, history = switcher.main, switcher.standby, switcher.site.history
-    switcher.mirror.run("--stop", "--drain")
-    switcher.check_exact()
+def test_control_finds_each_anomaly_when_it_is_planted(new_cutover_driver):
+    driver = new_cutover_driver(CUTOVERS)
+    main, standby, history = driver.main, driver.standby, driver.site.history
+    driver.mirror.run("--stop", "--drain")
+    driver.check_exact()
     earliest = mirror.offsets(standby)
 
-    switcher.applications.work()
-    switcher.applications.end_transaction()
+    driver.applications.work()
+    driver.applications.end_transaction()
     with pytest.raises(AssertionError, match=r"(?s)acknowledged at offset.*committed \d+, but has"):
-        switcher.check_exact()
+        driver.check_exact()
 
     partition = mirror.PARTITIONS[0]
     split = lambda: forks.split(forks.log(main, partition), forks.log(standby, partition), partition)
@@ -83,24 +83,24 @@ def test_control_finds_each_anomaly_when_it_is_planted(new_switcher):
 
 @ROOT
 @pytest.mark.long
-def test_keeps_a_planned_switch_when_all_power_is_cut(new_switcher):
-    switcher = new_switcher("planned-switch,power-cut-all")
-    switcher.standby.sync()
-    switcher.applications.write()
-    switcher.mirror.run("--stop", "--drain")
-    switcher.standby.cut_power(*switcher.standby.brokers)
-    mirror.settle(switcher.standby)
-    switcher.check_exact()
+def test_keeps_a_planned_cutover_when_all_power_fails(new_cutover_driver):
+    driver = new_cutover_driver("planned-switch,power-cut-all")
+    driver.standby.sync()
+    driver.applications.write()
+    driver.mirror.run("--stop", "--drain")
+    driver.standby.cut_power(*driver.standby.brokers)
+    mirror.settle(driver.standby)
+    driver.check_exact()
 
 
 @ROOT
 @pytest.mark.long
-def test_keeps_lowered_offsets_when_all_power_is_cut(new_switcher):
-    switcher = new_switcher("emergency-switch,power-cut-all")
-    standby = switcher.standby
-    switcher.lose_copied_tail(is_certain=True)
+def test_keeps_lowered_offsets_when_all_power_is_cut(new_cutover_driver):
+    driver = new_cutover_driver("emergency-switch,power-cut-all")
+    standby = driver.standby
+    driver.lose_copied_tail(is_certain=True)
     beyond = mirror.offsets(standby)
-    switcher.mirror.run("--stop")
+    driver.mirror.run("--stop")
     lowered = mirror.offsets(standby)
     assert lowered != beyond
     standby.cut_power(*standby.brokers)

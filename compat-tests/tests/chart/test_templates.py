@@ -132,7 +132,7 @@ def test_accepts_variables_when_the_chart_lacks_their_keys(render):
     assert pod(render(env=env))["spec"]["containers"][0]["env"][-2:] == env
 
 
-def test_opens_the_console_when_tls_has_no_logins(render):
+def test_opens_the_console_when_tls_has_no_authentication(render):
     key = "ottla.console.authentication.listener"
     assert properties(render(tls={"secretName": "tls"}))[key] == "CLIENTS"
     assert key not in properties(render(tls={"secretName": "tls", "requireClientCertificates": True}))
@@ -160,7 +160,7 @@ def test_opens_the_registry_only_to_the_peers_of_clients(render):
         ),
     ],
 )
-def test_gives_the_registry_the_tls_and_logins_of_clients(render, values, expected):
+def test_gives_the_registry_the_tls_and_authentication_of_clients(render, values, expected):
     keys = properties(render(schemaRegistry={"enabled": True}, **values))
     own = [keys.get(f"ottla.schema.registry.{key}") for key in ("ssl.enable", "authentication.listener")]
     assert [*own, keys.get("listener.name.registry.ssl.client.auth")] == expected

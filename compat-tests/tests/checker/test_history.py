@@ -10,13 +10,13 @@ from harness.clients.load import read_gaps
 pytestmark = pytest.mark.only("ottla", reason="the test needs no broker, so one run is enough")
 
 
-def batch(base: int, *records: tuple[int, int], digest: str | None = None, sound: bool = True) -> Stored:
+def batch(base: int, *records: tuple[int, int], digest: str | None = None, valid: bool = True) -> Stored:
     """Returns a batch at `base` with records given as (producer, number)."""
     placed = tuple((base + i, producer, number) for i, (producer, number) in enumerate(records))
-    return Stored(base, base + len(records) - 1, digest or f"{base}:{records}", placed, sound)
+    return Stored(base, base + len(records) - 1, digest or f"{base}:{records}", placed, valid)
 
 
-def sound() -> History:
+def valid() -> History:
     """A valid history of two producers, two partitions, three replicas, two readers and a group."""
     log = {
         0: [batch(0, (1, 0), (1, 1)), batch(2, (2, 0)), batch(3, (1, 2), (1, 3))],
@@ -52,49 +52,49 @@ def on_all_nodes(history: History, partition: int, batches: list[Stored]) -> Non
 
 
 def test_finds_nothing_in_a_valid_history():
-    assert anomalies(sound()) == []
+    assert anomalies(valid()) == []
 
 
 def test_accepts_unacknowledged_records_in_the_log():
-    history = sound()
+    history = valid()
     on_all_nodes(history, 1, history.replicas[1][1] + [batch(3, (1, 1))])
     assert anomalies(history) == []
 
 
 def test_accepts_acknowledgements_without_an_offset():
-    history = sound()
+    history = valid()
     history.acked[0] = Acked(1, 0, 0, -1)
     assert anomalies(history) == []
 
 
 def test_finds_a_record_that_all_replicas_lost():
-    history = sound()
+    history = valid()
     history.acked.append(Acked(2, 1, 9, 3))
     assert kinds(history) == {("lost", 1)}
     assert "node 1: record 9 of producer 2, acknowledged at offset 3" in str(anomalies(history)[0])
 
 
 def test_finds_a_record_that_one_replica_lost():
-    history = sound()
+    history = valid()
     history.replicas[0][3].pop()
     assert kinds(history) == {("lost", 0), ("diverging", 0)}
     assert all("node 3" in str(a) for a in anomalies(history))
 
 
 def test_finds_a_partition_without_replicas():
-    history = sound()
+    history = valid()
     del history.replicas[1]
     assert ("lost", 1) in kinds(history)
 
 
 def test_finds_misplaced_records():
-    history = sound()
+    history = valid()
     history.acked[0] = Acked(1, 0, 0, 1)
     assert kinds(history) == {("misplaced", 0)}
 
 
 def test_finds_duplicated_records():
-    history = sound()
+    history = valid()
     on_all_nodes(history, 0, history.replicas[0][1] + [batch(5, (2, 0))])
     assert kinds(history) == {("duplicated", 0)}
 
@@ -107,7 +107,7 @@ FIRST, AGAIN = Origin(1000, 0, 7, leader_epoch=3, timestamp=500), Origin(1000, 1
 def written_twice(first: Origin | None, again: Origin | None, *more: tuple[int, int]) -> History:
     """Returns a history whose partition 0 ends with the same batch twice, from these origins. The second copy also has
     the records `more`."""
-    history = sound()
+    history = valid()
     before = history.replicas[0][1]
     twice = [replace(batch(5, (2, 1), (2, 2)), origin=first), replace(batch(7, (2, 1), (2, 2), *more), origin=again)]
     on_all_nodes(history, 0, before + twice)
@@ -170,44 +170,44 @@ def test_parses_gaps_from_librdkafkas_log():
 
 
 def test_finds_reordered_records():
-    history = sound()
+    history = valid()
     history.acked = [a for a in history.acked if a.partition == 1]
     on_all_nodes(history, 0, [batch(0, (1, 0)), batch(1, (1, 2)), batch(2, (1, 1)), batch(3, (1, 3))])
     assert kinds(history) == {("reordered", 0)}
 
 
 def test_finds_replicas_with_different_bytes():
-    history = sound()
+    history = valid()
     history.replicas[0][2][1] = batch(2, (2, 0), digest="other")
     assert [str(a) for a in anomalies(history)] == ["diverging in partition 0: nodes 1 and 2 differ at 2"]
 
 
 def test_finds_replicas_with_different_batches_of_equal_records():
-    history = sound()
+    history = valid()
     history.replicas[0][2] = [batch(0, (1, 0)), batch(1, (1, 1)), *history.replicas[0][2][1:]]
     assert kinds(history) == {("diverging", 0)}
 
 
 def test_finds_a_wrong_checksum():
-    history = sound()
-    history.replicas[1][1][0] = batch(0, (2, 0), (2, 1), sound=False)
+    history = valid()
+    history.replicas[1][1][0] = batch(0, (2, 0), (2, 1), valid=False)
     assert ("damaged", 1) in kinds(history)
 
 
 def test_finds_offsets_out_of_order():
-    history = sound()
+    history = valid()
     on_all_nodes(history, 1, [*history.replicas[1][1], batch(7, (1, 1))])
     assert kinds(history) == {("damaged", 1)}
 
 
 def test_finds_a_reader_that_goes_back():
-    history = sound()
+    history = valid()
     history.read["first"].insert(3, history.read["first"][1])
     assert kinds(history) == {("back", 0)}
 
 
 def test_finds_a_reader_that_skips_records():
-    history = sound()
+    history = valid()
     history.read["second"].remove((0, 2, 2, 0))
     assert [str(a) for a in anomalies(history)] == [
         "skipped in partition 0: second was not given record 0 of producer 2 at 2"
@@ -215,13 +215,13 @@ def test_finds_a_reader_that_skips_records():
 
 
 def test_finds_a_reader_that_stops_early():
-    history = sound()
+    history = valid()
     history.read["second"] = [r for r in history.read["second"] if r[:2] != (1, 2)]
     assert kinds(history) == {("unread", 1)}
 
 
 def test_accepts_a_partial_read_after_a_deadlock_in_the_client():
-    history = sound()
+    history = valid()
     history.locked_up.add("second")
     history.read["second"] = [r for r in history.read["second"] if r[:2] != (1, 2)]
     assert kinds(history) == set()
@@ -231,19 +231,19 @@ def test_accepts_a_partial_read_after_a_deadlock_in_the_client():
 
 
 def test_finds_a_reader_without_records():
-    history = sound()
+    history = valid()
     history.read["second"] = []
     assert kinds(history) == {("unread", 0), ("unread", 1)}
 
 
 def test_finds_a_record_that_is_not_in_the_log():
-    history = sound()
+    history = valid()
     history.read["first"].append((1, 3, 2, 7))
     assert kinds(history) == {("phantom", 1)}
 
 
 def test_finds_another_record_at_a_read_offset():
-    history = sound()
+    history = valid()
     at = history.read["first"].index((0, 2, 2, 0))
     history.read["first"][at] = (0, 2, 1, 8)
     assert kinds(history) == {("phantom", 0), ("skipped", 0)}
@@ -251,26 +251,26 @@ def test_finds_another_record_at_a_read_offset():
 
 @pytest.mark.parametrize("how", ["committed", "resumed"])
 def test_finds_a_committed_offset_that_goes_back(how):
-    history = sound()
+    history = valid()
     history.commits.append(("g", 0, 3, how))
     assert kinds(history) == {("back", 0)}
 
 
 def test_finds_a_log_end_that_goes_back():
-    history = sound()
+    history = valid()
     history.ends.append((0, 4))
     assert kinds(history) == {("back", 0)}
 
 
 def test_reports_failed_sends_and_stuck_partitions():
-    history = sound()
+    history = valid()
     history.failed.append((1, 0, 4, "message timed out"))
     history.stuck.append((1, "no leader"))
     assert kinds(history) == {("failed", 0), ("stuck", 1)}
 
 
 def test_counts_repeated_anomalies():
-    history = sound()
+    history = valid()
     history.acked += [Acked(2, 1, 100 + i, 50 + i) for i in range(20)]
     lost = [str(a) for a in anomalies(history)]
     assert len(lost) == 11 and lost[-1] == "lost in partition 1: and 50 more"

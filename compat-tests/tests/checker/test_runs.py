@@ -22,6 +22,7 @@ BUILD = '#!/bin/bash\necho build >> "$HOME/ran"; touch "$HOME"/ottla{,.debug}; e
 #: Replaces the installation of tools.
 BUILD_ENV = "build_needs() { :; }\nready_tool() { [[ $1 != ${LACKS:-} ]]; }\n"
 PROGRAMS = "compat-tests/setup compat-tests/lint compat-tests/run compat-tests/conformance/run bin/cargo bin/actionlint"
+PROGRAMS += " scripts/manual"
 
 
 class Checkout:
@@ -82,6 +83,12 @@ def test_refuses_release_run_when_changes_are_uncommitted(checkout):
 def test_fails_release_run_when_a_tool_is_missing(checkout):
     done = checkout.test("release docs", LACKS="actionlint")
     assert done.returncode == 1 and "not run: lints of workflows" in done.stdout
+
+
+def test_builds_the_manual_only_when_mdbook_is_ready(checkout):
+    assert (checkout.test("manual").returncode, checkout.ran) == (0, ["manual "])
+    done = checkout.test("manual", LACKS="mdbook")
+    assert (done.returncode, checkout.ran) == (0, []) and "not run: manual" in done.stdout
 
 
 def test_shows_quarantined_tests_in_the_final_counts(checkout):

@@ -41,7 +41,7 @@ def cluster(tmp_path_factory):
 
 
 def connect(cluster, node, user: str = "node", client_id: str = "auditor") -> Connection:
-    return Connection(Place(node.host, node.port, cluster.login_of(user)), source=SOURCE, client_id=client_id)
+    return Connection(Place(node.host, node.port, cluster.auth_of(user)), source=SOURCE, client_id=client_id)
 
 
 def lines(node) -> list[dict]:

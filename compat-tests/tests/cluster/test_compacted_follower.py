@@ -1,7 +1,7 @@
 """A follower copies a compacted log with its gaps, and serves it as the leader."""
 
 from harness.clients.rdkafka import read_all
-from harness.nodes.compaction import BUSY, COMPACTED, compacted, facts, last_per_key, produce, record
+from harness.nodes.compaction import BUSY, COMPACTED, compacted, record_fields, last_per_key, produce, record
 from harness.nodes.view import partitions, until_whole
 from harness.topics import make_topic
 from harness.waiting import until
@@ -24,8 +24,8 @@ def test_follower_that_was_away_leads_a_compacted_log(new_cluster):
     leader.terminate()
     until("the follower to lead", lambda: partitions(cluster, TOPIC, but=(leader.number,))[0].leader == away.number)
     sent += produce(away.bootstrap, TOPIC, [record(number) for number in range(1000, 1010)])
-    found = [facts(message) for message in read_all(away.bootstrap, TOPIC)]
-    written = sorted(facts(message) for message in sent)
+    found = [record_fields(message) for message in read_all(away.bootstrap, TOPIC)]
+    written = sorted(record_fields(message) for message in sent)
     assert [record[0] for record in found] == sorted({record[0] for record in found})
     assert {key: record[:4] for key, record in last_per_key(found).items()} == {
         key: record[:4] for key, record in last_per_key(written).items()

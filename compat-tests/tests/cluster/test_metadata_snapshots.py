@@ -38,7 +38,7 @@ def log(node: Node) -> dict[int, str]:
     """Returns a digest of each batch in the node's metadata log, by its first offset."""
     here = metadata(node)
     found = replicas.stored(replicas.partition_bytes(here.parent, "__cluster_metadata", 0))
-    return {batch.base: batch.digest for batch in found if batch.sound}
+    return {batch.base: batch.digest for batch in found if batch.valid}
 
 
 def create(node: Node, names: set[str], copies: int = 3) -> None:

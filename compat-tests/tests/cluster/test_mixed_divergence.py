@@ -77,7 +77,7 @@ class Pair:
         until("equal replicas", lambda: len(self.bytes_of(2)) == len(self.bytes_of(3)))
         assert self.bytes_of(2) == self.bytes_of(3)
         stored = replicas.stored(self.bytes_of(2))
-        assert all(batch.sound for batch in stored) and stored[-1].last == len(values) - 1, stored
+        assert all(batch.valid for batch in stored) and stored[-1].last == len(values) - 1, stored
         assert [message.value() for message in read_all(self.cluster.bootstrap, TOPIC)] == values
 
 

@@ -65,7 +65,7 @@ def test_paused_voter_lags_and_catches_up(new_cluster):
 def last_epoch(node: Node) -> int:
     """Returns the epoch of the last batch in a node's metadata log on disk."""
     batches = replicas.stored(replicas.partition_bytes(node.data, "__cluster_metadata", 0))
-    return [batch for batch in batches if batch.sound][-1].origin.leader_epoch
+    return [batch for batch in batches if batch.valid][-1].origin.leader_epoch
 
 
 @pytest.mark.long

@@ -62,7 +62,7 @@ def judge(cluster, load, tools):
         assert len(nodes) == 3
         for batches in nodes.values():
             offsets = [offset for batch in batches for offset in range(batch.base, batch.last + 1)]
-            assert offsets == list(range(figures["acknowledged"][partition])) and all(batch.sound for batch in batches)
+            assert offsets == list(range(figures["acknowledged"][partition])) and all(batch.valid for batch in batches)
             assert [b.digest for b in batches] == [b.digest for b in nodes[1]], f"partition {partition} differs"
 
     at = ("--bootstrap-server", cluster.bootstrap, "--describe")

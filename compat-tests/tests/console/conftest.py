@@ -25,7 +25,7 @@ def new_tab(browser):
     yield make
     for tab in tabs:
         tab.context.close()
-    assert [fault for tab in tabs for fault in tab.faults] == []
+    assert [error for tab in tabs for error in tab.errors] == []
 
 
 @pytest.fixture(scope="module")

@@ -170,7 +170,7 @@ def test_obeys_the_form_when_its_link_has_other_values(tab, broker, unique):
 
 
 @pytest.mark.long
-def test_has_no_serious_fault_when_other_forms_are_open(tab, broker, unique):
+def test_has_no_serious_violation_when_other_forms_are_open(tab, broker, unique):
     name = create(broker, unique("topic"))
     commit(broker, name, name, {0: 0})
     pages = "/topics/configs /groups/configs /brokers/configs /topics/grow /topics/write /access/set-user"

@@ -130,7 +130,7 @@ def test_keeps_other_offsets_when_one_topics_are_deleted(tab, broker, unique, wa
 
 
 @pytest.mark.long
-def test_has_no_serious_fault_when_a_harm_is_shown(tab, broker, unique):
+def test_has_no_serious_violation_when_a_harm_is_shown(tab, broker, unique):
     name = filled(broker, unique("orders"))
     commit(broker, "billing", name, {0: 15})
     for path in ("show", "groups", "configs", "grow", "purge"):

@@ -36,7 +36,7 @@ def test_throttles_pages_when_their_user_has_a_quota(new_broker):
     until("the throttle", is_throttled)
 
 
-def test_cuts_a_record_when_it_is_large(broker):
+def test_truncates_a_record_when_it_is_large(broker):
     write(broker, create(broker, "huge"), [{"value": "v" * 200_000, "headers": {"long": "h" * 100_000}}])
     page = request(broker, "/topics/record?topic=huge&partition=0&offset=0")[2]
     assert "v" * (128 << 10) in page and "v" * ((128 << 10) + 1) not in page

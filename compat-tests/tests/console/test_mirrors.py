@@ -22,9 +22,9 @@ def test_shows_the_cause_first_when_a_partition_has_failed(broker, tab, new_brok
     mirror.until_failed("removed")
 
     tab.open("/mirrors")
-    failed, sound = tab.rows("Partitions")
+    failed, healthy = tab.rows("Partitions")
     assert failed[:3] == ["old", "removed", "0"] and "the source has no such partition" in failed[-1]
-    assert sound == ["old", "orders", "0", "0", "0 s", "MIRRORING"]
+    assert healthy == ["old", "orders", "0", "0", "0 s", "MIRRORING"]
     assert tab.rows("Groups") == [["readers", "orders", "LOCAL"]]
     tab.inspect("mirrors")
 

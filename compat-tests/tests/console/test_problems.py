@@ -9,7 +9,7 @@ from harness.checks.console import commit, create, write
 from harness.checks.diagnosis import until_findings
 from harness.clients import browser
 from harness.clients.browser import request
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.numbers import FIVE_PER_SEGMENT, TOPIC, Numbers
 from harness.nodes import log_dirs
 from harness.nodes.placement import make_topic_at
@@ -27,9 +27,9 @@ pytestmark = [
 ]
 
 
-def test_shows_the_disk_when_it_is_damaged_or_gone(new_tab, tmp_path):
-    machines = rot.Rotting(
-        tmp_path, "1", rot.COLD | rot.FAST_SCRUB | {"replica.high.watermark.checkpoint.interval.ms": "500"}
+def test_shows_the_disk_when_it_is_corrupt_or_gone(new_tab, tmp_path):
+    machines = bit_rot.CorruptibleMachines(
+        tmp_path, "1", bit_rot.COLD | bit_rot.FAST_SCRUB | {"replica.high.watermark.checkpoint.interval.ms": "500"}
     )
     node, second = machines.nodes[1], log_dirs.second_dir(machines.nodes[1])
     node.overrides["log.dirs"] = f"{node.data},{second}"
@@ -39,7 +39,7 @@ def test_shows_the_disk_when_it_is_damaged_or_gone(new_tab, tmp_path):
         numbers.write(28)
         tab.open("/")
         tab.until_shown("The cluster is healthy")
-        rot.spots(node.segments(TOPIC)[0])[2].flip("value")
+        bit_rot.spots(node.segments(TOPIC)[0])[2].flip("value")
         tab.until_shown(f"{node.data} of broker 1: corrupt")
         make_topic_at(machines, "other", {0: [1]})
         log_dirs.move(node, "other", [0], second)
@@ -73,7 +73,7 @@ def test_finds_no_hang_when_acls_hide_the_transaction(new_tab, new_cluster):
     """The user `app` may alter the cluster, so it may abort. It may describe no transactional id."""
     cluster = browser.with_consoles(new_cluster("1", secure=True)).start()
     node, tab = cluster.nodes[1], new_tab(cluster.nodes[1])
-    producer = Producer({"bootstrap.servers": node.bootstrap, "transactional.id": "hidden"} | cluster.login_of("node"))
+    producer = Producer({"bootstrap.servers": node.bootstrap, "transactional.id": "hidden"} | cluster.auth_of("node"))
     producer.init_transactions()
     producer.begin_transaction()
     producer.produce(create(node, "old"), "x", timestamp=tiering.minutes_ago(20))
@@ -86,7 +86,7 @@ def test_finds_no_hang_when_acls_hide_the_transaction(new_tab, new_cluster):
     producer.commit_transaction()
 
 
-def test_shows_all_on_a_controller_when_brokers_need_logins(new_tab, new_cluster):
+def test_shows_all_on_a_controller_when_brokers_need_authentication(new_tab, new_cluster):
     cluster = browser.with_consoles(new_cluster("1+1", secure=True)).start()
     controller, node = cluster.nodes[1], cluster.nodes[2]
     write(node, create(node, "protected"), [{"value": "through TLS"}])

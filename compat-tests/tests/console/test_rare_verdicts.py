@@ -128,7 +128,7 @@ def test_knows_a_least_age_when_the_record_is_tiered(new_broker, tmp_path, minut
 
 def test_names_the_permission_when_dead_letters_are_hidden(new_cluster):
     cluster = browser.with_consoles(new_cluster("1", secure=True, overrides=SMALL)).start()
-    node, cluster.login = cluster.nodes[1], cluster.login_of("node")
+    node, cluster.login = cluster.nodes[1], cluster.auth_of("node")
     with Connection(node) as connection:
         idle_group(connection, "workers", create(node, "jobs"), {TOPIC: "dlq.jobs"})
         write(node, create(node, "dlq.jobs", **SUITABLE), [{"value": "x"}])

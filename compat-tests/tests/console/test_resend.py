@@ -36,9 +36,9 @@ class Queue:
         with Connection(broker) as connection:
             idle_group(connection, name, name, {TOPIC: self.letters, COPY: copies})
 
-    def letter(self, value: str | bytes | None, **facts) -> dict:
-        facts = {"topic": self.name, "partition": 0, "offset": 0, "group": self.name} | facts
-        return {"value": value, "headers": {f"__dlq.errors.{key}": str(fact) for key, fact in facts.items()}}
+    def letter(self, value: str | bytes | None, **error_headers) -> dict:
+        error_headers = {"topic": self.name, "partition": 0, "offset": 0, "group": self.name} | error_headers
+        return {"value": value, "headers": {f"__dlq.errors.{key}": str(field) for key, field in error_headers.items()}}
 
     def add(self, letters) -> None:
         write(self.broker, self.letters, list(letters))

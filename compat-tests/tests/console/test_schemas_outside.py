@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.m
 
 KEY = "ottla.console.schema.registry."
 PASSWORD = "registrys-secret"
-LOGIN = basic("console", PASSWORD)["Authorization"]
+AUTHORIZATION = basic("console", PASSWORD)["Authorization"]
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -35,7 +35,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_GET(self):
         self.server.paths.append(self.path)
-        is_known = self.headers["Authorization"] == LOGIN and self.path.startswith("/below/")
+        is_known = self.headers["Authorization"] == AUTHORIZATION and self.path.startswith("/below/")
         answer = self.server.answer(self.path.removeprefix("/below")) if is_known else (401, {})
         status, body = answer if isinstance(answer, tuple) else (200, answer)
         data = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -190,8 +190,8 @@ def test_logs_a_registration_when_its_outcome_is_unknown(broker, server):
         ("endless", "exceeds the console's limit"),
         ((302, {}), "status 302"),
         ((403, {"message": PASSWORD}), "rejects the console's credentials"),
-        ((500, {"message": f"<img> {LOGIN}"}), "has failed. <img> Basic [hidden]"),
-        ((500, b'{"message": "%s"}' % LOGIN.replace("Y", r"\u0059").encode()), "has failed. Basic [hidden]"),
+        ((500, {"message": f"<img> {AUTHORIZATION}"}), "has failed. <img> Basic [hidden]"),
+        ((500, b'{"message": "%s"}' % AUTHORIZATION.replace("Y", r"\u0059").encode()), "has failed. Basic [hidden]"),
         ({"schema": "{"}, "cannot be parsed"),
         ({"schema": "{}", "schemaType": "<img>"}, "The format <img> is not known"),
     ],
@@ -203,7 +203,7 @@ def test_shows_bytes_and_reason_when_the_answer_is_hostile(broker, server, ids, 
     assert listed.status == 200 and listed.text.count("0x000000000102") == 2 and reason in listed.text
     assert len(server.paths) == 1
     for page in (listed, visitor.get("/schemas"), visitor.get("/schemas/show", subject="s")):
-        assert page.source.count("<img") == 1 and PASSWORD not in page.text and LOGIN not in page.text
+        assert page.source.count("<img") == 1 and PASSWORD not in page.text and AUTHORIZATION not in page.text
 
 
 def test_ends_a_lookup_when_references_never_end(broker, server, ids):
@@ -234,7 +234,7 @@ def test_shows_records_when_the_registry_hangs(broker, server, ids):
 
 
 @pytest.mark.long
-def test_sends_no_login_when_the_ca_is_unknown(new_broker, server, ids):
+def test_sends_no_credentials_when_the_ca_is_unknown(new_broker, server, ids):
     properties = server.properties | {KEY + "ca.location": "", "ottla.console.mode": "read-only"}
     node = new_broker(browser.address() | properties).start()
     name, visitor = ids(1, node=node), Visitor(node)
@@ -246,7 +246,7 @@ def test_sends_no_login_when_the_ca_is_unknown(new_broker, server, ids):
     assert KEY + "user.info" in shown and PASSWORD not in shown
 
 
-def test_refuses_to_start_when_the_url_has_a_login(new_broker):
+def test_refuses_to_start_when_the_url_has_credentials(new_broker):
     node = new_broker({KEY + "url": f"https://console:{PASSWORD}@registry", KEY + "user.info": PASSWORD})
     assert node.spawn().wait(settings.PATIENCE) != 0
     assert "not a plain URL" in node.log and "has no colon" in node.log and PASSWORD not in node.log

@@ -291,20 +291,20 @@ def test_gives_only_notes_when_a_wait_has_just_begun(new_scene):
 
 
 def test_blames_one_queue_when_queues_share_dead_letters(new_scene):
-    failing, sound = (new_scene(config={LETTERS: "dlq.both"}) for _ in range(2))
-    sound.client.ask(*requests.create_topic(7, "dlq.both", [[1]], {"errors.deadletterqueue.group.enable": "true"}))
-    for scene, outcome in ((failing, REJECT), (sound, ACCEPT)):
+    failing, healthy = (new_scene(config={LETTERS: "dlq.both"}) for _ in range(2))
+    healthy.client.ask(*requests.create_topic(7, "dlq.both", [[1]], {"errors.deadletterqueue.group.enable": "true"}))
+    for scene, outcome in ((failing, REJECT), (healthy, ACCEPT)):
         scene.write(1)
         worker = scene.worker()
         worker.take()
         assert worker.acknowledge(ack(0, 0, outcome)) == 0
     failing.shows("warning", "dead letters", "up to 1 dead letter")
-    sound.shows("good", "finished")
+    healthy.shows("good", "finished")
     # The diagnosis reads only a limited number of bytes.
-    write(sound.broker, "dlq.both", [{"value": "x" * 600_000}] * 3)
-    sound.shows("unknown", "dead letters", "which other queues use")
-    assert balancing.run(sound.broker, "resend-dead-letters", sound.name, "--yes").status == 0
-    sound.shows("good", "finished")
+    write(healthy.broker, "dlq.both", [{"value": "x" * 600_000}] * 3)
+    healthy.shows("unknown", "dead letters", "which other queues use")
+    assert balancing.run(healthy.broker, "resend-dead-letters", healthy.name, "--yes").status == 0
+    healthy.shows("good", "finished")
 
 
 @pytest.mark.long

@@ -9,14 +9,14 @@ from contextlib import suppress
 import pytest
 
 from harness import settings
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.originals import PLAIN, Originals
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka's storage tool has no such command")
 
 
 def test_shows_progress_bar_only_when_stderr_is_a_terminal(tmp_path):
-    with rot.Rotting(tmp_path, "1", rot.NO_SCRUB) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", bit_rot.NO_SCRUB) as machines:
         originals = Originals(machines)
         originals.write(originals.create(PLAIN, [[1]]), 40)
         machines.terminate(node := machines.nodes[1])

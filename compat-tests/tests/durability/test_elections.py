@@ -10,7 +10,7 @@ from harness import balancing
 from harness.disks import checks
 from harness.disks.calls import failing_calls
 from harness.disks.client import error_in, produce_body
-from harness.disks.logs import DAMAGES
+from harness.disks.logs import CORRUPTIONS
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import view
 from harness.wire import requests
@@ -55,12 +55,12 @@ def test_waits_when_absent_replica_acknowledged_alone(new_machines, replicas):
 def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
     """The damaged replica is the only member, so nothing proves that the absent one is complete."""
     machines, numbers = start(new_machines, 3)
-    damaged, lagging, absent = machines.brokers
+    corrupted, lagging, absent = machines.brokers
     machines.terminate(lagging)
     numbers.write(8)
-    machines.terminate(absent, damaged)
-    DAMAGES[damage](damaged.segments(TOPIC))
-    machines.boot(damaged, lagging)
+    machines.terminate(absent, corrupted)
+    CORRUPTIONS[damage](corrupted.segments(TOPIC))
+    machines.boot(corrupted, lagging)
     numbers.assert_no_election(lagging)
     machines.boot()
     numbers.assert_no_election(lagging)
@@ -74,7 +74,7 @@ def test_elects_a_follower_when_the_leader_lacks_its_start(new_machines):
     leader, follower = machines.brokers
     machines.terminate(follower)
     machines.terminate(leader)
-    DAMAGES["removed first segment"](leader.segments(TOPIC))
+    CORRUPTIONS["removed first segment"](leader.segments(TOPIC))
     machines.boot()
     numbers.assert_everywhere(20)
 
@@ -86,11 +86,11 @@ def test_elects_a_follower_when_the_leader_lacks_its_start(new_machines):
 def test_elects_the_log_that_keeps_most_when_none_is_whole(new_machines):
     """Node 2 lacks the records 15 to 19, and node 3 lacks 20 to 27."""
     machines, numbers = start(new_machines, 2)
-    damaged, lagging = machines.brokers
+    corrupted, lagging = machines.brokers
     machines.terminate(lagging)
     numbers.write(8)
-    machines.terminate(damaged)
-    DAMAGES["removed middle segment"](damaged.segments(TOPIC))
+    machines.terminate(corrupted)
+    CORRUPTIONS["removed middle segment"](corrupted.segments(TOPIC))
     machines.boot()
     numbers.assert_no_election(lagging)
     numbers.elect_uncleanly()
@@ -104,19 +104,19 @@ def test_elects_the_log_that_keeps_most_when_none_is_whole(new_machines):
 def test_stores_end_of_loss_when_the_disk_has_room_again(new_machines):
     """With its old loss, the next start would treat the leader's log as broken."""
     machines, numbers = start(new_machines, 2, timeout_ms=3_600_000)
-    damaged, absent = machines.brokers
-    machines.terminate(absent, damaged)
-    DAMAGES["removed first segment"](damaged.segments(TOPIC))
-    machines.boot(damaged)
-    store = damaged.data / STORE
-    with failing_calls(damaged, [*store.glob("*.log"), store / "LOCK"], "write,openat", "ENOSPC"):
+    corrupted, absent = machines.brokers
+    machines.terminate(absent, corrupted)
+    CORRUPTIONS["removed first segment"](corrupted.segments(TOPIC))
+    machines.boot(corrupted)
+    store = corrupted.data / STORE
+    with failing_calls(corrupted, [*store.glob("*.log"), store / "LOCK"], "write,openat", "ENOSPC"):
         numbers.elect_uncleanly()
-        machines.until("the election", lambda: "leads without its lost records" in damaged.log)
-        machines.until("the warning", lambda: "whose election this broker cannot store" in damaged.log)
+        machines.until("the election", lambda: "leads without its lost records" in corrupted.log)
+        machines.until("the warning", lambda: "whose election this broker cannot store" in corrupted.log)
     numbers.write(1)
-    machines.kill(damaged)
+    machines.kill(corrupted)
     machines.boot()
-    assert "has lost records" not in damaged.log
+    assert "has lost records" not in corrupted.log
     assert numbers.read(21) == list(range(5, 21))
 
 
@@ -212,6 +212,6 @@ def test_keeps_committed_record_when_its_leader_loses_its_disk(new_machines):
     machines.boot(first)
     assert numbers.read(6) == list(range(6))
     machines.kill(first, third)
-    DAMAGES["removed directory"](third.segments(TOPIC))
+    CORRUPTIONS["removed directory"](third.segments(TOPIC))
     machines.boot()
     numbers.assert_everywhere(6)

@@ -40,7 +40,7 @@ HUNG_GROUP, GOOD_GROUP = "b", "a"
 #: The victim leads all but the last partition of each list.
 HUNG, GOOD = [("hung", index) for index in range(4)], [("good", 0), ("good", 1)]
 KAFKA_STORAGE_ERROR = 56
-STEPS_ASIDE = "has fenced itself"
+SELF_FENCED = "has fenced itself"
 
 
 class Scene:
@@ -124,14 +124,14 @@ class Scene:
             with Connection(node) as connection:
                 assert error_in(answer := connection.ask(*request)) == 0, answer
 
-    def until_withdrawn(self, began: float) -> None:
+    def until_ineligible(self, began: float) -> None:
         """Waits until the hung replicas neither lead nor count as in sync."""
 
-        def withdrawn() -> bool:
+        def is_ineligible() -> bool:
             states = [self.states()[partition] for partition in [*HUNG, (OFFSETS, 0)]]
             return all(leader in isr and self.victim.number not in isr for leader, _, isr in states)
 
-        self.machines.until("other leaders", withdrawn)
+        self.machines.until("other leaders", is_ineligible)
         print(f"The leaders have moved after {time.monotonic() - began:.1f} s.")
 
     def assert_reported(self) -> None:
@@ -177,7 +177,7 @@ def test_moves_only_its_leaders_when_second_dir_hangs(new_watched, times):
         began = time.monotonic()
         scene.send_to_hung_disk()
         scene.use_good_dir()
-        scene.until_withdrawn(began)
+        scene.until_ineligible(began)
         scene.assert_reported()
         scene.repeat_stuck_requests()
         scene.assert_released()
@@ -282,7 +282,7 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
     with scene.disk.frozen():
         began = time.monotonic()
         scene.send_to_hung_disk()
-        scene.until_withdrawn(began)
+        scene.until_ineligible(began)
         scene.assert_reported()
         scene.repeat_stuck_requests()
         scene.assert_released()
@@ -291,7 +291,7 @@ def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, tim
         scene.topics.add("new")
         # Another voter keeps its session, because its heartbeats go to a controller that works.
         if is_active:
-            machines.until("the broker to step aside", lambda: STEPS_ASIDE in scene.victim.log)
+            machines.until("the broker to step aside", lambda: SELF_FENCED in scene.victim.log)
     scene.assert_recovered()
     assert f"Log dir {scene.disk.place}{ANSWERS}" in scene.victim.log
 

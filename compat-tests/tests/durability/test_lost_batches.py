@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.calls import failing_calls
 from harness.disks.client import error_in
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
@@ -45,12 +45,12 @@ def test_stores_retry_when_its_segment_was_lost(new_machines, restart):
     assert numbers.read(28)[-3:] == [104, 100, 102]
 
 
-def test_refuses_retry_when_its_batch_is_damaged(new_machines):
-    machines = new_machines("1", overrides=rot.COLD)
+def test_refuses_retry_when_its_batch_is_corrupt(new_machines):
+    machines = new_machines("1", overrides=bit_rot.COLD)
     node, numbers = machines.nodes[1], Numbers(machines, [1], FIVE_PER_SEGMENT)
     for producer in range(100, 106):
         numbers.client.produce(PARTITION, batch(producer))
-    rot.spots(node.segments(TOPIC)[0])[0].flip("value")
+    bit_rot.spots(node.segments(TOPIC)[0])[0].flip("value")
     for request in (requests.fetch(11, TOPIC), requests.produce(8, TOPIC, batch(100))):
         assert error_in(numbers.client.ask(node, *request)) == KAFKA_STORAGE_ERROR, request.api
     assert numbers.client.produce(PARTITION, batch(105)) == 5

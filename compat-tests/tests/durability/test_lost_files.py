@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness import balancing, settings
-from harness.disks import checks, consent, logs, rot
+from harness.disks import checks, consent, logs, bit_rot
 from harness.disks.client import Client
 from harness.disks.numbers import FIVE_PER_SEGMENT
 from harness.wire.raw import build_batch
@@ -61,7 +61,7 @@ def run(node, command: str) -> None:
 
 
 def test_waits_when_the_only_replica_has_lost_a_file(tmp_path):
-    with rot.Rotting(tmp_path, "1", {}) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", {}) as machines:
         node, client, waiting = machines.nodes[1], Client(machines), ("restored", "elected")
         for topic in ("oldest", *waiting):
             fill(client, topic, [1])
@@ -98,7 +98,7 @@ def test_waits_when_the_only_replica_has_lost_a_file(tmp_path):
 
 @pytest.mark.long
 def test_needs_the_operator_only_when_no_replica_is_whole(tmp_path):
-    with rot.Rotting(tmp_path, "1+3", rot.NO_SCRUB) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1+3", bit_rot.NO_SCRUB) as machines:
         (first, _, last), client = machines.brokers, Client(machines)
         replicated = ("oldest", "middle", "salvaged", "everywhere")
         for topic in replicated:
@@ -117,14 +117,14 @@ def test_needs_the_operator_only_when_no_replica_is_whole(tmp_path):
         # One replica loses records. Even a salvage must not hide the healthy copies.
         until_whole(ALL)
         machines.terminate(first)
-        rot.spots(*first.segments("salvaged"))[7].flip("value")
+        bit_rot.spots(*first.segments("salvaged"))[7].flip("value")
         consent.salvage(first, "salvaged-0")
         assert 7 not in stored(first, "salvaged")
         remove(first, "oldest", 0)
         remove(first, "middle", 1)
         machines.boot()
         until_whole(ALL)
-        assert rot.lines(first, "middle-0 keeps its old log in")
+        assert bit_rot.lines(first, "middle-0 keeps its old log in")
 
         def leads_all() -> bool:
             client.ask(first, "ElectLeaders", 1, {"ElectionType": _PREFERRED, "TopicPartitions": None})

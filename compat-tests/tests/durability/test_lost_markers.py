@@ -8,7 +8,7 @@ import pytest
 
 from harness.checks.commands import MAIN
 from harness.clients import rdkafka
-from harness.disks import checks, consent, rot
+from harness.disks import checks, consent, bit_rot
 from harness.disks.client import Client
 from harness.nodes.compaction import cleaned_to
 from harness.settings import PATIENCE
@@ -19,7 +19,7 @@ from harness.wire.raw import build_batch
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka notices neither lost files nor damage")
 
-SETTINGS = rot.COLD | rot.NO_SCRUB | markers.UNVERIFIED | {"min.insync.replicas": "1"}
+SETTINGS = bit_rot.COLD | bit_rot.NO_SCRUB | markers.UNVERIFIED | {"min.insync.replicas": "1"}
 STORE, PARTITION = "__cluster_metadata-2147483647", ("t", 0)
 #: The steps in each segment. A letter is a producer, which writes a sequence, commits (+) or aborts (-).
 SEGMENTS = ("a0 b0 c0 d0 e0", "a- b+ e+ f0 f- g0 g+", "a1 a+ b1 b- c1 c+ d1 d- f1 f+")
@@ -54,7 +54,7 @@ def committed(node) -> str:
 
 
 def test_keeps_outcomes_when_a_lost_segment_is_given_up(tmp_path):
-    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         write(machines, [1])
         machines.terminate(node := machines.nodes[1])
         node.segments("t")[1].unlink()
@@ -66,7 +66,7 @@ def test_keeps_outcomes_when_a_lost_segment_is_given_up(tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize(("restored", "expected"), [(1, "b0 a1 b2"), (2, "b0 c0 a1 b2")], ids=["first", "second"])
 def test_hides_aborted_records_when_half_a_gap_is_restored(tmp_path, restored, expected):
-    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         write(machines, [1], ["a0 b0", "a- b+ b1", "b- c0 c+", "a1 a+ b2 b+"])
         machines.terminate(node := machines.nodes[1])
         files = node.segments("t")
@@ -84,7 +84,7 @@ def test_hides_aborted_records_when_half_a_gap_is_restored(tmp_path, restored, e
 @pytest.mark.long
 @pytest.mark.parametrize("has_store", [True, False], ids=["known", "unknown"])
 def test_new_replica_agrees_when_the_leader_has_a_gap(tmp_path, has_store):
-    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1+2", SETTINGS) as machines:
         (old, new), expected = machines.brokers, REST if has_store else "a1 c1 f1"
         write(machines, [2])
         machines.terminate(old)
@@ -107,8 +107,8 @@ def test_new_replica_agrees_when_the_leader_has_a_gap(tmp_path, has_store):
 
 
 @pytest.mark.long
-def test_keeps_outcomes_when_a_follower_is_refilled(tmp_path):
-    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+def test_keeps_outcomes_when_a_follower_resyncs(tmp_path):
+    with bit_rot.CorruptibleMachines(tmp_path, "1+2", SETTINGS) as machines:
         (leader, follower), client = machines.brokers, write(machines, [2, 3])
         machines.terminate(follower)
         follower.segments("t")[1].unlink()
@@ -121,13 +121,13 @@ def test_keeps_outcomes_when_a_follower_is_refilled(tmp_path):
 
 
 @pytest.mark.long
-def test_keeps_outcomes_when_a_commit_marker_is_cut(tmp_path):
-    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+def test_keeps_outcomes_when_a_commit_marker_is_removed(tmp_path):
+    with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         write(machines, [1])
         machines.terminate(node := machines.nodes[1])
         # The last byte of the producer id in "b+".
-        spot = rot.spots(node.segments("t")[1])[2]
-        rot.flip(spot.file, spot.position + 50)
+        spot = bit_rot.spots(node.segments("t")[1])[2]
+        bit_rot.flip(spot.file, spot.position + 50)
         consent.salvage(node)
         machines.boot()
         assert committed(node) == ALL
@@ -141,7 +141,7 @@ def test_keeps_outcomes_when_a_commit_marker_is_cut(tmp_path):
 @pytest.mark.root("strace kills the tool")
 def test_keeps_outcomes_when_a_salvage_is_killed(tmp_path):
     """The transaction of `c` outlasts both gaps. The second gap is not filled yet at the kill."""
-    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         client = write(machines, [1], ["a0 c0", "a- d0 d+", "b0", "b+", "a1 a+"])
         machines.terminate(node := machines.nodes[1])
         for file in node.segments("t")[1::2]:
@@ -160,7 +160,7 @@ def test_keeps_outcomes_when_a_salvage_is_killed(tmp_path):
 @pytest.mark.long
 @pytest.mark.heavy
 def test_java_gets_outcomes_when_kafka_serves_a_salvaged_log(tmp_path, tools):
-    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         write(machines, [1])
         machines.terminate(node := machines.nodes[1])
         node.segments("t")[1].unlink()
@@ -197,7 +197,7 @@ def compact(machines, node) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("holder", [2, 3], ids=["original", "copy"])
 def test_writes_no_marker_when_compaction_left_the_gaps(tmp_path, holder):
-    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1+2", SETTINGS) as machines:
         compact_within_a_transaction(machines, machines.nodes[2])
         reassign(machines, "t", {0: [holder]})
         node = machines.nodes[holder]
@@ -208,7 +208,7 @@ def test_writes_no_marker_when_compaction_left_the_gaps(tmp_path, holder):
                 shutil.rmtree(node.data / STORE)
             machines.boot()
             assert committed(node) == "a0 a1 a2 a3"
-            assert not rot.lines(node, "has lost records")
+            assert not bit_rot.lines(node, "has lost records")
 
 
 def vouch_for_gaps(machines, node) -> None:
@@ -223,7 +223,7 @@ def vouch_for_gaps(machines, node) -> None:
 
 @pytest.mark.long
 def test_writes_no_marker_when_the_cleaners_offset_is_old(tmp_path):
-    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         compact_within_a_transaction(machines, node := machines.nodes[1])
         machines.kill(node)
         shutil.rmtree(node.data / STORE)
@@ -236,7 +236,7 @@ def test_writes_no_marker_when_the_cleaners_offset_is_old(tmp_path):
 @pytest.mark.long
 @pytest.mark.heavy
 def test_writes_no_marker_when_kafka_died_in_a_compaction(tmp_path):
-    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         machines.terminate(node := machines.nodes[1])
         compact_within_a_transaction(machines, node.become("kafka").start())
         node.kill()
@@ -252,7 +252,7 @@ def test_writes_no_marker_when_kafka_died_in_a_compaction(tmp_path):
 
 @pytest.mark.long
 def test_keeps_the_log_when_a_file_returns_after_compaction(tmp_path):
-    with rot.Rotting(tmp_path, "1", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         compact_within_a_transaction(machines, node := machines.nodes[1])
         machines.terminate(node)
         file = node.segments("t")[1]

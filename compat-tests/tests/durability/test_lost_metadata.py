@@ -6,27 +6,27 @@ import pytest
 
 from harness.disks import checks
 from harness.disks.client import Client
-from harness.disks.logs import VOTER_DAMAGES, flip_bit
+from harness.disks.logs import VOTER_CORRUPTIONS, flip_bit
 from harness.nodes import voters
 from harness.nodes.broker import STARTED
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka needs an operator after these faults")
 
 
-@pytest.mark.parametrize("quorum, damage", [*product(["static", "dynamic"], VOTER_DAMAGES), ("dynamic", "new id")])
+@pytest.mark.parametrize("quorum, damage", [*product(["static", "dynamic"], VOTER_CORRUPTIONS), ("dynamic", "new id")])
 def test_voter_returns_without_voting_when_disk_is_lost(new_machines, quorum, damage):
     """Only nodes 1 and 2 have the topic. Node 1 loses it, and must not help node 3 to win an election."""
     machines = new_machines("3", quorum=quorum)
-    (damaged, complete, lagging), client = machines.nodes.values(), Client(machines)
+    (corrupted, complete, lagging), client = machines.nodes.values(), Client(machines)
     machines.kill(lagging)
     client.create("acknowledged", [[1, 2]])
-    machines.kill(damaged, complete)
-    damaged.lose_metadata(everything=True) if damage == "new id" else VOTER_DAMAGES[damage](damaged.data)
-    machines.begin(damaged, lagging)
+    machines.kill(corrupted, complete)
+    corrupted.lose_metadata(everything=True) if damage == "new id" else VOTER_CORRUPTIONS[damage](corrupted.data)
+    machines.begin(corrupted, lagging)
     assert not machines.watch(lambda: STARTED in lagging.log), "the two nodes have elected a leader"
     machines.boot()
     checks.until_in_sync(machines, client, {"acknowledged"})
-    machines.until_voting(damaged)
+    machines.until_voting(corrupted)
     if quorum == "dynamic":
         machines.until("the voters", lambda: voters.whole(machines))
     # A change without node 2 shows that node 1 is a full voter again.

@@ -3,7 +3,7 @@
 import pytest
 
 from harness.checks import metrics
-from harness.disks.logs import DAMAGES
+from harness.disks.logs import CORRUPTIONS
 from harness.disks.numbers import FIVE_PER_SEGMENT, TOPIC, Numbers
 from harness.nodes import view
 from harness.ports import free_port
@@ -19,24 +19,24 @@ def replicas_with_lost_records(port: int) -> float | None:
     return metric(port, "ottla_replicas_with_lost_records")
 
 
-@pytest.mark.parametrize("damage", DAMAGES)
-def test_keeps_records_when_last_leader_was_damaged(new_machines, damage):
+@pytest.mark.parametrize("damage", CORRUPTIONS)
+def test_keeps_records_when_last_leader_was_corrupt(new_machines, damage):
     """The damaged broker stops last and starts first. The controller is a node of its own."""
     machines = new_machines("1+3")
-    damaged, numbers = machines.nodes[2], Numbers(machines, [2, 3, 4], FIVE_PER_SEGMENT)
+    corrupted, numbers = machines.nodes[2], Numbers(machines, [2, 3, 4], FIVE_PER_SEGMENT)
     numbers.write(28)
     machines.terminate(*reversed(machines.brokers))
-    DAMAGES[damage](damaged.segments(TOPIC))
+    CORRUPTIONS[damage](corrupted.segments(TOPIC))
     port = free_port()
-    damaged.overrides["ottla.http.address"] = f"127.0.0.1:{port}"
-    damaged.configure()
-    machines.boot(damaged)
-    alone = numbers.leader(damaged), replicas_with_lost_records(port)
+    corrupted.overrides["ottla.http.address"] = f"127.0.0.1:{port}"
+    corrupted.configure()
+    machines.boot(corrupted)
+    alone = numbers.leader(corrupted), replicas_with_lost_records(port)
     machines.boot()
     numbers.assert_everywhere(28)
     assert alone == (-1, 1), "the replica does not lead, and the metric counts it"
-    errors = [line for line in damaged.log.splitlines() if " ERROR " in line and "has lost records" in line]
-    assert any(f"{TOPIC}-0" in line for line in errors), damaged.complaints()
+    errors = [line for line in corrupted.log.splitlines() if " ERROR " in line and "has lost records" in line]
+    assert any(f"{TOPIC}-0" in line for line in errors), corrupted.complaints()
     machines.until("the metric to return to 0", lambda: replicas_with_lost_records(port) == 0)
     assert metric(port, "ottla_replica_losses_total") == 1
 
@@ -47,7 +47,7 @@ def crash_and_leave_one_away(new_machines):
     nodes, numbers = machines.nodes, Numbers(machines, [3, 1, 2], FIVE_PER_SEGMENT)
     numbers.write(28)
     machines.kill(*nodes.values())
-    DAMAGES["removed active segment"](nodes[1].segments(TOPIC))
+    CORRUPTIONS["removed active segment"](nodes[1].segments(TOPIC))
     machines.boot(nodes[1], nodes[2])
     return machines, numbers
 

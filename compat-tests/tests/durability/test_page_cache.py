@@ -11,7 +11,7 @@ import pytest
 
 from harness.checks import metrics
 from harness.disks.page_cache import never_dropped, still_cached
-from harness.disks.rot import NO_SCRUB
+from harness.disks.bit_rot import NO_SCRUB
 from harness.disks.slow import CLOUD, SlowDisk
 from harness.nodes.broker import Broker
 from harness.ports import free_port
@@ -22,7 +22,7 @@ from harness.wire.connection import Connection
 MIB = 1 << 20
 TOPIC = "orders"
 SEGMENTS = f"{TOPIC}-*/*.log"
-RESTED = "ottla_log_dir_background_throttle_seconds_total"
+THROTTLED_SECONDS = "ottla_log_dir_background_throttle_seconds_total"
 PASSES = "ottla_log_dir_scrub_passes_total"
 #: Segments roll soon, and only a change of `cleanup.policy` is missing for their compaction.
 SMALL_SEGMENTS = {"segment.bytes": str(2 * MIB), "min.cleanable.dirty.ratio": "0.01"}
@@ -239,25 +239,25 @@ def test_delays_a_backlog_only_when_producers_wait(new_node):
     make_cold(broker, disk)
     disk.limit(**NARROW)
     assert read_all(broker, range(1)) == written
-    assert metric(broker, RESTED) == 0
+    assert metric(broker, THROTTLED_SECONDS) == 0
 
-    def rests(consumer: Consumer) -> bool:
+    def is_throttled(consumer: Consumer) -> bool:
         total = 0
         while total < written:
-            rested = metric(broker, RESTED)
+            throttled_before = metric(broker, THROTTLED_SECONDS)
             began = time.monotonic()
             total += consumer.poll()
             # A busy machine can only lengthen the response.
-            assert time.monotonic() - began >= metric(broker, RESTED) - rested
-        return metric(broker, RESTED) > 0
+            assert time.monotonic() - began >= metric(broker, THROTTLED_SECONDS) - throttled_before
+        return metric(broker, THROTTLED_SECONDS) > 0
 
     # A partition takes 0.4 seconds. If the machine stalls the producer for as long, no sync is delayed.
     with producing(broker), Connection(broker) as connection:
-        assert any(rests(Consumer(connection, range(index, index + 1))) for index in range(1, partitions))
+        assert any(is_throttled(Consumer(connection, range(index, index + 1))) for index in range(1, partitions))
 
 
 @pytest.mark.only("ottla", reason="Kafka's cleaner does not yield")
-def test_cleaner_rests_and_ends_when_producers_wait(new_node):
+def test_cleaner_is_throttled_but_finishes_when_producers_wait(new_node):
     broker, disk = new_node()
     broker.start()
     fill(broker, 1, 9, 500_000, SMALL_SEGMENTS)
@@ -265,11 +265,11 @@ def test_cleaner_rests_and_ends_when_producers_wait(new_node):
     disk.limit(**NARROW)
     with producing(broker):
         compact(broker)
-    assert metric(broker, RESTED) > 0
+    assert metric(broker, THROTTLED_SECONDS) > 0
 
 
 @pytest.mark.only("ottla", reason="Kafka has no scrub")
-def test_scrub_rests_and_ends_when_producers_wait(new_node):
+def test_scrub_is_throttled_but_finishes_when_producers_wait(new_node):
     broker, disk = new_node()
     broker.start()
     fill(broker, 1, 40, 100_000)
@@ -277,6 +277,6 @@ def test_scrub_rests_and_ends_when_producers_wait(new_node):
     scrub = {"ottla.log.scrub.bytes.per.second": str(100 * MIB), "ottla.log.scrub.interval.ms": "1000"}
     make_cold(broker, disk, scrub | {"log.initial.task.delay.ms": "100"})
     with producing(broker):
-        until("a rest", lambda: metric(broker, RESTED) > 0)
+        until("a rest", lambda: metric(broker, THROTTLED_SECONDS) > 0)
         passes = metric(broker, PASSES)
         until("the end of the pass", lambda: metric(broker, PASSES) > passes)

@@ -73,7 +73,7 @@ def test_ends_when_sync_fails_while_controller_waits(new_machines):
 
 
 @pytest.mark.parametrize("file_system", disk.FILE_SYSTEMS)
-def test_follower_fills_hole_when_cut_empties_segments(new_machines, file_system):
+def test_follower_fills_gap_when_power_cut_empties_segments(new_machines, file_system):
     machines = new_machines("3", file_system)
     follower, numbers = machines.nodes[1], Numbers(machines, [2, 1, 3], FIVE_PER_SEGMENT)
     numbers.write(28)
@@ -100,7 +100,7 @@ def test_every_disk_has_records_when_fsync_is_always(new_machines):
 
 
 @pytest.mark.parametrize("fsync", ["never", "always"])
-def test_keeps_records_when_leader_is_cut_and_one_lags(new_machines, fsync):
+def test_keeps_records_when_leader_loses_power_and_one_lags(new_machines, fsync):
     """Two replicas have acknowledged the last records. The follower among them is stopped, and returns last."""
     machines = new_machines("1+3", "xfs", overrides={"ottla.acks.all.fsync": fsync})
     (leader, follower, lagging), numbers = machines.brokers, Numbers(machines, [2, 3, 4])

@@ -3,14 +3,14 @@
 import pytest
 
 from harness.clients import rdkafka
-from harness.disks import checks, logs, rot
+from harness.disks import checks, logs, bit_rot
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import view
 from harness.topics import reassign
 
 pytestmark = [pytest.mark.long, pytest.mark.only("ottla", reason="Kafka notices neither lost files nor damage")]
 
-SETTINGS = rot.COLD | rot.NO_SCRUB | {"min.insync.replicas": "1"}
+SETTINGS = bit_rot.COLD | bit_rot.NO_SCRUB | {"min.insync.replicas": "1"}
 ALL, GAP = list(range(28)), [7, 8, 9]
 REST = [number for number in ALL if number not in GAP]
 
@@ -27,7 +27,7 @@ def filled(machines, replicas: list[int]) -> Numbers:
 
 def make_gap(node) -> None:
     """The gap begins inside a segment, which a follower then cuts in place."""
-    file, position, _ = rot.spots(*node.segments(TOPIC))[GAP[0]]
+    file, position, _ = bit_rot.spots(*node.segments(TOPIC))[GAP[0]]
     file.write_bytes(file.read_bytes()[:position])
 
 
@@ -45,7 +45,7 @@ def until_in_sync(numbers: Numbers, node) -> None:
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_followers_take_the_gap_when_they_return(tmp_path, policy):
     """The last follower learns of the gap from the first one, which has restarted since."""
-    with rot.Rotting(tmp_path, "1+3", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1+3", SETTINGS) as machines:
         (elected, first, last), numbers = machines.brokers, filled(machines, [2, 3, 4])
         config = {"cleanup.policy": policy, "min.compaction.lag.ms": str(2**60)}
         view.configure(elected, view.TOPIC_CONFIGS, TOPIC, config)
@@ -66,7 +66,7 @@ def test_followers_take_the_gap_when_they_return(tmp_path, policy):
 @pytest.mark.parametrize("outcomes", [("abort", "commit"), ("commit", "abort")], ids=lambda it: it[0])
 def test_keeps_the_outcome_when_a_marker_is_in_the_gap(tmp_path, outcomes):
     internal = {"transaction.state.log.replication.factor": "1", "transaction.state.log.min.isr": "1"}
-    with rot.Rotting(tmp_path, "1+2", SETTINGS | internal | {"transaction.state.log.num.partitions": "1"}) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1+2", SETTINGS | internal | {"transaction.state.log.num.partitions": "1"}) as machines:
         (elected, whole), numbers = machines.brokers, Numbers(machines, [2, 3], FIVE_PER_SEGMENT)
         producer = rdkafka.producer(elected.bootstrap, transactional_id="one")
         producer.init_transactions()
@@ -78,7 +78,7 @@ def test_keeps_the_outcome_when_a_marker_is_in_the_gap(tmp_path, outcomes):
             getattr(producer, f"{outcome}_transaction")()
         checks.read_to(machines, numbers.client, PARTITION, 6)
         machines.terminate(whole, elected)
-        file, position, _ = rot.spots(*elected.segments(TOPIC))[1]
+        file, position, _ = bit_rot.spots(*elected.segments(TOPIC))[1]
         file.write_bytes(file.read_bytes()[:position])
         elect(numbers, elected)
         machines.boot(whole)
@@ -94,7 +94,7 @@ def test_keeps_the_outcome_when_a_marker_is_in_the_gap(tmp_path, outcomes):
 
 
 def test_fills_the_gap_when_a_whole_log_is_elected_later(tmp_path):
-    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1+2", SETTINGS) as machines:
         (elected, whole), numbers = machines.brokers, filled(machines, [2, 3])
         machines.terminate(whole, elected)
         make_gap(elected)
@@ -106,37 +106,37 @@ def test_fills_the_gap_when_a_whole_log_is_elected_later(tmp_path):
         numbers.assert_everywhere(len(ALL))
 
 
-def test_old_log_repairs_the_leader_when_a_refill_meets_damage(tmp_path):
-    with rot.Rotting(tmp_path, "1+2", SETTINGS) as machines:
+def test_old_log_repairs_the_leader_when_a_resync_meets_corruption(tmp_path):
+    with bit_rot.CorruptibleMachines(tmp_path, "1+2", SETTINGS) as machines:
         (leader, follower), numbers = machines.brokers, filled(machines, [2, 3])
         machines.terminate(follower)
         make_gap(follower)
-        rot.spots(*leader.segments(TOPIC))[22].flip("value")
+        bit_rot.spots(*leader.segments(TOPIC))[22].flip("value")
         machines.boot()
         machines.until_logged(follower, "keeps its old log in")
         numbers.assert_everywhere(len(ALL))
 
 
-def test_move_waits_when_the_fresh_copy_is_damaged_too(tmp_path):
-    with rot.Rotting(tmp_path, "1+3", SETTINGS) as machines:
+def test_move_waits_when_the_fresh_copy_is_corrupt_too(tmp_path):
+    with bit_rot.CorruptibleMachines(tmp_path, "1+3", SETTINGS) as machines:
         (removed, staying, fresh), numbers = machines.brokers, filled(machines, [2, 3])
         machines.terminate(staying)
         reassign(machines, TOPIC, {0: [3, 4]})
         until_in_sync(numbers, fresh)
         for node in staying, fresh:
-            rot.spots(*node.segments(TOPIC))[7].flip("value")
+            bit_rot.spots(*node.segments(TOPIC))[7].flip("value")
         machines.boot()
         machines.until("the move", lambda: not removed.segments(TOPIC))
         assert ALL in (numbers.stored(staying), numbers.stored(fresh))
 
 
-def test_cancellation_waits_when_the_old_copy_is_damaged(tmp_path):
-    with rot.Rotting(tmp_path, "1+3", SETTINGS) as machines:
+def test_cancellation_waits_when_the_old_copy_is_corrupt(tmp_path):
+    with bit_rot.CorruptibleMachines(tmp_path, "1+3", SETTINGS) as machines:
         (old, fresh, absent), numbers = machines.brokers, filled(machines, [2])
         machines.terminate(absent)
         reassign(machines, TOPIC, {0: [3, 4]})
         until_in_sync(numbers, fresh)
-        rot.spots(*old.segments(TOPIC))[7].flip("value")
+        bit_rot.spots(*old.segments(TOPIC))[7].flip("value")
         reassign(machines, TOPIC, {0: None})
         machines.until("the cancellation", lambda: not fresh.segments(TOPIC))
         assert numbers.stored(old) == ALL

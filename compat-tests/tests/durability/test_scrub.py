@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.originals import PLAIN, Originals
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no scrub")
@@ -18,7 +18,7 @@ ONE_SEGMENT = 1
 @pytest.fixture
 def machines(tmp_path):
     """A stopped node with one log of ten segments. The scrub verifies such a small segment in one step."""
-    with rot.Rotting(tmp_path, "1", rot.NO_SCRUB | {"log.initial.task.delay.ms": "100"}) as machines:
+    with bit_rot.CorruptibleMachines(tmp_path, "1", bit_rot.NO_SCRUB | {"log.initial.task.delay.ms": "100"}) as machines:
         originals = Originals(machines, size=4000)
         originals.write(originals.create(PLAIN, [[1]], segment_bytes=20_000), 20)
         machines.terminate(machines.nodes[1])
@@ -31,7 +31,7 @@ def sizes(machines) -> list[int]:
     return [file.stat().st_size for file in machines.nodes[1].segments(PLAIN)]
 
 
-def start(machines: rot.Rotting, rate: int):
+def start(machines: bit_rot.CorruptibleMachines, rate: int):
     """Starts the node with this rate in bytes per second. Returns a function that reads one of its metrics."""
     machines.overrides["ottla.log.scrub.bytes.per.second"] = str(rate)
     machines.nodes[1].configure()

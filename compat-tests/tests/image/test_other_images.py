@@ -73,16 +73,16 @@ def test_obeys_bitnamis_address_id_users_and_volume(container, volume):
     variables = bitnami_with("SASL_PLAINTEXT") | users | {"KAFKA_KRAFT_CLUSTER_ID": "chosen"}
     data = volume(owner=1001)
     node = container(variables, {"/bitnami/kafka": data}, user=1001).start("/opt/bitnami/scripts/kafka/run.sh")
-    login = (
+    auth = (
         LIST + " -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username={} -X sasl.password={}"
     )
-    assert "broker 1 at kafka:9092" in node.run(login.format("app", "example"))
+    assert "broker 1 at kafka:9092" in node.run(auth.format("app", "example"))
     # Kafka 4 refuses the SCRAM of this old kcat.
     for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
         node.run(
             f"echo '{SCRAM}{mechanism}' > /tmp/client && kafka-topics {SERVER} --command-config /tmp/client --list"
         )
-    refused = node.attempt(f"{login.format('user', 'bitnami')} -m 3 & {LIST} -m 3; wait").stdout
+    refused = node.attempt(f"{auth.format('user', 'bitnami')} -m 3 & {LIST} -m 3; wait").stdout
     assert "Authentication failed" in refused and "broker 1 at" not in refused
     assert "cluster.id=chosen" in (data / "data/meta.properties").read_text()
 
@@ -294,7 +294,7 @@ def test_enforces_acls_with_zookeepers_authorizer(container):
 
 
 @pytest.mark.long
-def test_starts_with_zookeepers_authorizer_and_logins(container):
+def test_starts_with_zookeepers_authorizer_and_authentication(container):
     acls = {
         "KAFKA_CFG_ZOOKEEPER_CONNECT": "zookeeper:2181",
         "KAFKA_CFG_LISTENERS": "SASL_PLAINTEXT://:9092",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness.clients.logins import Kafkajs
+from harness.clients.auth import Kafkajs
 
 
 def run(scenario: str, broker, topic: str, group: str) -> None:

@@ -27,7 +27,7 @@ def clusters(new_cluster):
     return source, destination
 
 
-def login(cluster, user: str, password: str = "", mechanism: str = "PLAIN") -> dict[str, str]:
+def auth(cluster, user: str, password: str = "", mechanism: str = "PLAIN") -> dict[str, str]:
     module = sasl.module(mechanism, user, password or USERS[user])
     return trust_store(cluster.ca) | {
         "security.protocol": "SASL_SSL",
@@ -37,14 +37,14 @@ def login(cluster, user: str, password: str = "", mechanism: str = "PLAIN") -> d
 
 
 def managed_by(user: str, source, destination) -> Mirror:
-    file = mirroring.write_properties(destination.directory / f"{user}.properties", login(destination, user))
+    file = mirroring.write_properties(destination.directory / f"{user}.properties", auth(destination, user))
     return Mirror(source, destination, options=("--command-config", file))
 
 
 def ask(cluster, *request) -> dict:
     """Sends a request as the super user."""
     [node] = cluster.brokers
-    with Connection(Place(node.host, node.port, cluster.login_of("node"))) as connection:
+    with Connection(Place(node.host, node.port, cluster.auth_of("node"))) as connection:
         return connection.ask(*request)
 
 
@@ -63,16 +63,16 @@ def allow(cluster, operation: str, kind: str, name: str) -> None:
 def test_creates_nothing_when_a_password_or_right_is_wrong(clusters):
     source, destination = clusters
     mirror = managed_by("app", *clusters)
-    refusal = mirror.configure("--create", login(source, "eve", "wrong-secret"), ERROR)
+    refusal = mirror.configure("--create", auth(source, "eve", "wrong-secret"), ERROR)
     assert "password" in refusal and "wrong-secret" not in refusal + destination.brokers[0].log
     allow(source, "describe", "cluster", "kafka-cluster")
     allow(source, "describe", "topic", "orders")
     allow(source, "describe-configs", "topic", "orders")
-    assert "topic orders: the mirror's user may not read" in mirror.configure("--create", login(source, "eve"), ERROR)
+    assert "topic orders: the mirror's user may not read" in mirror.configure("--create", auth(source, "eve"), ERROR)
     assert source.bootstrap not in mirror.run("--list")
 
     allow(source, "read", "topic", "orders")
-    mirror.create(login(source, "eve"))
+    mirror.create(auth(source, "eve"))
     until_copied(*source.brokers, *destination.brokers, "orders")
 
 
@@ -85,7 +85,7 @@ def test_keeps_local_acls_when_those_of_the_source_change(new_cluster, source_ki
         allow(cluster, "read", "topic", topic)
     allow(source, "alter", "cluster", "kafka-cluster")
     local = rights(destination)
-    managed_by("app", *clusters).create(login(source, "node", mechanism=SCRAM))
+    managed_by("app", *clusters).create(auth(source, "node", mechanism=SCRAM))
     until_copied(*source.brokers, *destination.brokers, "orders")
     allow(source, "read", "group", "later")
     until("the copied ACLs", lambda: rights(destination) == local | {("read", "orders"), ("read", "later")})
@@ -97,13 +97,13 @@ def test_keeps_local_acls_when_those_of_the_source_change(new_cluster, source_ki
 
 def test_refuses_changes_when_the_user_may_not_alter(clusters):
     source, destination = clusters
-    mirror = managed_by("app", *clusters).create(login(source, "app"))
+    mirror = managed_by("app", *clusters).create(auth(source, "app"))
     stranger = managed_by("eve", *clusters)
     refusals = [stranger.run("--describe", code=ERROR)]
     allow(destination, "describe", "cluster", "kafka-cluster")
     allow(destination, "describe", "topic", "orders")
     stranger.until_partition("orders", state="MIRRORING")
-    refusals += [stranger.configure(action, login(source, "app"), ERROR) for action in ("--create", "--alter")]
+    refusals += [stranger.configure(action, auth(source, "app"), ERROR) for action in ("--create", "--alter")]
     refusals += [
         stranger.run(*action.split(), code=ERROR)
         for action in ("--pause", "--stop", "--stop --drain", "--delete", "--start --topics .*")
@@ -116,7 +116,7 @@ def test_hides_names_when_the_user_may_not_describe_them(clusters):
     source, destination = clusters
     filled(*destination.brokers, "orders")
     filled(*source.brokers, "private")
-    managed_by("app", *clusters).create(login(source, "app"), NEEDS_ATTENTION).until_partition("private")
+    managed_by("app", *clusters).create(auth(source, "app"), NEEDS_ATTENTION).until_partition("private")
     allow(destination, "describe", "cluster", "kafka-cluster")
     allow(destination, "describe", "topic", "orders")
     shown = managed_by("eve", *clusters).run("--describe", code=NEEDS_ATTENTION)
@@ -127,11 +127,11 @@ def test_shows_no_secret_when_it_reports_and_audits(clusters):
     source, destination = clusters
     [node] = destination.brokers
     mirror = managed_by("app", *clusters)
-    shown = [mirror.configure("--create", login(source, "app"))]
+    shown = [mirror.configure("--create", auth(source, "app"))]
     mirror.until_partition("orders", state="MIRRORING")
     shown += [mirror.run(action, *form) for action in ("--list", "--describe") for form in ([], ["--json"])]
     malformed = {"sasl.jaas.config": f'password="{USERS["app"]}'}
-    shown.append(mirror.configure("--alter", login(source, "app") | malformed, ERROR))
+    shown.append(mirror.configure("--alter", auth(source, "app") | malformed, ERROR))
     for resource in ((view.BROKER_CONFIGS, ""), (view.BROKER_CONFIGS, "1"), (view.TOPIC_CONFIGS, "orders")):
         [result] = ask(destination, *requests.describe_configs(4, *resource, None, IncludeSynonyms=True))["Results"]
         assert result["ErrorCode"] == 0, result

@@ -92,7 +92,7 @@ def test_keeps_the_gaps_when_the_source_is_compacted(pair, source_kind):
     assert len(records) < 500
     Mirror(source, destination).create()
     until_copied(source, destination, "orders")
-    assert [compaction.facts(one) for one in rdkafka.read_all(destination.bootstrap, "orders")] == records
+    assert [compaction.record_fields(one) for one in rdkafka.read_all(destination.bootstrap, "orders")] == records
 
 
 def test_follows_when_topics_partitions_and_configs_change(pair, source_kind):

@@ -76,7 +76,7 @@ def test_skips_only_with_consent_when_records_expire_ahead(pair):
     tiering.check(destination, "orders", 22, 30)
 
 
-def test_cuts_only_with_consent_when_the_source_loses_a_tail(pair, tmp_path):
+def test_truncates_only_with_consent_when_the_source_loses_a_tail(pair, tmp_path):
     source, destination = pair()
     commit(source, "readers", filled(source, "orders"), 8)
     assert source.terminate() == 0
@@ -128,7 +128,7 @@ def test_asks_first_when_the_standby_has_deleted_the_fork(pair, consent, start):
     assert kept == (own if consent == "--truncate" else [])
 
 
-def test_cuts_nothing_when_a_started_topic_is_unrelated(pair):
+def test_truncates_nothing_when_a_started_topic_is_unrelated(pair):
     source, destination = pair()
     own = {}
     for topic, count in {"shorter": 5, "equal": 10, "longer": 15}.items():
@@ -172,7 +172,7 @@ def test_fails_when_a_tombstone_is_compacted_during_a_pause(pair):
 
 
 @pytest.mark.long
-def test_stops_before_a_batch_when_it_arrives_damaged(relayed, new_broker):
+def test_stops_before_a_batch_when_it_arrives_corrupt(relayed, new_broker):
     source, relay = relayed
     destination = new_broker().start()
     filled(source, "orders", partitions=2)

@@ -105,7 +105,7 @@ def test_continues_when_a_java_consumer_moves_from_kafka(brokers, new_member):
 
 
 @pytest.mark.parametrize("is_killed", [False, True], ids=["stopped", "killed"])
-def test_starts_kafka_when_the_switch_has_reset_producers(pair, is_killed):
+def test_starts_kafka_when_the_cutover_has_reset_producers(pair, is_killed):
     source, destination = pair(destination=kafka3.PATIENT)
     commit(source, "readers", filled(source, "orders"), 7, "copied")
     early = [producer_id(destination) for _ in range(2)]

@@ -61,7 +61,7 @@ def test_copies_again_when_the_copy_has_lost_a_file(pair):
 
 
 @pytest.mark.long
-def test_keeps_a_prefix_when_the_switch_elects_a_gap(new_broker, new_cluster):
+def test_keeps_a_prefix_when_the_cutover_elects_a_gap(new_broker, new_cluster):
     source = new_broker().start()
     cluster = new_cluster("1+2", overrides={"offsets.topic.num.partitions": "1"}).start()
     filled(source, "orders", 0, SMALL_SEGMENTS)
@@ -83,25 +83,25 @@ def test_copies_again_when_a_file_is_lost_after_the_drain(pair):
     # With an earlier producer, a switch writes markers. They would keep the copy from going on.
     producer_id(destination)
     copied(source, destination)
-    drained, may_switch = threading.Event(), threading.Event()
+    drained, may_cut_over = threading.Event(), threading.Event()
 
-    def hold_the_switch(request: bytes) -> None:
+    def hold_the_cutover(request: bytes) -> None:
         if b'"Stop' in request:
             drained.set()
-            may_switch.wait(settings.PATIENCE)
+            may_cut_over.wait(settings.PATIENCE)
 
     with closing(Relay().to(destination)) as relay, ThreadPoolExecutor() as pool:
-        relay.inspect = hold_the_switch
+        relay.inspect = hold_the_cutover
         tool = Mirror(source, SimpleNamespace(bootstrap=f"127.0.0.1:{relay.port}"))
-        switch = pool.submit(tool.run, "--stop", "--drain")
+        cutover = pool.submit(tool.run, "--stop", "--drain")
         assert drained.wait(settings.PATIENCE)
         assert source.terminate() == 0
         lose_file(destination)
-        may_switch.set()
+        may_cut_over.set()
         until("the end of the first switch", lambda: "copies orders again" in destination.log)
         assert write(destination, "orders")[0] != 0
         source.start()
-        switch.result()
+        cutover.result()
     assert log_of(destination, "orders")[:-1] == log_of(source, "orders")
     assert write(destination, "orders") == (0, 41)
 

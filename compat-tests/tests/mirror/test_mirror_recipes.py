@@ -55,11 +55,11 @@ def test_moves_a_cluster_when_the_recipe_runs(pair, tmp_path):
     assert old.bootstrap not in Mirror(old, new).run("--list")
 
 
-def test_cuts_only_with_consent_when_failing_back_twice(pair, tmp_path):
+def test_truncates_only_with_consent_when_failing_back_twice(pair, tmp_path):
     main, standby = pair()
     run = shell(tmp_path, main=main, standby=standby)
-    *prepare, fail_over = recipe("Recover from a disaster", PAGE)
-    name_standby, create, reverse, consent, switch_back, follow_again = recipe("Fail back", PAGE)
+    *prepare, fail_over = recipe("Disaster recovery", PAGE)
+    name_standby, create, reverse, consent, fail_back, follow_again = recipe("Fail back", PAGE)
     filled(main, "orders")
     for line in prepare:
         run(line)
@@ -88,7 +88,7 @@ def test_cuts_only_with_consent_when_failing_back_twice(pair, tmp_path):
         assert bounds(main, "orders") == (0, fork + 3)
         run(consent)
         assert any(lost in batches(file.read_bytes()) for file in main.data.glob("orders-0.*-stray/*.log"))
-        run(switch_back)
+        run(fail_back)
         copied = metrics.of(main)[metrics.sample("ottla_mirror_copied_bytes_total", mirror="standby")]
         assert copied == 2 * tiering.BATCH_BYTES, "only the difference is copied"
         tiering.check(main, "orders", 0, end)

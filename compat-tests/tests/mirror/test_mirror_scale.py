@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.long, pytest.mark.only("ottla", reason="no release of 
 PARTITIONS = 1000
 
 
-def test_switches_when_a_topic_has_1000_partitions(pair):
+def test_cuts_over_when_a_topic_has_1000_partitions(pair):
     source, destination = pair()
     topic = mirroring.filled(source, "orders", 2, partitions=PARTITIONS)
     mirroring.commit(source, "readers", topic, 1)

@@ -245,7 +245,7 @@ def test_fences_no_broker_when_the_only_controller_wakes(new_cluster):
 
 
 @pytest.mark.long
-def test_waits_for_the_quorum_when_a_voter_starts_cut_off(new_cluster):
+def test_waits_for_the_quorum_when_a_voter_starts_isolated(new_cluster):
     cluster = with_topic(new_cluster("3", hosts="ipv4"))
     node = standbys(cluster)[0]
     node.terminate()
@@ -262,7 +262,7 @@ def test_waits_for_the_quorum_when_a_voter_starts_cut_off(new_cluster):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", ["cut", "reject"])
-def test_hands_over_once_when_most_brokers_are_cut_off(new_cluster, fault):
+def test_hands_over_once_when_most_brokers_are_isolated(new_cluster, fault):
     cluster = with_topic(new_cluster("3+3", hosts="ipv4"))
     partitions, before = current_partitions(cluster), quorum(cluster)
     for broker in cluster.brokers[:2]:

@@ -63,7 +63,7 @@ def test_hands_over_once_when_large_packets_are_lost(new_cluster):
 
 @hosts
 @pytest.mark.long
-def test_steps_aside_when_it_misses_its_own_hand_over(new_cluster):
+def test_fences_itself_when_it_misses_its_own_hand_over(new_cluster):
     """The new leaders of so many partitions do not fit into a small packet."""
     cluster = start(new_cluster, {})
     victim = cluster.nodes[2]
@@ -167,12 +167,12 @@ class SlowProvider(Provider):
 
 
 @pytest.mark.long
-def test_keeps_the_leader_when_logins_are_slow(new_cluster, tmp_path):
+def test_keeps_the_leader_when_authentication_is_slow(new_cluster, tmp_path):
     with closing(SlowProvider(tmp_path)) as provider:
         prefix = "listener.name.plaintext.oauthbearer"
         module = f"{PACKAGE}.OAuthBearerLoginModule"
         ca = certificates.CA(tmp_path / "ca")
-        logins = {
+        auth_settings = {
             **certificates.key_store(ca.issue("node", "IP:127.0.0.1,DNS:localhost")),
             **certificates.trust_store(ca),
             **provider.listener("PLAINTEXT"),
@@ -184,7 +184,7 @@ def test_keeps_the_leader_when_logins_are_slow(new_cluster, tmp_path):
             f"{prefix}.sasl.login.callback.handler.class": f"{PACKAGE}.OAuthBearerLoginCallbackHandler",
             "sasl.oauthbearer.token.endpoint.url": provider.token_url,
         }
-        cluster = new_cluster("3", overrides=QUICK | logins)
+        cluster = new_cluster("3", overrides=QUICK | auth_settings)
         tls = certificates.librdkafka(ca) | {"security.protocol": "SASL_SSL"}
         cluster.login = sasl.librdkafka("PLAIN", *CLIENT) | tls
         for node in cluster.nodes.values():

@@ -110,7 +110,7 @@ def test_shows_links_of_controllers_when_there_is_no_quorum(new_cluster):
 
 
 @pytest.mark.long
-def test_shows_the_view_of_a_broker_when_it_is_cut_off(new_cluster):
+def test_shows_the_view_of_a_broker_when_it_is_isolated(new_cluster):
     cluster = new_cluster("1+3", hosts="ipv4").start()
     writes.create(cluster, "t", [[4, 2, 3], [2, 3, 4]])
     cluster.network.isolate(4)

@@ -35,7 +35,7 @@ def write(node: Node, value: bytes, timeout_ms: int = 30_000) -> dict:
 
 
 @pytest.mark.long
-def test_commits_when_a_joining_follower_is_cut_off(new_cluster):
+def test_commits_when_a_joining_follower_is_isolated(new_cluster):
     cluster = new_cluster("1+2", hosts="ipv4", overrides=QUICK).start()
     writes.create(cluster, "t", [[2, 3]])
     leader = cluster.nodes[2]
@@ -49,15 +49,15 @@ def test_commits_when_a_joining_follower_is_cut_off(new_cluster):
 
 
 @pytest.mark.long
-def test_hands_over_when_logins_hang_at_the_leader(new_cluster):
+def test_hands_over_when_authentication_hangs_at_the_leader(new_cluster):
     user = ("node", "secret")
-    logins = {
+    auth_settings = {
         **sasl.listener("PLAINTEXT", user, dict([user]), ("PLAIN",)),
         "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT",
         "sasl.mechanism.inter.broker.protocol": "PLAIN",
         "min.insync.replicas": "2",
     }
-    cluster = new_cluster("1+3", hosts="ipv4", overrides=QUICK | logins)
+    cluster = new_cluster("1+3", hosts="ipv4", overrides=QUICK | auth_settings)
     cluster.login = sasl.librdkafka("PLAIN", *user)
     victim, *others = cluster.start().brokers
     cluster.network.drop_requests(victim.number, victim.port, SASL_AUTHENTICATE)
@@ -76,7 +76,7 @@ def test_goes_on_when_half_of_the_voters_vanish(new_cluster):
     assert write(cluster.nodes[1], b"alone")["ErrorCode"] == 0
 
 
-def test_consumer_leaves_its_follower_when_it_is_cut_off(new_cluster):
+def test_consumer_leaves_its_follower_when_it_is_isolated(new_cluster):
     selector = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
     cluster = new_cluster("1+2", hosts="ipv4", overrides=QUICK | selector)
     for node in cluster.brokers:

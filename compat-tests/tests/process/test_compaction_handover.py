@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from harness.clients.rdkafka import create_topic, producer, read_all, until_stable
-from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
+from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, record_fields, last_per_key, produce, record, start
 from harness.settings import PATIENCE
 from harness.waiting import until
 
@@ -37,7 +37,7 @@ def test_other_broker_continues_to_clean(new_broker, first, second):
     offset = cleaned_to(before, name)
     assert offset > 0
     after = start(successor(new_broker, before, second), name)
-    assert [facts(message) for message in read_all(after.bootstrap, name)] == cleaned
+    assert [record_fields(message) for message in read_all(after.bootstrap, name)] == cleaned
     produce(after.bootstrap, name, [record(number) for number in range(1500, 3000)])
     found = compacted(after, name)
     assert {key: record[3] for key, record in last_per_key(found).items()} == {
@@ -46,7 +46,7 @@ def test_other_broker_continues_to_clean(new_broker, first, second):
     assert until("the next checkpoint", lambda: cleaned_to(after, name) > offset)
     assert after.terminate() in (0, 143)
     start(before, name)
-    assert last_per_key([facts(message) for message in read_all(before.bootstrap, name)]) == last_per_key(found)
+    assert last_per_key([record_fields(message) for message in read_all(before.bootstrap, name)]) == last_per_key(found)
 
 
 @pytest.mark.parametrize("first, second", [("ottla", "kafka"), ("kafka", "ottla")])
@@ -71,7 +71,7 @@ def test_other_broker_completes_a_replacement(new_broker, first, second):
     shutil.rmtree(directory)
     old.rename(directory)
     after = start(successor(new_broker, before, second, cleans=False), name)
-    found = [facts(message) for message in read_all(after.bootstrap, name)]
+    found = [record_fields(message) for message in read_all(after.bootstrap, name)]
     assert last_per_key(found) == last_per_key(expected)
     assert len(found) < 1500, "the old segments must be gone"
     assert not list(directory.glob("*.swap"))

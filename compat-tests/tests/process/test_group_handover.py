@@ -96,21 +96,21 @@ def compact(broker, bystander: Group, topic: str, names: list[str]) -> None:
 
 def test_kafka_loads_groups_after_classic_use_on_ottla(new_broker):
     """Old members once came back after a compaction, and Kafka could not load the partition with all its groups.
-    Classic consumers use the `used` ids. The `damaged` ids have a classic record without tombstones, as Ottla 0.1
+    Classic consumers use the `used` ids. The `corrupted` ids have a classic record without tombstones, as Ottla 0.1
     wrote it."""
     broker = new_broker(ONE_PARTITION | BUSY | sessions(600_000), target="kafka").start()
     client = Client(broker)
     topic = client.create("topic")
     bystander, share = Group(client, "bystander"), Group(client, "share")
-    used, damaged = ({Group(client, f"{name}-{kind.TYPE}"): kind for kind in KINDS} for name in ("used", "damaged"))
-    for group, kind in (used | damaged).items():
+    used, corrupted = ({Group(client, f"{name}-{kind.TYPE}"): kind for kind in KINDS} for name in ("used", "damaged"))
+    for group, kind in (used | corrupted).items():
         assert kind(group, "old", [topic]).join().commit((topic, 0)) == 0
     sharing = {"GroupId": share.name, "MemberId": "old", "SubscribedTopicNames": [topic]}
     assert when_ready(lambda: client.ask("ShareGroupHeartbeat", 1, sharing))["ErrorCode"] == 0
     Classic(bystander, topic).join().leave()
     read = lambda: [record for record in group_log.read(broker, bystander.name) if record.type == CLASSIC]
     empty = until("the record of the empty group", lambda: (records := read())[1:] and records[-1])
-    for group in damaged:
+    for group in corrupted:
         group_log.write(broker, group.name, [empty])
 
     hand_over(broker, client, "ottla", sessions(1000))
@@ -123,7 +123,7 @@ def test_kafka_loads_groups_after_classic_use_on_ottla(new_broker):
         classic.leave()
 
     hand_over(broker, client, "kafka", sessions(600_000))
-    members = [kind(group, "new", [topic]).join() for group, kind in (used | damaged).items()]
+    members = [kind(group, "new", [topic]).join() for group, kind in (used | corrupted).items()]
     compact(broker, bystander, topic, [member.group.name for member in members])
     hand_over(broker, client, "kafka")
     assert (bystander.offsets(), share.type()) == ({(topic, 0): 7}, "share")

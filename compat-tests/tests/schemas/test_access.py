@@ -39,7 +39,7 @@ def as_user(cluster, user: str, password: str | None = None, node: int = 1) -> A
 
 
 def connect(cluster, user: str) -> Connection:
-    return Connection(Place(cluster.nodes[1].host, cluster.nodes[1].port, cluster.login_of(user)))
+    return Connection(Place(cluster.nodes[1].host, cluster.nodes[1].port, cluster.auth_of(user)))
 
 
 def allow_eve(cluster, operation: str, topic: str) -> None:
@@ -48,12 +48,12 @@ def allow_eve(cluster, operation: str, topic: str) -> None:
         assert client.ask("CreateAcls", 3, {"Creations": [rule]})["Results"][0]["ErrorCode"] == 0
 
 
-def test_serves_a_real_client_only_when_it_logs_in(cluster):
+def test_serves_a_real_client_only_when_it_authenticates(cluster):
     for number in cluster.nodes:
         api = as_user(cluster, "app", node=number)
         api.get("/subjects")
-        login = {"basic.auth.user.info": f"app:{USERS['app']}", "ssl.ca.location": str(cluster.ca.certificate)}
-        client = SchemaRegistryClient({"url": api.url} | login)
+        auth = {"basic.auth.user.info": f"app:{USERS['app']}", "ssl.ca.location": str(cluster.ca.certificate)}
+        client = SchemaRegistryClient({"url": api.url} | auth)
         assert client.register_schema(f"real{number}-value", Schema(record(f"Real{number}")["schema"], "AVRO"))
         until("the audit line", lambda: 'Asked by "User:app" at 127.0.0.1' in cluster.nodes[number].log)
     for headers in ({}, basic("app", "wrong"), {"Authorization": "Bearer wrong"}, {"Authorization": "?"}):
@@ -87,18 +87,18 @@ def test_needs_the_acl_of_the_manual_for_other_subjects(cluster, tmp_path):
     eve, subject = as_user(cluster, "eve"), "com.example.Buyer"
     status = lambda name: eve.answered("POST", f"/subjects/{name}/versions", record("Buyer")).status
     assert status(subject) == 403
-    login = sasl.java("PLAIN", "node", USERS["node"]).replace("SASL_PLAINTEXT", "SASL_SSL")
+    auth = sasl.java("PLAIN", "node", USERS["node"]).replace("SASL_PLAINTEXT", "SASL_SSL")
     trust = "".join(f"{key}={value}\n" for key, value in trust_store(cluster.ca).items())
-    (tmp_path / "admin.properties").write_text(login + trust)
-    (line,) = recipes.recipe("Logins and permissions", "schemas.md")
+    (tmp_path / "admin.properties").write_text(auth + trust)
+    (line,) = recipes.recipe("Authentication and permissions", "schemas.md")
     line = line.replace("kafka-acls.sh", "ottla kafka-acls").replace("User:ann", "User:eve")
     recipes.run(cluster, line.replace("admin.properties", str(tmp_path / "admin.properties")))
     until("the ACL on node 1", lambda: status(subject) == 200)
     assert status("org.example.Buyer") == 403
 
 
-def test_ends_a_login_when_its_scram_password_changes(cluster):
-    admin = rdkafka.admin(cluster.bootstrap, cluster.login_of("node"))
+def test_revokes_an_authentication_when_its_scram_password_changes(cluster):
+    admin = rdkafka.admin(cluster.bootstrap, cluster.auth_of("node"))
     sasl.add_scram(admin, "sam", "old", ("SCRAM-SHA-512",))
     old, new = as_user(cluster, "sam", "old"), as_user(cluster, "sam", "new")
     # Early logins would count as guesses.
@@ -137,9 +137,9 @@ def test_refuses_the_private_api_without_cluster_action(cluster):
 
 def test_refuses_the_private_api_to_clients_and_producers(tmp_path):
     node = sasl.SaslBroker(tmp_path)
-    login = sasl.librdkafka("PLAIN", node.user, node.password)
+    auth = sasl.librdkafka("PLAIN", node.user, node.password)
     try:
-        with Connection(node.start()) as peer, Connection(Place(node.host, node.secure.port, login)) as client:
+        with Connection(node.start()) as peer, Connection(Place(node.host, node.secure.port, auth)) as client:
             assert (private_error(peer), private_error(client)) == (NOT_LEADER, DENIED)
             assert private_error(peer, raw.build_batch([b"{}"], producer_id=7, epoch=0, sequence=0)) == INVALID_RECORD
     finally:

@@ -145,7 +145,7 @@ def test_names_the_cause_when_kafka_leads_the_topic(new_cluster):
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.root("network namespaces")
-def test_gives_no_id_twice_when_nodes_die_or_are_cut_off(new_cluster):
+def test_gives_no_id_twice_when_nodes_die_or_are_isolated(new_cluster):
     cluster = new_cluster("3", hosts="ipv4", overrides=QUICK | {"replica.lag.time.max.ms": "3000"})
     enable(*cluster.brokers)
     cluster.start()

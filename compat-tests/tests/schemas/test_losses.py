@@ -237,7 +237,7 @@ def test_continues_above_an_import_of_a_later_cluster(new_broker, tmp_path):
 
 
 @pytest.mark.long
-def test_continues_above_an_import_when_metadata_is_damaged(new_broker, tmp_path):
+def test_continues_above_an_import_when_metadata_is_corrupt(new_broker, tmp_path):
     store = tmp_path / "store"
     broker = start_with_one_backup(new_broker, tiering.properties(store))
     import_far(broker, "", FAR)

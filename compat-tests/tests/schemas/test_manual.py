@@ -24,10 +24,9 @@ def run(node, line: str) -> str:
     places = {
         "curl ": "curl --silent ",
         "ottla kafka-": f"{settings.OTTLA_BIN} kafka-",
-        "kafka-configs.sh": f"{settings.OTTLA_BIN} kafka-configs",
+        "ottla cluster": f"{settings.OTTLA_BIN} cluster",
         "localhost:8081": Api(node).address,
         "localhost:9092": node.bootstrap,
-        "HOST:9092": node.bootstrap,
         "localhost:9404": node.properties["ottla.http.address"],
     }
     for written, real in places.items():
@@ -48,7 +47,7 @@ def test_registers_only_the_compatible_versions(node):
 
 
 def test_prints_and_counts_the_reason_when_a_value_is_refused(node):
-    create, configure, produce, count = commands("Check records at the broker")
+    create, configure, produce, count = commands("Validate records on the broker")
     run(node, create)
     run(node, configure)
     assert "names no schema" in run(node, produce)
@@ -64,11 +63,11 @@ def test_keeps_id_and_version_when_a_schema_is_imported(node):
     assert api.register("next-value", record("Next")) == 101
 
 
-def test_begins_with_the_first_id_when_the_note_is_deleted(node):
+def test_begins_with_the_first_id_when_the_reservations_are_deleted(node):
     assert Api(node).register("old-value", record("Old")) == 1
     switch_off(node)
     admin = rdkafka.admin(node.bootstrap)
     admin.delete_topics([SCHEMAS])[SCHEMAS].result(settings.PATIENCE)
-    (delete_note,) = commands("Lost schemas")
-    run(node, delete_note)
+    (forget,) = commands("Lost schemas")
+    run(node, forget)
     assert switch_on(node).register("new-value", record("New")) == 1

@@ -6,7 +6,7 @@ import pytest
 
 from harness import settings
 from harness.clients import rdkafka
-from harness.clients.logins import Librdkafka, Login
+from harness.clients.auth import Librdkafka, Credentials
 from harness.nodes import sasl
 from harness.nodes.broker import STARTED
 from harness.waiting import until
@@ -29,7 +29,7 @@ def with_handler(directory, mechanism: str, name: str, **overrides: str):
 
 
 def client(broker, mechanism: str) -> Librdkafka:
-    return Librdkafka(broker.secure_bootstrap, Login(mechanism, broker.user, broker.password))
+    return Librdkafka(broker.secure_bootstrap, Credentials(mechanism, broker.user, broker.password))
 
 
 def test_refuses_start_when_a_handler_only_has_kafkas_name(tmp_path):

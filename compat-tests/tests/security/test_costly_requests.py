@@ -46,7 +46,7 @@ def test_quotes_a_part_when_a_topic_name_is_huge(broker):
             assert 100 * 500 < len(str(client.ask(*request))) < 200_000, request[0]
 
 
-def test_cuts_a_log_line_when_it_quotes_a_huge_name(new_broker):
+def test_truncates_a_log_line_when_it_quotes_a_huge_name(new_broker):
     broker = new_broker({"k" * 20_000: "1"}).start()
     new = {"TransactionalId": "x" * 20_000, "TransactionTimeoutMs": 9000, "ProducerId": -1, "ProducerEpoch": -1}
     with Connection(broker) as client:

@@ -38,9 +38,9 @@ def secured(tmp_path_factory):
 def run(secured, tools, tmp_path):
     """Runs a tool with a login, by default that of the broker's user."""
 
-    def run(main: str, *arguments: str, login: str | None = None):
+    def run(main: str, *arguments: str, auth: str | None = None):
         file = tmp_path / "client.properties"
-        file.write_text(login or sasl.java(SCRAM, secured.user, secured.password))
+        file.write_text(auth or sasl.java(SCRAM, secured.user, secured.password))
         return tools.run(
             main, "--bootstrap-server", secured.secure_bootstrap, "--command-config", str(file), *arguments
         )
@@ -66,15 +66,15 @@ def test_life_of_a_token(secured, run):
     assert hmac in described and "User:ben" in described
     assert identifier not in describe(run, "nobody")
 
-    login = sasl.java(SCRAM, identifier, hmac).replace(";", ' tokenauth="true";')
-    run(TOPICS, "--list", login=login).ok()
-    refused = run(TOKENS, "--create", "--max-life-time-period", "-1", login=login)
+    auth = sasl.java(SCRAM, identifier, hmac).replace(";", ' tokenauth="true";')
+    run(TOPICS, "--list", auth=auth).ok()
+    refused = run(TOKENS, "--create", "--max-life-time-period", "-1", auth=auth)
     assert refused.status == 1 and "Delegation Token requests are not allowed" in refused.out + refused.err
 
     renew, expire = ("--renew", "--renew-time-period", "-1"), ("--expire", "--expiry-time-period", "-1")
-    assert "Completed renew operation" in run(TOKENS, *renew, "--hmac", hmac, login=sasl.java(SCRAM, *BEN)).ok().out
+    assert "Completed renew operation" in run(TOKENS, *renew, "--hmac", hmac, auth=sasl.java(SCRAM, *BEN)).ok().out
     assert "Completed expire operation" in run(TOKENS, *expire, "--hmac", hmac).ok().out
-    until("the end of the token", lambda: run(TOPICS, "--list", login=login).status == 1)
+    until("the end of the token", lambda: run(TOPICS, "--list", auth=auth).status == 1)
     missing = run(TOKENS, *expire, "--hmac", hmac)
     assert missing.status == 1 and "Delegation Token is not found on server" in missing.out + missing.err
 
@@ -101,7 +101,7 @@ def test_tokens_of_others_need_permissions(secured, run):
         assert not administrator.ask("CreateAcls", 3, {"Creations": [rule]})["Results"][0]["ErrorCode"]
 
     first, _ = create(run)
-    listed = lambda identifier: identifier in describe(run, secured.user, login=ben)
+    listed = lambda identifier: identifier in describe(run, secured.user, auth=ben)
     assert not listed(first)
     allow("describe", "delegation-token", first)
     until("the first token", lambda: listed(first))
@@ -111,10 +111,10 @@ def test_tokens_of_others_need_permissions(secured, run):
     until("the second token", lambda: listed(second))
 
     other = ("--create", "--max-life-time-period", "-1", "--owner-principal", "User:cat")
-    refused = run(TOKENS, *other, login=ben)
+    refused = run(TOKENS, *other, auth=ben)
     assert refused.status == 1 and "Delegation Token authorization failed." in refused.out + refused.err
     allow("create-tokens", "user", "User:cat")
-    until("a token for another user", lambda: run(TOKENS, *other, login=ben).status == 0)
+    until("a token for another user", lambda: run(TOKENS, *other, auth=ben).status == 0)
 
 
 def test_disabled_without_a_secret(tmp_path, tools):

@@ -18,12 +18,12 @@ class Formatted(sasl.SaslBroker):
         ]
 
 
-def test_users_from_formatting_can_log_in(tmp_path):
+def test_users_from_formatting_can_authenticate(tmp_path):
     broker = Formatted(tmp_path).start()
     try:
         for mechanism in sasl.SCRAM:
-            login = sasl.librdkafka(mechanism, broker.user, broker.password)
-            client = AdminClient({"bootstrap.servers": broker.secure_bootstrap, **rdkafka.QUICK, **login})
+            auth = sasl.librdkafka(mechanism, broker.user, broker.password)
+            client = AdminClient({"bootstrap.servers": broker.secure_bootstrap, **rdkafka.QUICK, **auth})
             assert client.list_topics(timeout=settings.PATIENCE).brokers
             described = client.describe_user_scram_credentials([broker.user])[broker.user].result(settings.PATIENCE)
             assert sorted(info.mechanism.name for info in described.scram_credential_infos) == [

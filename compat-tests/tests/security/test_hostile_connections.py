@@ -94,7 +94,7 @@ def test_serves_clients_beside_slow_clients_inside_tls(attacked):
     check(attacked, slow_requests(attacked.tls, context))
 
 
-def damaged(dice: random.Random, data: bytes) -> bytes:
+def corrupted(dice: random.Random, data: bytes) -> bytes:
     """Changes, removes or adds bytes in half of all cases."""
     at = dice.randrange(len(data))
     other = [data[:at] + dice.randbytes(1) + data[at + 1 :], data[:at], data + dice.randbytes(at)]
@@ -104,7 +104,7 @@ def damaged(dice: random.Random, data: bytes) -> bytes:
 def before_authentication(dice: random.Random) -> bytes:
     """Returns a frame that a client may send before it has authenticated, or one that looks like it."""
     name = dice.choice(["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "GSSAPI", ""])
-    token = damaged(dice, dice.choice([b"\0eve\0wrong", b"n,,n=eve,r=abc", b"c=biws,r=abc,p=AAAA"]))
+    token = corrupted(dice, dice.choice([b"\0eve\0wrong", b"n,,n=eve,r=abc", b"c=biws,r=abc,p=AAAA"]))
     version = dice.randrange(4)
     data = dice.choice(
         [
@@ -115,7 +115,7 @@ def before_authentication(dice: random.Random) -> bytes:
             Request("SaslAuthenticate", 2, {"AuthBytes": token}).frame(),
         ]
     )
-    return frame(damaged(dice, data[4:]))
+    return frame(corrupted(dice, data[4:]))
 
 
 def test_random_frames_let_nobody_in(attacked):

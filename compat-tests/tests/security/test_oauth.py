@@ -12,7 +12,7 @@ from confluent_kafka.admin import AdminClient
 
 from harness import settings
 from harness.clients import rdkafka
-from harness.clients.logins import Librdkafka, Login
+from harness.clients.auth import Librdkafka, Credentials
 from harness.nodes import sasl
 from harness.nodes.identity import CLIENT, PACKAGE, Provider
 from harness.waiting import until
@@ -51,8 +51,8 @@ def test_unsigned_tokens(tmp_path, tools):
     broker = sasl.SaslBroker(tmp_path, sasl.listener("SASL", ("", ""), {}, ("OAUTHBEARER",)))
     broker.start()
     try:
-        login = BASE | {"bootstrap.servers": broker.secure_bootstrap, "enable.sasl.oauthbearer.unsecure.jwt": "true"}
-        admin = AdminClient(login | {"sasl.oauthbearer.config": "principal=ann"})
+        auth = BASE | {"bootstrap.servers": broker.secure_bootstrap, "enable.sasl.oauthbearer.unsecure.jwt": "true"}
+        admin = AdminClient(auth | {"sasl.oauthbearer.config": "principal=ann"})
         assert admin.list_topics(timeout=settings.PATIENCE).brokers
         file = tmp_path / "client.properties"
         file.write_text(f'{JAVA} unsecuredLoginStringClaim_sub="ann";\n')
@@ -65,15 +65,15 @@ def test_unsigned_tokens(tmp_path, tools):
     "claims", [{"aud": "other"}, {"iss": "other"}, {"exp": 1}], ids=["audience", "issuer", "expired"]
 )
 def test_wrong_tokens_are_refused(signed, provider, claims):
-    login = Login("OAUTHBEARER", secret=provider.token(**claims))
-    assert "invalid_token" in Librdkafka(signed.secure_bootstrap, login).refusal()
+    auth = Credentials("OAUTHBEARER", secret=provider.token(**claims))
+    assert "invalid_token" in Librdkafka(signed.secure_bootstrap, auth).refusal()
 
 
 def test_java_gets_token_from_the_provider(signed, provider, tools, tmp_path, monkeypatch):
     file = tmp_path / "client.properties"
     monkeypatch.setenv("KAFKA_OPTS", provider.allow())
-    login = f'{JAVA} clientId="{CLIENT[0]}" clientSecret="{CLIENT[1]}";\n{HANDLER}'
-    file.write_text(f"{login}sasl.oauthbearer.token.endpoint.url={provider.token_url}\n")
+    auth = f'{JAVA} clientId="{CLIENT[0]}" clientSecret="{CLIENT[1]}";\n{HANDLER}'
+    file.write_text(f"{auth}sasl.oauthbearer.token.endpoint.url={provider.token_url}\n")
     tools.alone(TOPICS, "--bootstrap-server", signed.secure_bootstrap, "--command-config", str(file), "--list").ok()
 
 
@@ -87,7 +87,7 @@ def test_new_keys_of_the_provider(signed, provider):
 
 @pytest.mark.long
 @pytest.mark.only("ottla", reason="Kafka does not start without the provider's keys")
-def test_accepts_logins_when_the_provider_returns(tmp_path):
+def test_authenticates_clients_when_the_provider_returns(tmp_path):
     with closing(Provider(tmp_path)) as provider, ExitStack() as stack:
         provider.is_down = True
         broker = sasl.SaslBroker(tmp_path / "broker", provider.listener("SASL"))
@@ -116,8 +116,8 @@ def test_own_tools(signed, provider, tmp_path):
         "--list",
     ]
     for secret, status in (CLIENT[1], 0), ("wrong", 1):
-        login = f'{JAVA} clientId="{CLIENT[0]}" clientSecret="{secret}";\n{HANDLER}'
-        file.write_text(f"{login}sasl.oauthbearer.token.endpoint.url={provider.token_url}\n")
+        auth = f'{JAVA} clientId="{CLIENT[0]}" clientSecret="{secret}";\n{HANDLER}'
+        file.write_text(f"{auth}sasl.oauthbearer.token.endpoint.url={provider.token_url}\n")
         done = subprocess.run(command, capture_output=True, text=True, timeout=settings.PATIENCE)
         assert done.returncode == status, done.stdout + done.stderr
     assert "invalid_client" in done.stdout + done.stderr

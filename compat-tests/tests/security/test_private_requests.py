@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.only("ottla", reason="the requests are Ottla's own"), 
 
 RAFT, ACT_AS, REPORT, NETWORK = range(30_000, 30_004)
 #: Ottla's tags in requests of nodes, and in requests of tools.
-NODE_TAG, STANDING_TAG, TOOL_TAG = 0x4F54, 0x4F60, 10_000
+NODE_TAG, CONNECTIVITY_TAG, TOOL_TAG = 0x4F54, 0x4F60, 10_000
 DENIED = 31
 ADMIN, FAR = b"\0\0\x05User\x06admin\0\0", b"192.0.2.7:1"
 RAFT_BODY = b"\1" + bytes(24) + b"\1\1\0"
@@ -170,7 +170,7 @@ def test_refuses_each_addition_when_a_client_lacks_the_acl(new_broker):
         assert ask_private(client, RAFT, RAFT_BODY) == DENIED
         assert ask_private(client, NETWORK, struct.pack(">ibqb", 2, 1, 0, 0)) == DENIED
         assert ask_private(client, REPORT, b"\xff" * 4 + b"\0\0") == DENIED
-        heartbeat = Request("BrokerHeartbeat", 1, {"BrokerId": 1, "_tags": {NODE_TAG: "", STANDING_TAG: ""}})
+        heartbeat = Request("BrokerHeartbeat", 1, {"BrokerId": 1, "_tags": {NODE_TAG: "", CONNECTIVITY_TAG: ""}})
         for request in (heartbeat, Request("AlterPartition", 3), envelope(creation("never"), "ANONYMOUS")):
             assert client.ask(*request)["ErrorCode"] == DENIED, request.api
         assert act_as_admin(client, key_on_disk(node)) is None

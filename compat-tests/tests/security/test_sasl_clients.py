@@ -14,7 +14,7 @@ import pytest
 from harness import settings
 from harness.clients import rdkafka
 from harness.clients.jvm import Jvm
-from harness.clients.logins import Java, Kafkajs, KafkaPython, Kcat, Librdkafka, Login, RealClient
+from harness.clients.auth import Java, Kafkajs, KafkaPython, Kcat, Librdkafka, Credentials, RealClient
 from harness.nodes import sasl
 from harness.nodes.acls import PROPERTIES
 from harness.nodes.certificates import CA, key_store
@@ -55,7 +55,7 @@ class Secured:
         stack.callback(lambda: broker.alive() and broker.kill())
         broker.start()
         sasl.add_scram(rdkafka.admin(broker.bootstrap), broker.user, broker.password)
-        self.logins = self._logins()
+        self.auth = self._create_credentials()
 
     def _configure(self) -> None:
         broker, user = self.broker, (self.broker.user, self.broker.password)
@@ -81,18 +81,18 @@ class Secured:
         )
         broker.write_config()
 
-    def _logins(self) -> dict[str, tuple[Login, Login]]:
+    def _create_credentials(self) -> dict[str, tuple[Credentials, Credentials]]:
         """Returns a right and a wrong login of each kind."""
         user, password = self.broker.user, self.broker.password
-        logins = {name: (Login(name, user, password), Login(name, user, "wrong")) for name in sasl.MECHANISMS}
+        auth = {name: (Credentials(name, user, password), Credentials(name, user, "wrong")) for name in sasl.MECHANISMS}
         # The wrong token has the right claims, and the signature of another token.
         token, other = self.provider.token(sub=user), self.provider.token(sub="eve")
         forged = f"{token.rpartition('.')[0]}.{other.rpartition('.')[2]}"
-        logins["OAUTHBEARER"] = Login("OAUTHBEARER", secret=token), Login("OAUTHBEARER", secret=forged)
+        auth["OAUTHBEARER"] = Credentials("OAUTHBEARER", secret=token), Credentials("OAUTHBEARER", secret=forged)
         # The wrong ticket comes from the same server, but is for another service.
         self.kdc.keytab("other/localhost")
-        logins["GSSAPI"] = Login("GSSAPI", user, kdc=self.kdc), Login("GSSAPI", user, kdc=self.kdc, service="other")
-        owner = Java(self.broker.secure_bootstrap, logins["PLAIN"][0], self.jvm)
+        auth["GSSAPI"] = Credentials("GSSAPI", user, kdc=self.kdc), Credentials("GSSAPI", user, kdc=self.kdc, service="other")
+        owner = Java(self.broker.secure_bootstrap, auth["PLAIN"][0], self.jvm)
         created = owner.run("DelegationTokenCommand", "--create", "--max-life-time-period", "-1").ok().out
         identifier, hmac = re.search(r"^(\S+)\s+(\S+==)\s+User:", created, re.MULTILINE).groups()
         # The broker learns the token after the users of SCRAM.
@@ -104,13 +104,13 @@ class Secured:
             ),
         )
         for name in sasl.SCRAM:
-            right = Login(name, identifier, hmac, delegated=True)
-            logins[f"token-{name}"] = right, replace(right, secret=base64.b64encode(bytes(64)).decode())
-        return logins
+            right = Credentials(name, identifier, hmac, delegated=True)
+            auth[f"token-{name}"] = right, replace(right, secret=base64.b64encode(bytes(64)).decode())
+        return auth
 
-    def client(self, kind: type[RealClient], protocol: str, login: Login) -> RealClient:
+    def client(self, kind: type[RealClient], protocol: str, credentials: Credentials) -> RealClient:
         """Returns a client of the listener with this protocol."""
-        return kind(self.addresses[protocol], replace(login, ca=self.ca if protocol == "SASL_SSL" else None), self.jvm)
+        return kind(self.addresses[protocol], replace(credentials, ca=self.ca if protocol == "SASL_SSL" else None), self.jvm)
 
 
 @pytest.fixture(scope="module")
@@ -132,14 +132,14 @@ def refusal(mechanism: str) -> str:
 @every_protocol
 @every_client
 def test_serves_client_with_right_credentials(secured, unique, way, kind, protocol):
-    right, _ = secured.logins[way]
+    right, _ = secured.auth[way]
     secured.client(kind, protocol, right).exchange(rdkafka.create_topic(secured.broker.bootstrap, unique("topic")))
 
 
 @every_protocol
 @every_client
 def test_refuses_client_with_wrong_credentials(secured, way, kind, protocol):
-    _, wrong = secured.logins[way]
+    _, wrong = secured.auth[way]
     # kafkajs ignores the refusal of an OAuth token. The broker then refuses its next request.
     ignores = (way, kind) == ("OAUTHBEARER", Kafkajs)
     reason = "during SASL authentication" if ignores else refusal(wrong.mechanism)
@@ -155,7 +155,7 @@ def test_refuses_client_with_wrong_credentials(secured, way, kind, protocol):
 @pytest.mark.parametrize("mechanism", sasl.SCRAM)
 def test_serves_scram_when_librdkafka_repeats_its_nonce(secured, unique, mechanism):
     """Debian 12's kcat has librdkafka 2.0.2. With a newer one, only the unit tests of the nonce cover this case."""
-    right, wrong = (secured.client(Kcat, "SASL_PLAINTEXT", login) for login in secured.logins[mechanism])
+    right, wrong = (secured.client(Kcat, "SASL_PLAINTEXT", credentials) for credentials in secured.auth[mechanism])
     right.exchange(rdkafka.create_topic(secured.broker.bootstrap, unique("topic")))
     assert refusal(mechanism) in wrong.refusal()
 
@@ -163,4 +163,4 @@ def test_serves_scram_when_librdkafka_repeats_its_nonce(secured, unique, mechani
 @every_protocol
 @pytest.mark.parametrize("mechanism", sasl.MECHANISMS)
 def test_refuses_unknown_user(secured, mechanism, protocol):
-    assert refusal(mechanism) in secured.client(Librdkafka, protocol, Login(mechanism, "eve", "wrong")).refusal()
+    assert refusal(mechanism) in secured.client(Librdkafka, protocol, Credentials(mechanism, "eve", "wrong")).refusal()

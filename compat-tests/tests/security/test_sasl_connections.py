@@ -92,7 +92,7 @@ def test_reads_password_as_latin_1_when_it_is_not_ascii(secured):
 
 
 @pytest.mark.only("ottla", reason="Kafka's open listeners keep their settings")
-def test_new_users_of_an_open_listener_can_log_in(secured):
+def test_new_users_of_an_open_listener_can_authenticate(secured):
     users = {secured.user: secured.password, "ben": "secret", "cleo": "new", "dora": LATIN_1}
     value = sasl.module("PLAIN", secured.user, secured.password, users)
     config = {"Name": "listener.name.sasl.plain.sasl.jaas.config", "Value": value, "ConfigOperation": 0}
@@ -100,12 +100,12 @@ def test_new_users_of_an_open_listener_can_log_in(secured):
     answer = Connection(secured).ask("IncrementalAlterConfigs", 1, {"Resources": [resource]})
     assert answer["Responses"][0]["ErrorCode"] == 0
 
-    def logs_in() -> bool:
+    def authenticates() -> bool:
         with Connection(secured.secure) as connection:
             handshake(connection)
             return authenticate(connection, b"\0cleo\0new")[0] == 0
 
-    until("the new user", logs_in)
+    until("the new user", authenticates)
 
 
 def test_long_tokens_close_the_connection(secured):
@@ -132,7 +132,7 @@ def test_other_requests_during_the_exchange(secured):
         assert connection.closed()
 
 
-def test_closes_when_a_request_interrupts_a_new_login(secured):
+def test_closes_when_a_request_interrupts_a_reauthentication(secured):
     """Kafka sends an error before it closes the connection (docs/differences.md)."""
     with Connection(secured.secure) as connection:
         handshake(connection)
@@ -176,7 +176,7 @@ def test_metrics_count_authentications(tmp_path, java):
                 found[name.removeprefix("kafka_server_socket_server_metrics_")] += value
         return {name: found[name] for name in expected}
 
-    def log_in(connection: Connection, tokens: list[bytes]) -> None:
+    def send_tokens(connection: Connection, tokens: list[bytes]) -> None:
         for text in tokens:
             handshake(connection)
             assert authenticate(connection, text)[0] == (0 if text == right else FAILED)
@@ -185,9 +185,9 @@ def test_metrics_count_authentications(tmp_path, java):
         monitored = Monitored(broker, java)
         for tokens in 4 * [[wrong]] + 2 * [[right, wrong], [right, right]]:
             with Connection(broker.secure) as connection:
-                log_in(connection, tokens)
+                send_tokens(connection, tokens)
         with Connection(broker.secure) as connection:
-            log_in(connection, [right, right])
+            send_tokens(connection, [right, right])
             until("the end of the session", lambda: metadata(connection) is None)
         until(f"the counts {expected}", lambda: counts() == expected)
     finally:

@@ -3,7 +3,7 @@
 import pytest
 
 from harness import tiering
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.nodes.mixed import KAFKA_OLD, RELEASE, version
 from harness.tiering import EARLIEST, LATEST, METADATA_TOPIC
 from harness.waiting import until
@@ -34,14 +34,14 @@ def test_starts_from_snapshot_or_else_from_trimmed_topic(new_broker, store):
 
     broker.terminate()
     tiering.check(broker.start(), topic, START, end)
-    assert rot.lines(broker, "INFO", "remote segments from snapshots")
-    assert not rot.lines(broker, "INFO", "from its start")
+    assert bit_rot.lines(broker, "INFO", "remote segments from snapshots")
+    assert not bit_rot.lines(broker, "INFO", "from its start")
 
     broker.terminate()
     snapshot = broker.data / SNAPSHOT
     snapshot.write_bytes(snapshot.read_bytes()[:-1])
     tiering.check(broker.start(), topic, START, end)
-    assert rot.lines(broker, "WARN", SNAPSHOT, "the checksum is wrong")
+    assert bit_rot.lines(broker, "WARN", SNAPSHOT, "the checksum is wrong")
 
 
 @pytest.mark.long
@@ -62,7 +62,7 @@ def test_drops_snapshot_when_topic_has_another_history(new_broker, store):
 
     tiering.check(broker.start(), new, 0, end)
     tiering.check(broker, old, START, END)
-    assert rot.lines(broker, "INFO", "differs from its snapshot")
+    assert bit_rot.lines(broker, "INFO", "differs from its snapshot")
 
 
 @pytest.mark.long

@@ -8,7 +8,7 @@ import pytest
 
 from harness import tiering
 from harness.checks import metrics
-from harness.disks import logs, rot
+from harness.disks import logs, bit_rot
 from harness.disks.client import error_in
 from harness.nodes import view
 from harness.ports import free_port
@@ -174,7 +174,7 @@ def test_keeps_local_segments_until_the_store_is_back(start, proxy, fault):
         tiering.fill(broker, tiering.create(broker, "orders"), 35)
         until("a failed copy", lambda: metric(broker, "remotecopyerrors_total"))
         until("the lag", lambda: metric(broker, "remotecopylagsegments") == 3)
-        until("a warning", lambda: rot.lines(broker, "WARN", "Uploading to the bucket has failed for orders-0"))
+        until("a warning", lambda: bit_rot.lines(broker, "WARN", "Uploading to the bucket has failed for orders-0"))
         assert [int(file.stem) for file in broker.segments("orders")] == [0, 10, 20, 30]
     tiering.until_remote(broker, "orders", 30)
     until("the end of the lag", lambda: metric(broker, "remotecopylagsegments") == 0)
@@ -231,7 +231,7 @@ def _overwrite_end(file: Path) -> None:
     file.write_bytes(file.read_bytes()[:-20] + b"\xff" * 20)
 
 
-DAMAGES = {
+CORRUPTIONS = {
     "missing": Path.unlink,
     "short": lambda file: file.write_bytes(file.read_bytes()[: file.stat().st_size // 2]),
     "overwritten": _overwrite_end,
@@ -241,15 +241,15 @@ DAMAGES = {
 def test_refuses_wrong_objects_until_they_are_put_back(new_broker, store):
     broker = new_broker(tiering.properties(store)).start()
     ends = ("log", "indexes", "rsm-manifest")
-    cases = {f"{name}.{end}": (damage, f".{end}") for name, damage in DAMAGES.items() for end in ends}
+    cases = {f"{name}.{end}": (corrupt, f".{end}") for name, corrupt in CORRUPTIONS.items() for end in ends}
     for topic in cases:
         tiering.fill(broker, tiering.create(broker, topic), 25)
     originals = {}
-    for topic, (damage, suffix) in cases.items():
+    for topic, (corrupt, suffix) in cases.items():
         tiering.until_remote(broker, topic, 20)
         first = next(file for file in tiering.objects(store, topic) if file.suffix == suffix)
         originals[first] = first.read_bytes()
-        damage(first)
+        corrupt(first)
 
     def is_refused(topic: str) -> bool:
         found = tiering.fetch(broker, topic, 0)
@@ -258,7 +258,7 @@ def test_refuses_wrong_objects_until_they_are_put_back(new_broker, store):
 
     for topic, file in zip(cases, originals):
         until(f"an error for {topic}", lambda: is_refused(topic))
-        assert len(rot.lines(broker, "ERROR", f"{topic}-0", file.name)) == 1, topic
+        assert len(bit_rot.lines(broker, "ERROR", f"{topic}-0", file.name)) == 1, topic
         assert tiering.fetch_batches(broker, topic, 10, 25)[0].base_offset == 10
     for file, data in originals.items():
         file.write_bytes(data)
@@ -266,10 +266,10 @@ def test_refuses_wrong_objects_until_they_are_put_back(new_broker, store):
         assert values(broker, topic, 25) == [tiering.value(at) for at in range(25)], topic
 
 
-def test_uploads_no_damaged_batch_of_a_local_segment(new_broker, store):
+def test_uploads_no_corrupt_batch_of_a_local_segment(new_broker, store):
     broker = new_broker(tiering.properties(store)).start()
     tiering.fill(broker, tiering.create(broker, "orders", {"remote.storage.enable": None}), 35)
-    rot.flip(broker.segments("orders")[1], tiering.BATCH_BYTES - 2)
+    bit_rot.flip(broker.segments("orders")[1], tiering.BATCH_BYTES - 2)
     tiering.configure(broker, "orders", {"remote.storage.enable": "true"})
     tiering.until_remote(broker, "orders", 10)
     until("a report of the damage", lambda: re.search(r"(ERROR|WARN) .*orders-0", broker.log))
@@ -305,13 +305,13 @@ def test_keeps_an_interrupted_copy_when_it_is_whole(start, new_broker, bucket, p
         until("a stored manifest", lambda: held and held[0] in proxy.answered)
         live.kill()
     # The drill knows only the copy that the live cluster has not finished.
-    drill = new_broker(tiering.QUICK | BACKUPS | s3.properties(proxy.endpoint, prefix))
-    restore(drill, "--test")
+    restore_test = new_broker(tiering.QUICK | BACKUPS | s3.properties(proxy.endpoint, prefix))
+    restore(restore_test, "--test")
 
     tiering.until_remote(live.start(), "orders", 30)
     until("a decision", lambda: re.search("interrupted upload of offsets 0 to 9|Deleted the remote segment", live.log))
     assert held[0].name in bucket.names(f"{prefix}/")
-    tiering.check(drill.start(), "orders", 0, 10)
+    tiering.check(restore_test.start(), "orders", 0, 10)
     tiering.check(live, "orders", 0, 35)
     tiering.configure(live, "orders", {"retention.ms": "1"})
     until("the expiry of both copies", lambda: not bucket.names(f"{prefix}/orders-"))

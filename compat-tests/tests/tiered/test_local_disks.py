@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from harness import tiering
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.disk import NoDisks
 from harness.disks.watched import HANGS, IS_FULL, WatchedMachines
 from harness.nodes import log_dirs
@@ -67,7 +67,7 @@ def test_keeps_objects_when_hung_replica_misses_switch(machines, store):
     tiering.fill(victim, topic, 35)
     with disk.frozen(), Connection(victim) as stuck:
         stuck.send(requests.produce(8, topic, build_batch([b"never acknowledged"])))
-        until("a line about the hung disk", lambda: rot.lines(victim, HANGS))
+        until("a line about the hung disk", lambda: bit_rot.lines(victim, HANGS))
         tiering.until_served(other, topic)
         tiering.configure(other, topic, {"remote.storage.enable": "true"})
         tiering.until_remote(other, topic, 30)

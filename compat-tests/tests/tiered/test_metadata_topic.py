@@ -4,7 +4,7 @@ import pytest
 
 from harness import tiering
 from harness.checks import metrics
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.nodes.mixed import rearrange
 from harness.ports import free_port
 from harness.tiering import METADATA_TOPIC
@@ -25,7 +25,7 @@ def test_goes_on_when_metadata_has_unusable_records(new_broker, store):
     with Connection(broker, client_id="__admin_client") as connection:
         written = connection.ask(*requests.produce(8, METADATA_TOPIC, build_batch(values)))
     assert requests.only_partition(written, METADATA_TOPIC)["ErrorCode"] == 0
-    until("a warning", lambda: rot.lines(broker, "WARN", "Skipping unusable records"))
+    until("a warning", lambda: bit_rot.lines(broker, "WARN", "Skipping unusable records"))
     broker.terminate()
     tiering.fill(broker.start(), topic, 20)
     tiering.until_remote(broker, topic, 50)
@@ -44,7 +44,7 @@ def test_uses_the_listener_of_the_metadata_manager(new_cluster, store):
     cluster.start()
     assert tiering.try_create(first, METADATA_TOPIC, {"retention.ms": "-1"})["ErrorCode"] == 0
     tiering.fill(second, tiering.create(second, "orders", replicas=[[2]]), 35)
-    until("a warning", lambda: rot.lines(second, "WARN", "broker 1 has no listener TIERING"))
+    until("a warning", lambda: bit_rot.lines(second, "WARN", "broker 1 has no listener TIERING"))
     assert tiering.segments(store, "orders") == []
     unready = lambda: metrics.of(second)[metrics.sample("ottla_remote_unready_partitions")]
     until("a waiting replica", lambda: unready() == 1)

@@ -9,7 +9,7 @@ import pytest
 
 from harness import owners, restores, tiering
 from harness.clients import rdkafka
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.client import error_in
 from harness.nodes import compaction
 from harness.nodes.broker import Broker
@@ -107,12 +107,12 @@ def test_broker_neither_replaces_nor_hides_newer_objects(node, store, pattern):
 def test_old_generation_stays_only_when_it_is_newer(node, store):
     assert node.terminate() == 0
     present = max(tiering.matching(store, "ottla-backup/*/valid-1.*"))
-    damaged, newer = (present.with_name(f"valid-1.0.{at}") for at in (1, 2))
-    for path in (damaged, newer):
+    corrupted, newer = (present.with_name(f"valid-1.0.{at}") for at in (1, 2))
+    for path in (corrupted, newer):
         path.write_bytes(present.read_bytes())
     refusal = make_newer(store, newer)
     node.start()
-    until("the deletion of old generations", lambda: not present.exists() and not damaged.exists())
+    until("the deletion of old generations", lambda: not present.exists() and not corrupted.exists())
     until("the refusal", lambda: refusal in node.log)
     assert newer.exists()
 
@@ -124,7 +124,7 @@ def test_purges_topic_only_when_no_description_is_newer(node, store):
     before = {path: path.read_bytes() for path in [description, *tiering.objects(store, "orders")]}
     with Connection(node) as connection:
         assert error_in(connection.ask("DeleteTopics", 3, {"TopicNames": ["orders"], "TimeoutMs": 30_000})) == 0
-    until("the refusal", lambda: rot.lines(node, "stay in the bucket", refusal))
+    until("the refusal", lambda: bit_rot.lines(node, "stay in the bucket", refusal))
     tiering.let_tasks_run(node, "other")
     assert {path: path.read_bytes() for path in before} == before
     description.write_bytes(intact)
@@ -144,7 +144,7 @@ def test_repairs_lost_log_only_when_no_object_is_newer(node, store, topic, patte
     refusal = make_newer(store, path)
     before = contents(path.parent)
     node.start()
-    until("the refusal", lambda: rot.lines(node, f"{topic}-0 serves no client", refusal))
+    until("the refusal", lambda: bit_rot.lines(node, f"{topic}-0 serves no client", refusal))
     assert tiering.offset(node, topic, tiering.LATEST) is None
     assert contents(path.parent) == before
     # The repair would take a half-written object for damage.
@@ -167,5 +167,5 @@ def test_replaced_series_stays_only_when_it_is_newer(node, store):
     tiering.fill(node.start(), "table", 5, key=b"key")
     until("the deletion of series 1", lambda: not list(store.glob("ottla-logs/*/0/1.1.*")))
     restores.until_compacted_backed_up(node)
-    assert any(rot.lines(node, "Old chunks", refusal) for refusal in refusals)
+    assert any(bit_rot.lines(node, "Old chunks", refusal) for refusal in refusals)
     assert {path: path.read_bytes() for path in chunks} == before

@@ -9,7 +9,7 @@ import pytest
 
 from harness import settings, tiering
 from harness.clients import rdkafka
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.client import error_in
 from harness.nodes import view
 from harness.nodes.mixed import rearrange
@@ -63,7 +63,7 @@ def put_old_disk_back(node) -> None:
 def check_waits(leader, topic: str) -> None:
     """Checks that the leader warns, and does not serve the topic."""
     is_served = lambda: tiering.offset(leader, topic, LATEST) is not None
-    until("a decision", lambda: is_served() or rot.lines(leader, "WARN", f"{topic}-0 serves no client"))
+    until("a decision", lambda: is_served() or bit_rot.lines(leader, "WARN", f"{topic}-0 serves no client"))
     assert not is_served()
 
 
@@ -107,7 +107,7 @@ def go_back_before_tiering(node) -> None:
 def test_continues_when_disk_is_from_before_the_tiering(node):
     go_back_before_tiering(node)
     check_waits(node.start(), "late")
-    assert rot.lines(node, "WARN", "Set remote.storage.enable=true on the topic")
+    assert bit_rot.lines(node, "WARN", "Set remote.storage.enable=true on the topic")
     assert tiering.fill(node, "local", 5) == 10
     tiering.configure(node, "late", TIERED)
     assert tiering.fill(node, "late", 5) == 35
@@ -147,7 +147,7 @@ def test_starts_untiered_topic_when_the_store_is_silent(new_broker):
         tiering.fill(node, tiering.create(node, "local", {"remote.storage.enable": None}), 5)
         node.kill()
         assert tiering.fill(node.start(), "local", 5) == 10
-        assert rot.lines(node, "WARN", "Untiered topics start without a check")
+        assert bit_rot.lines(node, "WARN", "Untiered topics start without a check")
 
 
 def test_stores_batch_when_producer_id_is_handed_out_again(node):
@@ -211,7 +211,7 @@ def test_holds_deletions_when_old_metadata_log_has_grown(start, store):
     tiering.check(broker, "orders", 0, 30)
 
 
-def test_refills_compacted_log_when_disk_is_old(node):
+def test_restores_compacted_log_when_disk_is_old(node):
     """The backup starts within a batch, and ends with an aborted transaction."""
     history = tiering.History(node, rdkafka.create_topic(node.bootstrap, "state"))
     tiering.configure(node, "state", COMPACT)
@@ -229,11 +229,11 @@ def test_refills_compacted_log_when_disk_is_old(node):
     node.kill()
     tiering.until_served(node.start(), "state")
     assert tiering.consume(node, "state") == [(at, tiering.value(at)) for at in (*range(7, 15), *range(21, 26))]
-    assert len(rot.lines(node, "WARN", "state-0 was behind the bucket")) == 1
+    assert len(bit_rot.lines(node, "WARN", "state-0 was behind the bucket")) == 1
 
 
 @pytest.mark.long
-def test_refills_compacted_log_when_all_replicas_are_new(start):
+def test_restores_compacted_log_when_all_replicas_are_new(start):
     cluster = start(2)
     first, second = cluster.brokers
     config = COMPACT | {"unclean.leader.election.enable": "true"}

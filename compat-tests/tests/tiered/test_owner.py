@@ -7,7 +7,7 @@ import signal
 import pytest
 
 from harness import tiering
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.client import error_in
 from harness.nodes import view
 from harness.owners import claim, raise_retention, start_with_old_metadata
@@ -50,24 +50,24 @@ def delete_topic(broker, topic: str) -> None:
 
 
 def until_warning(broker, *words: str) -> None:
-    until(f"a warning with {words}", lambda: rot.lines(broker, "WARN", *words))
+    until(f"a warning with {words}", lambda: bit_rot.lines(broker, "WARN", *words))
 
 
-def test_allows_only_a_drill_when_the_owner_runs(live, make, store):
-    drill = make()
-    assert "broker 1 is still running" in refusal(drill) and not drill.data.exists()
-    restore(drill, "--dry-run")
-    assert "Cluster ottla-rtest-" in restore(drill, "--test")
+def test_allows_only_a_restore_test_when_the_owner_runs(live, make, store):
+    restore_test = make()
+    assert "broker 1 is still running" in refusal(restore_test) and not restore_test.data.exists()
+    restore(restore_test, "--dry-run")
+    assert "Cluster ottla-rtest-" in restore(restore_test, "--test")
     assert claims(store) == ["claim-1"]
 
     # The drill does not even take a bucket that has no owner.
     live.terminate()
     shutil.rmtree(store / "ottla-owner")
     before = contents(store)
-    tiering.check(drill.start(), "orders", 0, tiering.fill(drill, "orders", 25))
-    assert "restore test cannot own" in claim(drill).stderr
-    delete_topic(drill, "orders")
-    tiering.check(drill, "own", 0, tiering.fill(drill, tiering.create(drill, "own"), 35))
+    tiering.check(restore_test.start(), "orders", 0, tiering.fill(restore_test, "orders", 25))
+    assert "restore test cannot own" in claim(restore_test).stderr
+    delete_topic(restore_test, "orders")
+    tiering.check(restore_test, "own", 0, tiering.fill(restore_test, tiering.create(restore_test, "own"), 35))
     assert contents(store) == before
     tiering.let_tasks_run(live.start(), "orders")
     tiering.check(live, "orders", 0, 35)

@@ -7,7 +7,7 @@ import pytest
 from harness import tiering
 from harness.checks import metrics
 from harness.clients.rdkafka import create_topic
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.ports import free_port
 from harness.tiering import EARLIEST, LAST_TIERED, LATEST, METADATA_TOPIC
 from harness.waiting import until
@@ -66,7 +66,7 @@ def test_continues_after_bucket_when_disk_is_new(new_cluster, store):
     broker.kill()
     shutil.rmtree(broker.data)
     check_continues(broker.start(), topic, 0, 30)
-    assert rot.lines(broker, "WARN", "orders-0 was behind the bucket")
+    assert bit_rot.lines(broker, "WARN", "orders-0 was behind the bucket")
 
 
 @pytest.mark.parametrize("stop", ["terminate", pytest.param("kill", marks=pytest.mark.long)])
@@ -190,7 +190,7 @@ def test_serves_nothing_when_log_is_lost_and_store_is_down(start, store):
     lose(broker, topic)
     with tiering.outage(store):
         broker.start()
-        until("a warning", lambda: rot.lines(broker, "WARN", "orders-0 serves no client"))
+        until("a warning", lambda: bit_rot.lines(broker, "WARN", "orders-0 serves no client"))
         until_metric(broker, "pending_leaders", 1)
         assert tiering.append(broker, topic, build_batch([b"early"]))["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
         assert tiering.fetch(broker, topic, 20)["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
@@ -200,17 +200,17 @@ def test_serves_nothing_when_log_is_lost_and_store_is_down(start, store):
 
 @pytest.mark.long
 @pytest.mark.parametrize("suffix", [".rsm-manifest", ".indexes"])
-def test_serves_nothing_when_last_segment_is_damaged(start, store, suffix):
+def test_serves_nothing_when_last_segment_is_corrupt(start, store, suffix):
     broker = start()
     topic = tiering.offloaded(broker, "orders")
     lose(broker, topic, METADATA_TOPIC)
-    damaged = object_of(store, topic, 20, suffix)
-    intact = damaged.read_bytes()
-    damaged.write_bytes(bytes(len(intact)))
+    corrupted = object_of(store, topic, 20, suffix)
+    intact = corrupted.read_bytes()
+    corrupted.write_bytes(bytes(len(intact)))
     broker.start()
-    until("a warning", lambda: rot.lines(broker, "WARN", "orders-0 serves no client", damaged.stem))
+    until("a warning", lambda: bit_rot.lines(broker, "WARN", "orders-0 serves no client", corrupted.stem))
     assert tiering.offset(broker, topic, LATEST) is None
-    damaged.write_bytes(intact)
+    corrupted.write_bytes(intact)
     check_continues(broker, topic, 0, 30)
 
 
@@ -222,7 +222,7 @@ def test_leads_without_store_when_topic_is_new_or_allows_it(start, store):
     broker.terminate()
     with tiering.outage(store):
         tiering.create(broker.start(), "new")
-        until("the remedy", lambda: rot.lines(broker, "WARN", "serves no client", "unclean.leader.election.enable"))
+        until("the remedy", lambda: bit_rot.lines(broker, "WARN", "serves no client", "unclean.leader.election.enable"))
         for topic in ("orders", "empty"):
             tiering.configure(broker, topic, {"unclean.leader.election.enable": "true"})
         assert [tiering.fill(broker, topic, 5) for topic in ("orders", "empty", "new")] == [40, 5, 5]
@@ -237,7 +237,7 @@ def test_waits_for_store_when_killed_with_an_intact_log(start, store):
     broker.kill()
     with tiering.outage(store):
         broker.start()
-        until("a warning", lambda: rot.lines(broker, "WARN", "orders-0 serves no client"))
+        until("a warning", lambda: bit_rot.lines(broker, "WARN", "orders-0 serves no client"))
         assert tiering.append(broker, topic, build_batch([b"early"]))["ErrorCode"] == NOT_LEADER_OR_FOLLOWER
         assert tiering.fill(broker, "local", 5) == 5
     tiering.until_served(broker, topic)
@@ -268,7 +268,7 @@ def test_reports_gap_when_catalog_and_manifest_are_lost(start, store, tmp_path):
     saved = manifest.rename(tmp_path / "saved")
     until_metric(broker.start(), "missing_segments", 1)
     tiering.let_tasks_run(broker, topic)
-    assert len(rot.lines(broker, "ERROR", "orders-0", "delete the records before offset 20")) == 1
+    assert len(bit_rot.lines(broker, "ERROR", "orders-0", "delete the records before offset 20")) == 1
     assert tiering.offset(broker, topic, EARLIEST) == 0
     saved.rename(manifest)
     until_metric(broker, "missing_segments", 0)
@@ -285,7 +285,7 @@ def test_copies_again_or_alerts_when_objects_vanish(start, store):
     for base in (10, 30):
         object_of(store, topic, base, ".log").unlink()
     until_metric(broker, "missing_segments", 1)
-    assert rot.lines(broker, "ERROR", "lacks the offsets 10 to 19 of orders-0")
+    assert bit_rot.lines(broker, "ERROR", "lacks the offsets 10 to 19 of orders-0")
     tiering.until_segments(store, topic, [0, 20, 30, 40])
     tiering.configure(broker, topic, {"local.retention.bytes": "1"})
     tiering.until_remote(broker, topic, 50)
@@ -332,15 +332,15 @@ def test_copies_again_when_the_copy_takes_several_timeouts(start, store):
 
 def test_repairs_corrupt_local_batches_from_the_bucket(start, store):
     """The only replica has all segments on its disk. The bucket has the closed ones, but not the active one."""
-    broker = start(rot.NO_SCRUB)
+    broker = start(bit_rot.NO_SCRUB)
     topic = tiering.create(broker, "rotten", {"local.retention.bytes": None})
     tiering.fill(broker, topic, 35)
     tiering.until_offset(broker, topic, LAST_TIERED, 29)
     assert broker.terminate() == 0
     segments = broker.segments(topic)
     originals = [path.read_bytes() for path in segments]
-    rot.spots(segments[0])[1].flip("value")
-    rot.spots(segments[2])[0].flip("length")
+    bit_rot.spots(segments[0])[1].flip("value")
+    bit_rot.spots(segments[2])[0].flip("length")
     tiering.until_served(broker.start(), topic)
     with tiering.outage(store):
         until("the failed read", lambda: tiering.fetch(broker, topic, 5)["ErrorCode"] == KAFKA_STORAGE_ERROR)

@@ -193,7 +193,7 @@ def test_starts_over_when_the_restore_was_killed(node):
     tiering.check(node.start(), "orders", 0, 30)
 
 
-def test_names_damage_and_needs_consent(node, store):
+def test_names_corruption_and_needs_consent(node, store):
     tiering.offloaded(node.start(), "orders")
     tiering.offloaded(node, "short")
     lose(node)

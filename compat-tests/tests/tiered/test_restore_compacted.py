@@ -9,7 +9,7 @@ from confluent_kafka import TopicPartition
 from harness import restores, tiering
 from harness.clients import rdkafka
 from harness.clients.applications import FileSource, WordCount
-from harness.disks import consent, rot
+from harness.disks import consent, bit_rot
 from harness.disks.client import error_in
 from harness.nodes import compaction, view
 from harness.nodes.broker import Broker
@@ -57,7 +57,7 @@ def series(store: Path) -> dict[int, list[Path]]:
 
 def table(broker, topic: str) -> dict[bytes, tuple]:
     """Returns the last record of each key that is not deleted."""
-    records = [compaction.facts(message) for message in rdkafka.read_all(broker.bootstrap, topic)]
+    records = [compaction.record_fields(message) for message in rdkafka.read_all(broker.bootstrap, topic)]
     return {key: record for key, record in compaction.last_per_key(records).items() if record[3] is not None}
 
 
@@ -108,19 +108,19 @@ def test_restores_only_committed_records(node):
 
 
 @pytest.mark.long
-def test_copies_again_and_falls_back_after_damage(node, store):
+def test_copies_again_and_falls_back_after_corruption(node, store):
     topic = rdkafka.create_topic(node.bootstrap, "state", config=COMPACT)
     add(node, topic, 10)
     originals = {path: path.read_bytes() for path in series(store)[0]}
     for path in originals:
-        rot.flip(path, 0)
+        bit_rot.flip(path, 0)
     until("a second copy", lambda: 1 in series(store))
     assert metric(node, "ottla_backup_compacted_errors_total") == 1 and "its checksum is wrong" in node.log
     add(node, topic, 5)
     lose(node)
 
     first, added = series(store)[1]
-    rot.flip(first, 0)
+    bit_rot.flip(first, 0)
     assert "no intact backup of offsets 0 to 14" in refusal(node)
     for path, data in originals.items():
         path.write_bytes(data)

@@ -205,7 +205,7 @@ def test_drops_source_offsets_when_their_output_is_lost(node):
 
 
 @pytest.mark.long
-def test_takes_older_offsets_when_the_newest_are_damaged(node, store):
+def test_takes_older_offsets_when_the_newest_are_corrupt(node, store):
     commit(node, "app", 10)
     until_backed_up(node)
     commit(node, "app", 20)

@@ -55,7 +55,7 @@ def generations(store, part: str) -> list:
     return sorted(files, key=lambda file: [int(number) for number in file.name.split(".")[1:]])
 
 
-def damage(file) -> None:
+def corrupt(file) -> None:
     data = bytearray(file.read_bytes())
     data[len(data) // 2] ^= 1
     file.write_bytes(data)
@@ -103,12 +103,12 @@ def test_refuses_when_the_new_file_is_more_open(node):
     assert "ACCEPTED:  listener CLIENTS" in restore(node, "--accept-settings", "--dry-run")
 
 
-def test_heals_and_falls_back_when_backup_is_damaged(node, store):
+def test_heals_and_falls_back_when_backup_is_corrupt(node, store):
     tiering.offloaded(node.start(), "orders")
     until_backed_up(node)
-    damage(damaged := generations(store, "metadata")[-1])
-    until("a new object", lambda: generations(store, "metadata")[-1] != damaged)
-    assert metric(node, "ottla_backup_corrupt_objects_total") == 1 and damaged.name in node.log
+    corrupt(corrupted := generations(store, "metadata")[-1])
+    until("a new object", lambda: generations(store, "metadata")[-1] != corrupted)
+    assert metric(node, "ottla_backup_corrupt_objects_total") == 1 and corrupted.name in node.log
     for topic in ("first", "second", "third"):
         rdkafka.create_topic(node.bootstrap, topic)
         until_backed_up(node)
@@ -117,12 +117,12 @@ def test_heals_and_falls_back_when_backup_is_damaged(node, store):
 
     newest = [generations(store, part)[-1] for part in ("metadata", "metadata-copy")]
     for file in newest:
-        damage(file)
+        corrupt(file)
         assert "first, second, third" in restore(node, "--dry-run")
         # The second flip of the bit mends the object.
-        damage(file)
+        corrupt(file)
     for file in newest:
-        damage(file)
+        corrupt(file)
     assert newest[0].name in refusal(node, "--dry-run")
     assert "first, second\n" in restore(node, "--accept-corruption")
     tiering.check(node.start(), "orders", 0, 30)

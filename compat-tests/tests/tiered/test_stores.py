@@ -12,6 +12,7 @@ from harness.nodes import view
 from harness.nodes.certificates import CA
 from harness.nodes.retention import BUSY
 from harness.ports import free_port
+from harness.recipes import code_blocks, recipe
 from harness.stores import s3
 from harness.stores.azure import ACCOUNT, KEY, Azure
 from harness.stores.proxy import Fault
@@ -173,11 +174,11 @@ def test_shows_no_secret_when_the_store_refuses_it(new_broker, proxy, unique):
 
 
 def test_reads_from_the_store_when_guide_is_followed(new_broker, store):
-    guide = (settings.CHECKOUT / "docs/tiered-storage.md").read_text().partition("## Try it")[2].partition("\n## ")[0]
-    guide = guide.replace("/tmp/bucket", str(store))
-    [setting] = re.findall(r"^    (ottla\.\S+)=(\S+)$", guide, re.MULTILINE)
+    guide = "Try it", "tiered-storage.md"
+    properties = "".join(code_blocks(*guide, "properties")).replace("/tmp/bucket", str(store))
+    [setting] = re.findall(r"^(ottla\.\S+)=(\S+)$", properties, re.MULTILINE)
     broker = new_broker(BUSY | dict([setting])).start()
-    create, produce, files, local_start, read = re.findall(r"^    ((?:ottla|seq|find) .*)$", guide, re.MULTILINE)
+    create, produce, files, local_start, read = (line.replace("/tmp/bucket", str(store)) for line in recipe(*guide))
 
     def run(line: str) -> str:
         script = f'ottla() {{ "$0" "$@"; }}; {line}'.replace("localhost:9092", broker.bootstrap)

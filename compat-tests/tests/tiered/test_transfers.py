@@ -137,7 +137,7 @@ def test_assigns_share_partitions_after_their_backup(configured, proxy):
 
 
 @pytest.mark.parametrize("checks_md5", [True, pytest.param(False, marks=pytest.mark.long)], ids=["md5", "no-md5"])
-def test_keeps_no_upload_that_arrives_damaged(configured, proxy, checks_md5):
+def test_keeps_no_upload_that_arrives_corrupt(configured, proxy, checks_md5):
     kinds = {("log", ""), ("log", "2"), ("indexes", ""), ("rsm-manifest", "")}
 
     def is_first_of_its_kind(request: Request) -> bool:

@@ -9,7 +9,7 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 from harness import settings
-from harness.clients.logins import Java, Kafkajs, KafkaPython, Librdkafka, Login
+from harness.clients.auth import Java, Kafkajs, KafkaPython, Librdkafka, Credentials
 from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
 from harness.nodes.certificates import CA, key_store, librdkafka, trust_store
 from harness.ports import free_port
@@ -140,18 +140,18 @@ def test_kafka_python(secure, unique, listener):
 
 @pytest.mark.parametrize("listener", ["SSL", "MUTUAL"])
 def test_kafkajs(secure, unique, listener):
-    login = Login(ca=secure.ca, certificate=secure.client)
-    Kafkajs(secure.at(listener), login).exchange(topic(secure, unique))
+    credentials = Credentials(ca=secure.ca, certificate=secure.client)
+    Kafkajs(secure.at(listener), credentials).exchange(topic(secure, unique))
 
 
 @pytest.mark.parametrize("case", ["missing", "stranger", "expired"])
 @pytest.mark.parametrize("kind", [Librdkafka, Java, KafkaPython, Kafkajs])
 def test_refuses_client_certificate(secure, tools, kind, case):
     """A client gets an alert or only a closed connection, so the reason comes from the broker's log."""
-    login = Login(ca=secure.ca, certificate=secure.refused[case])
+    credentials = Credentials(ca=secure.ca, certificate=secure.refused[case])
     failures = lambda: secure.broker.log.count("(SSL handshake failed)")
     before = failures()
-    assert kind(secure.at("MUTUAL"), login, tools).refusal()
+    assert kind(secure.at("MUTUAL"), credentials, tools).refusal()
     until("the refusal in the log", lambda: failures() > before)
 
 
@@ -164,7 +164,7 @@ def test_refuses_client_certificate(secure, tools, kind, case):
     ],
 )
 def test_client_refuses_broker(secure, listener, ca, reason):
-    assert reason in Librdkafka(secure.at(listener), Login(ca=getattr(secure, ca))).refusal()
+    assert reason in Librdkafka(secure.at(listener), Credentials(ca=getattr(secure, ca))).refusal()
 
 
 def test_speaks_only_enabled_protocols(secure):

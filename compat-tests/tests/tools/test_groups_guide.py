@@ -17,7 +17,7 @@ GUIDE = settings.CHECKOUT / "docs/groups.md"
 
 def test_shows_two_consumers_when_guide_is_followed(new_broker):
     broker = new_broker(ONE_PARTITION).start()
-    lines = re.findall(r"^    ottla (\S+) --bootstrap-server localhost:9092 (.*)$", GUIDE.read_text(), re.MULTILINE)
+    lines = re.findall(r"^ *ottla (\S+) --bootstrap-server localhost:9092 (.*)$", GUIDE.read_text(), re.MULTILINE)
     create, consume, listing, describe, alter = [(name, broker.bootstrap, *shlex.split(rest)) for name, rest in lines]
 
     def run(command: tuple) -> str:

@@ -13,6 +13,7 @@ pytestmark = pytest.mark.only("ottla", reason="the manual is Ottla's")
 EXCEPTIONS = {
     ("start.md", "kafka-server-start"): "the table of Kafka's commands, beside their replacements",
     ("README.md", "kafka-python"): "a client library that the tests use",
+    ("quickstart.md", "kafka-clients"): "the Java client's artifact",
     ("containers.md", "kafka-server-start"): "a script of the image",
     ("containers.md", "kafka-ready"): "a command of the image's cub",
     ("containers.md", "kafka-0"): "a host name",

@@ -7,22 +7,25 @@ import sys
 
 import pytest
 
-from harness import settings
+from harness import recipes, settings
 from harness.clients.rdkafka import values
 from harness.waiting import until
 from harness.wire.group_log import ONE_PARTITION
 
-GUIDE = settings.CHECKOUT / "docs/queues.md"
+PAGE = "queues.md"
+SECTIONS = ["Try it", "Monitor a queue", "Resend dead letters", "Reset or delete a group"]
 
 
 @pytest.mark.only("ottla", reason="the guide uses the built-in tools, and a wait before retries")
 def test_retries_and_gives_up_when_guide_is_followed(new_broker):
     broker = new_broker(ONE_PARTITION).start()
-    guide = GUIDE.read_text().replace("localhost:9092", broker.bootstrap)
-    *setup, read, describe, replay, reset, delete = re.findall(r"^    ((?:ottla|printf) .*)$", guide, re.MULTILINE)
-    program, printed = re.findall(r"^```\w+\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
+    *setup, read, describe, replay, reset, delete = (line for title in SECTIONS for line in recipes.recipe(title, PAGE))
+    (program,) = recipes.code_blocks("Try it", PAGE, "python")
+    program = program.replace("localhost:9092", broker.bootstrap)
+    (printed,) = recipes.code_blocks("Try it", PAGE, "text")
 
     def run(command: str) -> str:
+        command = command.replace("localhost:9092", broker.bootstrap)
         line = ["bash", "-o", "pipefail", "-c", f'ottla() {{ "$0" "$@"; }}; {command}', settings.OTTLA_BIN]
         return subprocess.run(line, stdout=subprocess.PIPE, text=True, check=True, timeout=settings.PATIENCE).stdout
 

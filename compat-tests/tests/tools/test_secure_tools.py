@@ -50,9 +50,9 @@ def run(
     """Runs a tool with the right settings and these changes. Returns its exit status and everything that it printed."""
     config = tmp_path / "client.properties"
     stores = key_store(broker.client) | (trust_store(broker.ca) if has_trust_store else {})
-    login = sasl.java(MECHANISM, broker.user, broker.password).replace("SASL_PLAINTEXT", "SASL_SSL")
+    auth = sasl.java(MECHANISM, broker.user, broker.password).replace("SASL_PLAINTEXT", "SASL_SSL")
     config.write_text(
-        "".join([login, *(f"{key}={value}\n" for key, value in stores.items()), *(f"{line}\n" for line in changes)])
+        "".join([auth, *(f"{key}={value}\n" for key, value in stores.items()), *(f"{line}\n" for line in changes)])
     )
     tool = start(
         name,
@@ -71,7 +71,7 @@ def run(
     return tool.returncode, out
 
 
-def test_tools_log_in_over_tls(secured, tmp_path, unique):
+def test_tools_authenticate_over_tls(secured, tmp_path, unique):
     name = rdkafka.create_topic(secured.bootstrap, unique("topic"))
     status, out = run(secured, tmp_path)
     assert status == 0 and name in out.splitlines()
@@ -94,15 +94,15 @@ def test_creates_renews_and_expires_a_token(secured, tmp_path):
     until("the token", lambda: row[0] in tool("--describe", "--owner-principal", owner))
     if settings.TARGET == "ottla":
         assert row[0] in tool("--describe"), "without an owner, Ottla's tool prints all tokens that the user may see"
-    login = sasl.module(MECHANISM, row[1], row[2]).replace(";", ' tokenauth="true";')
-    until("a login with the token", lambda: run(secured, tmp_path, f"sasl.jaas.config={login}")[0] == 0)
+    auth = sasl.module(MECHANISM, row[1], row[2]).replace(";", ' tokenauth="true";')
+    until("a login with the token", lambda: run(secured, tmp_path, f"sasl.jaas.config={auth}")[0] == 0)
     renewed = tool("--renew", "--hmac", row[2], "--renew-time-period", "3600000")
     assert re.search(f"Completed renew operation. New expiry date : {date}", renewed)
     assert "Completed expire operation." in tool("--expire", "--hmac", row[2], "--expiry-time-period", "-1")
     until("no token", lambda: "Total number of tokens : 0\n" in tool("--describe", "--owner-principal", owner))
 
 
-def test_tools_name_the_reason_of_a_refused_login(secured, tmp_path):
+def test_tools_name_the_reason_of_a_refused_authentication(secured, tmp_path):
     status, out = run(secured, tmp_path, f"sasl.jaas.config={sasl.module(MECHANISM, secured.user, 'wrong')}")
     assert status == 1
     assert "SaslAuthenticationException: Authentication failed during authentication due to invalid credentials" in out

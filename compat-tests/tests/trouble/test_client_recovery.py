@@ -21,7 +21,7 @@ from harness.clients.administrator import Administrator
 from harness.clients.member import CLIENTS
 from harness.clients.ordinary import PARTITIONS, Applications
 from harness.clients.worker import Worker
-from harness.disks import rot
+from harness.disks import bit_rot
 from harness.disks.client import error_in
 from harness.disks.numbers import FIVE_PER_SEGMENT
 from harness.disks.watched import HANGS, IS_FULL
@@ -160,17 +160,17 @@ def test_clients_recover_when_a_disk_hangs(new_cluster, slow_disk, layout):
         assert_recovered(cluster, applications)
 
 
-def test_clients_recover_when_a_damaged_segment_is_restored(new_cluster):
-    cluster = new(new_cluster, "1+1", rot.COLD)
+def test_clients_recover_when_a_corrupt_segment_is_restored(new_cluster):
+    cluster = new(new_cluster, "1+1", bit_rot.COLD)
     node = start(cluster)
     write_old_records(node, 3)
-    damaged = rot.spots(*node.segments(TOPIC))[1]
-    damaged.flip("value")
+    corrupted = bit_rot.spots(*node.segments(TOPIC))[1]
+    corrupted.flip("value")
     with Applications(cluster.bootstrap, TOPIC) as applications:
         until("the damage", lambda: "has no healthy copy" in node.log)
         until_answered(node, "FETCH")
         node.terminate()
-        damaged.flip("value")
+        corrupted.flip("value")
         node.start()
         assert_recovered(cluster, applications)
 
@@ -195,7 +195,7 @@ def test_clients_recover_when_a_lost_segment_is_restored(new_cluster):
 
 
 @pytest.mark.root("each node has its own network namespace")
-def test_clients_recover_when_their_broker_is_cut_off(new_cluster):
+def test_clients_recover_when_their_broker_is_isolated(new_cluster):
     cluster = new(new_cluster, "1+3", hosts="ipv4")
     node = start(cluster)
     with Applications(cluster.bootstrap, TOPIC) as applications:

@@ -6,7 +6,7 @@ import threading
 from confluent_kafka import TopicPartition
 
 from harness.clients.rdkafka import consumer, create_topic, once_coordinated, producer, read, read_all, until_stable
-from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, facts, last_per_key, produce, record, start
+from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, record_fields, last_per_key, produce, record, start
 from harness.nodes.retention import configure
 from harness.settings import PATIENCE
 from harness.waiting import until
@@ -22,7 +22,7 @@ def test_keeps_the_last_record_of_each_key(new_broker):
     for codec in CODECS:
         batch = [record(number) for number in range(len(sent), len(sent) + 400)]
         sent += produce(broker.bootstrap, name, batch, compression_type=codec)
-    written = [facts(message) for message in sorted(sent, key=lambda message: message.offset())]
+    written = [record_fields(message) for message in sorted(sent, key=lambda message: message.offset())]
     found = compacted(broker, name)
     assert len(found) < len(written) / 2
     assert [record[0] for record in found] == sorted({record[0] for record in found})
@@ -164,12 +164,12 @@ def test_kill_during_a_cleaning_keeps_the_last_records(new_broker):
         until("a new segment", is_cleaning)
         broker.kill()
         start(broker, name)
-        found = [facts(message) for message in read_all(broker.bootstrap, name)]
+        found = [record_fields(message) for message in read_all(broker.bootstrap, name)]
         assert {key: record[3] for key, record in last_per_key(found).items()} == expected
         assert [record[0] for record in found] == sorted({record[0] for record in found})
 
 
-def test_damaged_log_does_not_hold_up_others(new_broker):
+def test_corrupt_log_does_not_hold_up_others(new_broker):
     broker = new_broker(BUSY | {"log.cleaner.enable": "false"}).start()
     names = [create_topic(broker.bootstrap, name, 1, COMPACTED) for name in ("damaged", "healthy")]
     for name in names:

@@ -131,7 +131,7 @@ def test_readers_go_on_while_segments_are_deleted_and_compacted(new_broker):
         asker = Connection(broker)
         while not done.is_set():
             known = dict(last)
-            found = [compaction.facts(message) for message in read_all(broker.bootstrap, name)]
+            found = [compaction.record_fields(message) for message in read_all(broker.bootstrap, name)]
             # Segments may be deleted during the read.
             end, start = offset(asker, name, LATEST), offset(asker, name, EARLIEST)
             offsets, kept = [record[0] for record in found], compaction.last_per_key(found)

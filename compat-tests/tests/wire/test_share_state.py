@@ -32,7 +32,7 @@ def state(shares, unique):
     return shares.state(shares.client.create(unique("jobs"), 1))
 
 
-def facts(state: State) -> tuple:
+def summary_fields(state: State) -> tuple:
     found = state.summary()
     return found["StateEpoch"], found["LeaderEpoch"], found["StartOffset"], found["DeliveryCompleteCount"]
 
@@ -68,7 +68,7 @@ def test_creates_internal_topic_without_compaction(shares, jobs):
 
 def test_refuses_read_and_write_when_not_initialized(state):
     assert (state.read()["ErrorCode"], state.write(0), state.delete()) == (INVALID_REQUEST, INVALID_REQUEST, 0)
-    assert facts(state) == (0, 0, -1, -1)
+    assert summary_fields(state) == (0, 0, -1, -1)
 
 
 def test_combines_writes_when_ranges_overlap(state):
@@ -86,17 +86,17 @@ def test_combines_writes_when_ranges_overlap(state):
         (16, 18, AVAILABLE, 1),
         (19, 20, ARCHIVED, 1),
     ]
-    assert facts(state) == (1, 0, 11, 4)
+    assert summary_fields(state) == (1, 0, 11, 4)
 
 
 def test_has_no_count_when_version_is_0(state):
     assert (state.initialize(1, 0), state.write(3, version=0, StateEpoch=1)) == (0, 0)
-    assert (state.summary(0)["StartOffset"], facts(state)[3]) == (3, -1)
+    assert (state.summary(0)["StartOffset"], summary_fields(state)[3]) == (3, -1)
 
 
 def test_changes_nothing_when_epoch_is_old_or_negative(state):
     assert (state.initialize(5, 7), state.read(3)["ErrorCode"]) == (0, 0)
-    before = facts(state)
+    before = summary_fields(state)
     assert before[:3] == (5, 3, 7)
     assert state.write(9, StateEpoch=5, LeaderEpoch=2) == FENCED_LEADER_EPOCH
     assert state.write(9, StateEpoch=4, LeaderEpoch=3) == FENCED_STATE_EPOCH
@@ -104,7 +104,7 @@ def test_changes_nothing_when_epoch_is_old_or_negative(state):
     assert state.write(9, StateEpoch=5, LeaderEpoch=-1) == INVALID_REQUEST
     assert state.read(2)["ErrorCode"] == FENCED_LEADER_EPOCH
     assert state.initialize(4, 0) == FENCED_STATE_EPOCH
-    assert facts(state) == before
+    assert summary_fields(state) == before
 
 
 def test_forgets_ranges_when_initialized_or_deleted(state):
@@ -112,7 +112,7 @@ def test_forgets_ranges_when_initialized_or_deleted(state):
     assert state.initialize(2, 1) == 0
     assert (state.records(), state.read()["StartOffset"]) == ({}, 1)
     assert state.delete() == 0
-    assert (state.read()["ErrorCode"], facts(state)[2]) == (INVALID_REQUEST, -1)
+    assert (state.read()["ErrorCode"], summary_fields(state)[2]) == (INVALID_REQUEST, -1)
     assert state.initialize(1, 0) == 0, "the old epoch fences nothing"
 
 
@@ -128,14 +128,14 @@ def test_keeps_outcomes_when_initialization_is_repeated(new_broker, updates):
     with shares.session(topic) as session:
         session.take(8)
         assert session.acknowledge(ack(5, 5)) == 0
-        epoch = facts(shares.state(topic))[0]
+        epoch = summary_fields(shares.state(topic))[0]
         for restarts in (False, True):
             if restarts:
                 broker.kill()
                 shares.client.connect(broker.start())
             state = shares.state(topic)
             assert state.initialize(epoch, 2) == 0
-            assert (facts(state), state.records()) == ((epoch, 0, 2, 1), {5: (ACKNOWLEDGED, 1)})
+            assert (summary_fields(state), state.records()) == ((epoch, 0, 2, 1), {5: (ACKNOWLEDGED, 1)})
 
 
 def test_refuses_state_when_partition_is_unknown(state):
@@ -151,12 +151,12 @@ def test_returns_no_result_when_request_names_nothing(state, api):
         assert state.connection.ask(api, 0, state.body() | fields)["Results"] == []
 
 
-def test_delivers_holes_when_state_has_them(shares, jobs, session):
+def test_delivers_gaps_when_state_has_them(shares, jobs, session):
     """KAFKA-18494: records between the stored ranges were never delivered."""
     shares.write(jobs, 10)
     state = shares.state(jobs)
     ranges = (2, 3, ACKNOWLEDGED, 1), (5, 5, AVAILABLE, 1), (7, 8, ARCHIVED, 1)
-    assert state.write(0, *ranges, StateEpoch=facts(state)[0], DeliveryCompleteCount=4) == 0
+    assert state.write(0, *ranges, StateEpoch=summary_fields(state)[0], DeliveryCompleteCount=4) == 0
     assert session.take(6) == {0: 1, 1: 1, 4: 1, 5: 2, 6: 1, 9: 1}
 
 

@@ -1,10 +1,10 @@
 //! The typed configuration of the continuous balancer.
 
-use crate::{fields::fields, reader::Reader};
+use crate::{fields::fields, reader::ConfigReader};
 
 fields! {
     /// `ottla.balance.*`.
-    BalanceConfig(from: Reader<'_>) {
+    BalanceConfig(from: ConfigReader<'_>) {
         enable: bool = "ottla.balance.enable";
         allow_fewer_racks: bool = "ottla.balance.allow.fewer.racks";
         interval_ms: i64 = "ottla.balance.interval.ms";

@@ -8,9 +8,9 @@ use ottla_types::{Backoff, Millis};
 use crate::{
     KeyStoreConfig, TlsConfig,
     jaas::{LoginModule, Secret},
-    location::{Location, WebAddress},
+    location::{HttpUrl, Location},
     lookup::Lookup,
-    rule::Rule,
+    rule::RuleViolation,
 };
 
 pub(crate) const SERVER_HANDLER: &str = "sasl.server.callback.handler.class";
@@ -28,10 +28,10 @@ const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
 
 /// Settings with which a listener validates the tokens of clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BearerRules {
+pub struct TokenValidationConfig {
     /// Source of the keys that verify token signatures. `None` if tokens must be unsigned, which is only
     /// meant for tests.
-    pub keys: Option<KeySource>,
+    pub keys: Option<JwksSource>,
     /// A token must be for one of these audiences. Empty if any audience is accepted.
     pub audiences: Vec<String>,
     /// Issuer of the tokens. `None` if any issuer is accepted.
@@ -48,7 +48,7 @@ pub struct BearerRules {
 
 /// An identity provider's JSON Web Key Set (JWKS), which holds the keys that verify its tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeySource {
+pub struct JwksSource {
     /// The URL as configured. Sources with the same URL have the same keys.
     pub url: String,
     /// The parsed URL.
@@ -63,7 +63,7 @@ pub struct KeySource {
 
 /// Settings for authenticating to another node with an OAuth token.
 #[derive(Clone, Debug, PartialEq)]
-pub struct BearerLogin {
+pub struct BearerCredentials {
     /// Source of the token.
     pub source: TokenSource,
     /// SASL extensions that are sent along with the token (KIP-342).
@@ -96,7 +96,7 @@ pub enum Claim {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TokenProvider {
     /// Address of the token endpoint.
-    pub address: WebAddress,
+    pub address: HttpUrl,
     /// TLS settings for `https`.
     pub tls: TlsConfig,
     /// Id of this client.
@@ -110,21 +110,21 @@ pub struct TokenProvider {
     /// When the token is refreshed.
     pub refresh: TokenRefresh,
     /// Timeouts of the request.
-    pub timeouts: WebTimeouts,
+    pub timeouts: HttpTimeouts,
     /// Backoff after a failed request: `sasl.login.retry.backoff.*`.
     pub backoff: Backoff,
 }
 
 /// Timeouts of a request to an identity provider.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WebTimeouts {
+pub struct HttpTimeouts {
     /// Timeout for connecting, including the TLS handshake.
     pub connect: Duration,
     /// Timeout from the established connection to the last byte of the response.
     pub read: Duration,
 }
 
-impl Default for WebTimeouts {
+impl Default for HttpTimeouts {
     fn default() -> Self {
         Self { connect: Duration::from_secs(10), read: Duration::from_secs(10) }
     }
@@ -170,9 +170,9 @@ impl TokenRefresh {
     }
 }
 
-impl BearerRules {
+impl TokenValidationConfig {
     /// Reads the token validation settings of a listener.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
+    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, RuleViolation> {
         let unsigned = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
         let handler = class(get, SERVER_HANDLER, place, &["OAuthBearerValidatorCallbackHandler", unsigned])?;
         if handler.is_none_or(|name| name == unsigned) {
@@ -184,7 +184,7 @@ impl BearerRules {
                 "{place}: The OAuth validator for the broker requires \"{key}\" to be configured so that {purpose}, but \
                  it was not set"
             );
-            Rule::new(key, problem, format!("set {key}"))
+            RuleViolation::new(key, problem, format!("set {key}"))
         };
         let url = get(KEYS_URL).ok_or_else(|| missing(KEYS_URL, "JWT signatures can be verified"))?;
         let allows = |name: &str| {
@@ -199,7 +199,7 @@ impl BearerRules {
             return Err(missing(ISSUER, "the token's issuer (\"iss\") claim can be verified"));
         }
         let number = |key: &str| get(key).and_then(|text| text.parse::<i64>().ok()).unwrap_or(0);
-        let source = KeySource {
+        let source = JwksSource {
             location: locate(KEYS_URL, place, &url)?,
             url,
             tls: provider_tls(module),
@@ -235,9 +235,9 @@ impl BearerRules {
     }
 }
 
-impl BearerLogin {
+impl BearerCredentials {
     /// Reads the settings with which this node or a command line tool obtains its token.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
+    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, RuleViolation> {
         let extensions = |prefix: &str| {
             let extension = |(name, value): (&String, &Secret)| {
                 Some((name.strip_prefix(prefix)?.into(), value.0.clone()))
@@ -254,7 +254,7 @@ impl BearerLogin {
         class(get, RETRIEVER, place, &retrievers)?;
         let url = get(TOKEN_URL).ok_or_else(|| {
             let problem = format!("{place}: The OAuth configuration option {TOKEN_URL} value is required");
-            Rule::new(
+            RuleViolation::new(
                 TOKEN_URL,
                 problem,
                 "set the URL of the provider's token endpoint, or of a file with a token",
@@ -272,7 +272,7 @@ impl BearerLogin {
 
 impl TokenSource {
     /// Reads the claims of an unsigned token, such as `unsecuredLoginStringClaim_sub="admin"`.
-    fn unsigned(place: &str, module: &LoginModule) -> Result<Self, Rule> {
+    fn unsigned(place: &str, module: &LoginModule) -> Result<Self, RuleViolation> {
         let claim = |(name, value): (&String, &Secret)| {
             let (kind, name) = name.strip_prefix("unsecuredLogin")?.split_once("Claim_")?;
             let value = &value.0;
@@ -296,7 +296,7 @@ impl TokenSource {
                 "add unsecuredLoginStringClaim_{user}=\"...\" for an unsigned token, or set {LOGIN_HANDLER} to \
                  {PACKAGE}OAuthBearerLoginCallbackHandler"
             );
-            return Err(Rule::new("sasl.jaas.config", problem, remedy));
+            return Err(RuleViolation::new("sasl.jaas.config", problem, remedy));
         }
         let seconds = module.option("unsecuredLoginLifetimeSeconds").and_then(|text| text.parse().ok());
         Ok(Self::Unsigned(claims, seconds.unwrap_or(3600)))
@@ -304,11 +304,20 @@ impl TokenSource {
 }
 
 impl TokenProvider {
-    fn read(place: &str, module: &LoginModule, get: Lookup<'_>, address: WebAddress) -> Result<Self, Rule> {
+    fn read(
+        place: &str,
+        module: &LoginModule,
+        get: Lookup<'_>,
+        address: HttpUrl,
+    ) -> Result<Self, RuleViolation> {
         for key in ["sasl.oauthbearer.assertion.file", "sasl.oauthbearer.assertion.private.key.file"] {
             if get(key).is_some() {
                 let problem = format!("{place}: client assertions are not supported yet");
-                return Err(Rule::new(TOKEN_URL, problem, format!("remove {key}, and set a client secret")));
+                return Err(RuleViolation::new(
+                    TOKEN_URL,
+                    problem,
+                    format!("remove {key}, and set a client secret"),
+                ));
             }
         }
         let either = |key: &'static str, option: &str| {
@@ -317,7 +326,7 @@ impl TokenProvider {
                 let problem = format!(
                     "{place}: Could not find OAuth configuration for {key} or OAuth JAAS configuration for {option}"
                 );
-                Rule::new(key, problem, format!("set {key}"))
+                RuleViolation::new(key, problem, format!("set {key}"))
             })
         };
         let time =
@@ -325,7 +334,7 @@ impl TokenProvider {
         // In Kafka, 0 means no timeout. Ottla uses the default instead, because a provider that hangs would
         // otherwise block all authentication.
         let timeout = |name: &str, usual| time(name).filter(|limit| !limit.is_zero()).unwrap_or(usual);
-        let usual = WebTimeouts::default();
+        let usual = HttpTimeouts::default();
         Ok(Self {
             address,
             tls: provider_tls(module),
@@ -337,7 +346,7 @@ impl TokenProvider {
             scope: either("sasl.oauthbearer.scope", "scope").ok(),
             encodes_client: get("sasl.oauthbearer.header.urlencode").is_some_and(|flag| flag == "true"),
             refresh: TokenRefresh::read(get),
-            timeouts: WebTimeouts {
+            timeouts: HttpTimeouts {
                 connect: timeout("connect.timeout", usual.connect),
                 read: timeout("read.timeout", usual.read),
             },
@@ -358,23 +367,23 @@ fn class<'a>(
     key: &'static str,
     place: &str,
     supported: &[&'a str],
-) -> Result<Option<&'a str>, Rule> {
+) -> Result<Option<&'a str>, RuleViolation> {
     let Some(name) = get(key) else { return Ok(None) };
     match supported.iter().find(|known| name.strip_prefix(PACKAGE) == Some(known)) {
         Some(known) => Ok(Some(known)),
         None => {
             let problem = format!("{place}: the class {name} is not supported");
-            Err(Rule::new(key, problem, format!("set {key} to {PACKAGE}{}", supported[0])))
+            Err(RuleViolation::new(key, problem, format!("set {key} to {PACKAGE}{}", supported[0])))
         }
     }
 }
 
-fn locate(key: &'static str, place: &str, url: &str) -> Result<Location, Rule> {
+fn locate(key: &'static str, place: &str, url: &str) -> Result<Location, RuleViolation> {
     Location::parse(url).map_err(|mistake| {
         let url = Location::without_password(url);
         let problem =
             format!("{place}: The OAuth configuration option {key} contains a URL ({url}) that {mistake}");
-        Rule::new(key, problem, "write it as https://login.example.com/keys")
+        RuleViolation::new(key, problem, "write it as https://login.example.com/keys")
     })
 }
 

@@ -1,6 +1,6 @@
 //! The typed configuration of a node, whether it is a broker, a controller or both.
 
-mod cross;
+mod consistency;
 
 use std::{path::Path, sync::Arc};
 
@@ -9,16 +9,16 @@ use crate::{
     balance::BalanceConfig,
     cleaner::CleanerConfig,
     console::ConsoleConfig,
-    controller::{ControllerConfig, DelegationTokens},
+    controller::{ControllerConfig, DelegationTokenConfig},
     fields::{FromValue, fields},
     groups::{GroupLimits, ShareGroupLimits},
     listeners::{Listeners, parse_server},
     memory::{self, MemoryBudget},
     overrides::Overrides,
     placeholders::dynamic::Secrets,
-    reader::Reader,
+    reader::ConfigReader,
     remote::RemoteConfig,
-    rule::Rule,
+    rule::RuleViolation,
     sasl::SaslConfig,
     schema_registry::SchemaRegistryConfig,
     settings::{Layers, Settings},
@@ -29,7 +29,7 @@ use crate::{
 fields! {
     /// The configuration of a node. Fields take their names and units from the settings that they are read
     /// from.
-    BrokerConfig(from: Reader<'_>) {
+    BrokerConfig(from: ConfigReader<'_>) {
         /// The untyped values from which the other fields were read.
         layers: Layers = { from.layers.clone() };
         /// `node.id`, or -1 if it is not set.
@@ -48,15 +48,15 @@ fields! {
         /// `sasl.*` of all listeners.
         sasl: SaslConfig = { SaslConfig::read(from) };
         /// `controller.quorum.*` and the metadata log.
-        quorum: Quorum = { Quorum::read(from) };
+        quorum: QuorumConfig = { QuorumConfig::read(from) };
         /// Periodic work and quotas of the active controller.
         controller: ControllerConfig = { ControllerConfig::read(from) };
         /// `delegation.token.*`.
-        tokens: DelegationTokens = { DelegationTokens::read(from) };
+        tokens: DelegationTokenConfig = { DelegationTokenConfig::read(from) };
         /// `ottla.memory.bytes` and its division into memory pools.
         memory: MemoryBudget = { MemoryBudget::read(from.layers) };
         /// Log directories.
-        dirs: Dirs = { Dirs::read(from) };
+        dirs: LogDirsConfig = { LogDirsConfig::read(from) };
         /// `log.cleaner.*`.
         cleaner: CleanerConfig = { CleanerConfig::read(from) };
         /// `ottla.balance.*`.
@@ -68,7 +68,7 @@ fields! {
         /// Tiered storage.
         remote: RemoteConfig = { RemoteConfig::read(from) };
         /// `socket.*`, timeouts and memory for requests.
-        sockets: Sockets = { Sockets::read(from) };
+        sockets: SocketConfig = { SocketConfig::read(from) };
         /// `max.connections*`.
         connections: ConnectionLimits = { ConnectionLimits::read(from) };
         /// Sampling windows of client quotas.
@@ -76,7 +76,7 @@ fields! {
         /// The authorizer, which enforces ACLs.
         authorizer: AuthorizerConfig = { AuthorizerConfig::read(from) };
         /// Creation and deletion of topics.
-        new_topics: NewTopics = { NewTopics::read(from) };
+        new_topics: TopicCreationConfig = { TopicCreationConfig::read(from) };
         /// Configuration of topics without overrides. For other topics, use [`topic`](Self::topic).
         topic_defaults: Arc<TopicConfig> = { Arc::new(TopicConfig::resolve(&Overrides::new(), from.layers)) };
         /// `group.*`.
@@ -97,7 +97,7 @@ fields! {
         max_request_partition_size_limit: i32 = "max.request.partition.size.limit";
         replica_lag_time_max_ms: i64 = "replica.lag.time.max.ms";
         /// Settings for fetching from leaders as a follower.
-        replica_fetch: ReplicaFetch = { ReplicaFetch::read(from) };
+        replica_fetch: ReplicaFetchConfig = { ReplicaFetchConfig::read(from) };
         /// Throttled replication (KIP-73).
         replication_throttle: ReplicationThrottle = { ReplicationThrottle::read(from) };
         broker_heartbeat_interval_ms: i32 = "broker.heartbeat.interval.ms";
@@ -105,13 +105,13 @@ fields! {
         broker_session_timeout_ms: i32 = "broker.session.timeout.ms";
         initial_broker_registration_timeout_ms: i32 = "initial.broker.registration.timeout.ms";
         /// Validation rules that the dynamic configs violate. Empty if there are no dynamic configs.
-        broken: Vec<Rule> = { Vec::new() };
+        violations: Vec<RuleViolation> = { Vec::new() };
     }
 }
 
 fields! {
     /// `controller.quorum.*` and the metadata log.
-    Quorum(from: Reader<'_>) {
+    QuorumConfig(from: ConfigReader<'_>) {
         /// `controller.quorum.voters`. Empty if the quorum is dynamic or this process is its only member.
         voters: Vec<Voter> = { read_voters(from) };
         /// `controller.quorum.bootstrap.servers`, each as host and port.
@@ -147,7 +147,7 @@ pub struct Voter {
 
 fields! {
     /// `replica.fetch.*` and related settings.
-    ReplicaFetch(from: Reader<'_>) {
+    ReplicaFetchConfig(from: ConfigReader<'_>) {
         fetchers: u32 = "num.replica.fetchers";
         max_bytes: i32 = "replica.fetch.max.bytes";
         /// True if the operator has set `max_bytes` explicitly, in which case it also limits fetches of
@@ -164,7 +164,7 @@ fields! {
 
 fields! {
     /// Rates of throttled replication, in bytes per second, and the window that measures them (KIP-73).
-    ReplicationThrottle(from: Reader<'_>) {
+    ReplicationThrottle(from: ConfigReader<'_>) {
         leader_rate: i64 = "leader.replication.throttled.rate";
         follower_rate: i64 = "follower.replication.throttled.rate";
         window_samples: usize = "replication.quota.window.num";
@@ -175,7 +175,7 @@ fields! {
 fields! {
     /// The windows over which quota usage and throttle times are averaged, each as a number of samples and
     /// the length of a sample.
-    QuotaWindow(from: Reader<'_>) {
+    QuotaWindow(from: ConfigReader<'_>) {
         samples: usize = "quota.window.num";
         sample_seconds: i32 = "quota.window.size.seconds";
         throttle_time_samples: usize = "metrics.num.samples";
@@ -206,7 +206,7 @@ impl FromValue for AcksAllFsync {
 
 fields! {
     /// Log directories and their maintenance.
-    Dirs(from: Reader<'_>) {
+    LogDirsConfig(from: ConfigReader<'_>) {
         /// `log.dirs`, or `log.dir` if `log.dirs` is not set. At least one directory, without duplicates.
         log_dirs: Vec<String> = { from.layers.log_dirs() };
         /// `metadata.log.dir`, or the first of `log_dirs`.
@@ -234,7 +234,7 @@ fields! {
 
 fields! {
     /// Sockets, timeouts and memory for requests.
-    Sockets(from: Reader<'_>) {
+    SocketConfig(from: ConfigReader<'_>) {
         listen_backlog_size: i32 = "socket.listen.backlog.size";
         /// Negative if the kernel chooses.
         receive_buffer_bytes: i32 = "socket.receive.buffer.bytes";
@@ -244,7 +244,7 @@ fields! {
         request_max_bytes: i32 = "socket.request.max.bytes";
         /// The configured maximum size of a frame, which the memory budget may have lowered in
         /// `request_max_bytes`.
-        wanted_request_max_bytes: usize = { memory::wanted_request_max(from.layers) };
+        configured_request_max_bytes: usize = { memory::configured_request_max(from.layers) };
         /// `queued.max.request.bytes`. `None` if the broker chooses the limit.
         queued_max_request_bytes: Option<i64> = {
             Some(from.layers.number("queued.max.request.bytes")).filter(|bytes| *bytes > 0)
@@ -259,7 +259,7 @@ fields! {
 
 fields! {
     /// Limits of connections.
-    ConnectionLimits(from: Reader<'_>) {
+    ConnectionLimits(from: ConfigReader<'_>) {
         max_connections: i32 = "max.connections";
         max_connections_per_ip: i32 = "max.connections.per.ip";
         max_connection_creation_rate: i32 = "max.connection.creation.rate";
@@ -274,7 +274,7 @@ fields! {
 
 fields! {
     /// Creation and deletion of topics.
-    NewTopics(from: Reader<'_>) {
+    TopicCreationConfig(from: ConfigReader<'_>) {
         auto_create_topics_enable: bool = "auto.create.topics.enable";
         delete_topic_enable: bool = "delete.topic.enable";
         num_partitions: i32 = "num.partitions";
@@ -284,7 +284,7 @@ fields! {
 
 fields! {
     /// `offsets.*`.
-    OffsetsConfig(from: Reader<'_>) {
+    OffsetsConfig(from: ConfigReader<'_>) {
         metadata_max_bytes: i32 = "offset.metadata.max.bytes";
         commit_timeout_ms: i32 = "offsets.commit.timeout.ms";
         retention_minutes: i32 = "offsets.retention.minutes";
@@ -298,7 +298,7 @@ fields! {
 
 fields! {
     /// `share.coordinator.*`.
-    ShareCoordinatorConfig(from: Reader<'_>) {
+    ShareCoordinatorConfig(from: ConfigReader<'_>) {
         updates_per_snapshot: u32 = "share.coordinator.snapshot.update.records.per.snapshot";
         cold_snapshot_interval_ms: i32 = "share.coordinator.cold.partition.snapshot.interval.ms";
         prune_interval_ms: i32 = "share.coordinator.state.topic.prune.interval.ms";
@@ -313,7 +313,7 @@ fields! {
 
 fields! {
     /// `transaction.*`.
-    TransactionsConfig(from: Reader<'_>) {
+    TransactionsConfig(from: ConfigReader<'_>) {
         max_timeout_ms: i32 = "transaction.max.timeout.ms";
         abort_interval_ms: u32 = "transaction.abort.timed.out.transaction.cleanup.interval.ms";
         next_transaction_wait_ms: i32 = "add.partitions.to.txn.retry.backoff.max.ms";
@@ -333,30 +333,30 @@ impl BrokerConfig {
     /// # Errors
     /// Every violated validation rule. The types and ranges of individual values are not checked here,
     /// because [`crate::load`] has already done that.
-    pub fn resolve(layers: &Layers) -> Result<Self, Vec<Rule>> {
-        let mut from = Reader { layers, rules: Vec::new() };
+    pub fn resolve(layers: &Layers) -> Result<Self, Vec<RuleViolation>> {
+        let mut from = ConfigReader { layers, violations: Vec::new() };
         let config = Self::read(&mut from);
-        cross::check(&config, layers, &mut from.rules);
-        if from.rules.is_empty() { Ok(config) } else { Err(from.rules) }
+        consistency::check(&config, layers, &mut from.violations);
+        if from.violations.is_empty() { Ok(config) } else { Err(from.violations) }
     }
 
     /// Reads a configuration without checking its consistency, for tests and the simulation.
     pub fn unchecked(settings: Settings) -> Self {
-        let layers = Layers::fixed_only(settings);
-        Self::read(&mut Reader { layers: &layers, rules: Vec::new() })
+        let layers = Layers::static_only(settings);
+        Self::read(&mut ConfigReader { layers: &layers, violations: Vec::new() })
     }
 
     /// Returns the configuration of a running broker after its dynamic configs have changed (KIP-226).
     /// `cluster` holds the cluster-wide defaults, and `broker` the configs of this broker. Returns the same
     /// `Arc` if nothing has changed.
     ///
-    /// The values were validated when they were set; see [`start_with`](Self::start_with) for those that are
+    /// The values were validated when they were set; see [`with_dynamic_configs`](Self::with_dynamic_configs) for those that are
     /// no longer valid. As in Kafka, an open listener keeps its address until the next restart.
     pub fn reconfigure(self: &Arc<Self>, cluster: &Overrides, broker: &Overrides) -> Arc<Self> {
-        if self.layers.has_dynamic(cluster, broker) {
+        if self.layers.has_same_dynamic_configs(cluster, broker) {
             return Arc::clone(self);
         }
-        let mut next = self.start_with(cluster, broker);
+        let mut next = self.with_dynamic_configs(cluster, broker);
         next.listeners.keep_addresses(&self.listeners);
         Arc::new(next)
     }
@@ -365,7 +365,7 @@ impl BrokerConfig {
     ///
     /// The configuration file may have changed since they were stored, so they are validated again. A value
     /// that is no longer valid for its setting is ignored. If the listeners or their SASL settings now
-    /// violate a rule, those of `self` are used instead, and [`broken`](Self::broken) lists the violations.
+    /// violate a rule, those of `self` are used instead, and [`violations`](Self::violations) lists the violations.
     ///
     /// This call makes the config providers read the secrets that placeholders refer to, so callers must
     /// check permissions first.
@@ -373,13 +373,13 @@ impl BrokerConfig {
     /// The authorizer keeps its static settings, because Kafka accepts dynamic configs for them but never
     /// applies them.
     #[must_use]
-    pub fn start_with(&self, cluster: &Overrides, broker: &Overrides) -> Self {
-        let mut layers = Layers::new(Arc::clone(&self.layers.fixed), cluster.clone(), broker.clone());
-        layers.secrets = Secrets::read(&layers.fixed.providers, &layers.cluster, &layers.broker);
-        let mut from = Reader { layers: &layers, rules: Vec::new() };
+    pub fn with_dynamic_configs(&self, cluster: &Overrides, broker: &Overrides) -> Self {
+        let mut layers = Layers::new(Arc::clone(&self.layers.static_config), cluster.clone(), broker.clone());
+        layers.secrets = Secrets::read(&layers.static_config.providers, &layers.cluster, &layers.broker);
+        let mut from = ConfigReader { layers: &layers, violations: Vec::new() };
         let mut next = Self::read(&mut from);
-        cross::check(&next, &layers, &mut from.rules);
-        let breaks = |of: fn(&str) -> bool| from.rules.iter().any(|rule| of(rule.key));
+        consistency::check(&next, &layers, &mut from.violations);
+        let breaks = |of: fn(&str) -> bool| from.violations.iter().any(|rule| of(rule.key));
         let listeners = breaks(|key| key.contains("listener"));
         if listeners {
             next.listeners = self.listeners.clone();
@@ -388,14 +388,14 @@ impl BrokerConfig {
             next.sasl = self.sasl.clone();
         }
         next.authorizer = self.authorizer.clone();
-        next.broken = from.rules;
+        next.violations = from.violations;
         next
     }
 
     /// Returns the partition count and the replication factor for an auto-created topic. Each is -1 if it is
     /// not set on this broker, so that the controller's default applies.
     pub fn auto_created_counts(&self) -> (i32, i16) {
-        let if_set = |key, value| if self.layers.set_text(key).is_some() { value } else { -1 };
+        let if_set = |key, value| if self.layers.explicit_text(key).is_some() { value } else { -1 };
         let factor = if_set("default.replication.factor", self.new_topics.default_replication_factor);
         (if_set("num.partitions", self.new_topics.num_partitions), i16::try_from(factor).unwrap_or(i16::MAX))
     }
@@ -416,7 +416,7 @@ impl Default for BrokerConfig {
     }
 }
 
-fn read_voters(from: &mut Reader<'_>) -> Vec<Voter> {
+fn read_voters(from: &mut ConfigReader<'_>) -> Vec<Voter> {
     const KEY: &str = "controller.quorum.voters";
     let mut voters = Vec::new();
     for entry in from.layers.list(KEY) {
@@ -426,7 +426,7 @@ fn read_voters(from: &mut Reader<'_>) -> Vec<Voter> {
         });
         match parsed {
             Some(voter) => voters.push(voter),
-            None => from.rules.push(Rule::new(
+            None => from.violations.push(RuleViolation::new(
                 KEY,
                 format!("Failed to parse entry {entry} for the configuration {KEY}."),
                 "write entries as {id}@{host}:{port}, for example 1@localhost:9093",
@@ -436,13 +436,13 @@ fn read_voters(from: &mut Reader<'_>) -> Vec<Voter> {
     voters
 }
 
-fn read_bootstrap_servers(from: &mut Reader<'_>) -> Vec<(String, u16)> {
+fn read_bootstrap_servers(from: &mut ConfigReader<'_>) -> Vec<(String, u16)> {
     const KEY: &str = "controller.quorum.bootstrap.servers";
     let mut servers = Vec::new();
     for entry in from.layers.list(KEY) {
         match parse_server(&entry).filter(|(host, _)| !host.is_empty()) {
             Some(server) => servers.push(server),
-            None => from.rules.push(Rule::new(
+            None => from.violations.push(RuleViolation::new(
                 KEY,
                 format!("Failed to parse host name from {entry} for the configuration {KEY}."),
                 "write entries as {host}:{port}, for example localhost:9093",
@@ -469,7 +469,7 @@ fn read_metadata_log_dir(layers: &Layers) -> String {
     }
 }
 
-fn read_connection_overrides(from: &mut Reader<'_>) -> Vec<(String, i32)> {
+fn read_connection_overrides(from: &mut ConfigReader<'_>) -> Vec<(String, i32)> {
     const KEY: &str = "max.connections.per.ip.overrides";
     let mut overrides = Vec::new();
     let text = from.layers.text(KEY).unwrap_or_default();
@@ -480,7 +480,7 @@ fn read_connection_overrides(from: &mut Reader<'_>) -> Vec<(String, i32)> {
         });
         match parsed {
             Some(limit) => overrides.push(limit),
-            None => from.rules.push(Rule::new(
+            None => from.violations.push(RuleViolation::new(
                 KEY,
                 format!("Error parsing configuration property '{KEY}': {entry}"),
                 "write entries as host:count, for example 127.0.0.1:200",

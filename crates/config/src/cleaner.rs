@@ -1,10 +1,10 @@
 //! The typed configuration of log compaction.
 
-use crate::{fields::fields, reader::Reader};
+use crate::{fields::fields, reader::ConfigReader};
 
 fields! {
     /// `log.cleaner.*`, except those that are defaults for topic configs. Sizes and rates are in bytes.
-    CleanerConfig(from: Reader<'_>) {
+    CleanerConfig(from: ConfigReader<'_>) {
         enable: bool = "log.cleaner.enable";
         threads: i32 = "log.cleaner.threads";
         /// Pause of a cleaner thread when no log needs compaction.

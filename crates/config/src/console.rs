@@ -1,12 +1,13 @@
 //! The typed configuration of the console.
 
 use crate::{
-    KeyStoreConfig, Location, Secret, TlsConfig, WebAddress, fields::fields, reader::Reader, rule::Rule,
+    HttpUrl, KeyStoreConfig, Location, Secret, TlsConfig, fields::fields, reader::ConfigReader,
+    rule::RuleViolation,
 };
 
 fields! {
     /// `ottla.console.*`.
-    ConsoleConfig(from: Reader<'_>) {
+    ConsoleConfig(from: ConfigReader<'_>) {
         /// False if the node has no console.
         is_on: bool = { mode(from) != "off" };
         /// True if the console refuses all changes.
@@ -21,15 +22,15 @@ fields! {
         /// `ottla.console.path.prefix`: empty, or a path without a trailing slash.
         path_prefix: String = { path_prefix(from) };
         /// `ottla.console.schema.registry.*`. `None` if the console uses this node's registry, or none.
-        outside_registry: Option<OutsideRegistry> = { outside_registry(from) };
+        external_registry: Option<ExternalRegistry> = { outside_registry(from) };
     }
 }
 
 /// An external schema registry that the console queries over HTTP.
 #[derive(Clone, Debug, PartialEq)]
-pub struct OutsideRegistry {
+pub struct ExternalRegistry {
     /// The base URL. Its path has no query and no trailing slash.
-    pub address: WebAddress,
+    pub address: HttpUrl,
     /// The credentials, as `user:password`.
     pub login: Option<Secret>,
     /// The settings for `https`.
@@ -42,13 +43,13 @@ impl ConsoleConfig {
     pub const LISTENER: &str = "CONSOLE";
 }
 
-fn mode(from: &Reader<'_>) -> String {
+fn mode(from: &ConfigReader<'_>) -> String {
     from.layers.text("ottla.console.mode").unwrap_or_default()
 }
 
 /// Reads the path prefix. Only characters that need no escaping in URLs, HTML, cookies and route patterns are
 /// allowed.
-fn path_prefix(from: &mut Reader<'_>) -> String {
+fn path_prefix(from: &mut ConfigReader<'_>) -> String {
     const KEY: &str = "ottla.console.path.prefix";
     let text = from.layers.text(KEY).unwrap_or_default();
     let prefix = text.strip_suffix('/').unwrap_or(&text);
@@ -58,27 +59,40 @@ fn path_prefix(from: &mut Reader<'_>) -> String {
     };
     if !prefix.is_empty() && !prefix.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_plain)) {
         let remedy = "use a path such as /tools/kafka, with letters, digits and the characters - . _ ~";
-        from.rules.push(Rule::new(KEY, format!("{text:?} is not a plain absolute path"), remedy));
+        from.violations.push(RuleViolation::new(
+            KEY,
+            format!("{text:?} is not a plain absolute path"),
+            remedy,
+        ));
     }
     prefix.to_owned()
 }
 
-fn outside_registry(from: &mut Reader<'_>) -> Option<OutsideRegistry> {
+fn outside_registry(from: &mut ConfigReader<'_>) -> Option<ExternalRegistry> {
     const URL: &str = "ottla.console.schema.registry.url";
-    const LOGIN: &str = "ottla.console.schema.registry.user.info";
-    let text = |key| from.layers.fixed.text(key).filter(|text| !text.is_empty()).map(str::to_owned);
+    const USER_INFO: &str = "ottla.console.schema.registry.user.info";
+    let text = |key| from.layers.static_config.text(key).filter(|text| !text.is_empty()).map(str::to_owned);
     let url = text(URL)?;
-    let login = text(LOGIN).map(Secret);
+    let login = text(USER_INFO).map(Secret);
     let location = text("ottla.console.schema.registry.ca.location");
     if login.as_ref().is_some_and(|login| !login.0.contains(':')) {
-        from.rules.push(Rule::new(LOGIN, "the value has no colon", "write it as user:password"));
+        from.violations.push(RuleViolation::new(
+            USER_INFO,
+            "the value has no colon",
+            "write it as user:password",
+        ));
     }
     // The URL may contain a password, so the error quotes no part of it.
     let mut address = match Location::parse(&url) {
         Ok(Location::Web(address)) if !url.contains(['?', ',', '@']) => address,
         _ => {
-            let remedy = format!("use one URL such as https://registry:8081, and put credentials in {LOGIN}");
-            from.rules.push(Rule::new(URL, "the value is not a plain URL of a web server", remedy));
+            let remedy =
+                format!("use one URL such as https://registry:8081, and put credentials in {USER_INFO}");
+            from.violations.push(RuleViolation::new(
+                URL,
+                "the value is not a plain URL of a web server",
+                remedy,
+            ));
             return None;
         }
     };
@@ -89,5 +103,5 @@ fn outside_registry(from: &mut Reader<'_>) -> Option<OutsideRegistry> {
         checks_host_names: true,
         ..TlsConfig::default()
     };
-    Some(OutsideRegistry { address, login, tls })
+    Some(ExternalRegistry { address, login, tls })
 }

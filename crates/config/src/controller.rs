@@ -1,10 +1,10 @@
 //! Settings of the active controller. None of them changes while the process runs.
 
-use crate::{fields::fields, jaas::Secret, reader::Reader};
+use crate::{fields::fields, jaas::Secret, reader::ConfigReader};
 
 fields! {
     /// Periodic work and quotas of the active controller.
-    ControllerConfig(from: Reader<'_>) {
+    ControllerConfig(from: ConfigReader<'_>) {
         auto_leader_rebalance: bool = "auto.leader.rebalance.enable";
         imbalance_check_interval_seconds: i64 = "leader.imbalance.check.interval.seconds";
         unclean_election_interval_ms: i64 = "unclean.leader.election.interval.ms";
@@ -20,7 +20,7 @@ fields! {
 
 fields! {
     /// `delegation.token.*` (KIP-48).
-    DelegationTokens(from: Reader<'_>) {
+    DelegationTokenConfig(from: ConfigReader<'_>) {
         /// `delegation.token.secret.key`. `None` if delegation tokens are disabled.
         secret: Option<Secret> = { read_secret(from) };
         max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms";
@@ -29,7 +29,7 @@ fields! {
     }
 }
 
-impl DelegationTokens {
+impl DelegationTokenConfig {
     /// Returns the secret key, or `None` if delegation tokens are disabled.
     pub fn secret_text(&self) -> Option<&str> {
         self.secret.as_ref().map(|secret| secret.0.as_str())
@@ -37,7 +37,7 @@ impl DelegationTokens {
 }
 
 /// Reads the secret key from the static configuration, because dynamic configs cannot set it.
-fn read_secret(from: &Reader<'_>) -> Option<Secret> {
-    let text = from.layers.fixed.text("delegation.token.secret.key");
+fn read_secret(from: &ConfigReader<'_>) -> Option<Secret> {
+    let text = from.layers.static_config.text("delegation.token.secret.key");
     text.filter(|text| !text.is_empty()).map(|text| Secret(text.to_owned()))
 }

@@ -22,8 +22,8 @@ impl Layers {
 
     /// Returns layers without dynamic configs. If a remote storage URL is set, tiered storage is enabled by
     /// default.
-    pub fn fixed_only(mut fixed: Settings) -> Self {
-        remote::imply_switch(&mut fixed);
+    pub fn static_only(mut fixed: Settings) -> Self {
+        remote::enable_if_url_is_set(&mut fixed);
         Self::new(Arc::new(fixed), Overrides::new(), Overrides::new())
     }
 }

@@ -114,7 +114,7 @@ pub fn describe_client_metrics(overrides: &Overrides) -> Vec<ConfigEntry> {
 /// Describes a broker: all known keys, and unknown keys that were set. Entries are ordered by name.
 pub fn describe_broker(layers: &Layers) -> Vec<ConfigEntry> {
     let known = table::of(Scope::Broker).filter(|key| !key.internal).map(|key| key.name);
-    let mut names: Vec<&str> = known.chain(layers.set_names()).collect();
+    let mut names: Vec<&str> = known.chain(layers.explicit_names()).collect();
     names.sort_unstable();
     names.dedup();
     names.into_iter().map(|name| broker_entry(name, layers)).collect()
@@ -150,7 +150,7 @@ fn broker_key_of_group(name: &str) -> Option<&'static str> {
 
 fn broker_entry(name: &str, layers: &Layers) -> ConfigEntry {
     let key = table::find_broker(name).unwrap_or(&table::UNKNOWN);
-    let set = layers.set_text(name).and_then(|text| Value::parse(key, text).ok());
+    let set = layers.explicit_text(name).and_then(|text| Value::parse(key, text).ok());
     let default = if key.name == name { crate::value::default_of(key) } else { None };
     let mut entry =
         entry(key, layers.derived_value(name).or(set).or(default), None, broker_synonyms(name, layers));
@@ -213,7 +213,7 @@ fn broker_synonyms(name: &str, layers: &Layers) -> Vec<ConfigSynonym> {
     let dynamic = |values: &Overrides, name: &str| values.get(name).map(|text| text.to_string());
     layer(ConfigSource::DynamicBroker, &|name| dynamic(&layers.broker, name));
     layer(ConfigSource::DynamicDefaultBroker, &|name| dynamic(&layers.cluster, name));
-    layer(ConfigSource::StaticBroker, &|name| layers.fixed.text(name).map(str::to_owned));
+    layer(ConfigSource::StaticBroker, &|name| layers.static_config.text(name).map(str::to_owned));
     layer(ConfigSource::Default, &|name| match table::find(Scope::Broker, name)?.default {
         DefaultValue::Value(text) if !DYNAMIC_ONLY.contains(&name) => Some(text.to_owned()),
         _ => None,

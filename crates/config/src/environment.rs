@@ -9,15 +9,18 @@ pub(crate) mod bitnami;
 mod tables;
 pub(crate) mod zookeeper;
 
-use self::tables::{GUARDED, NOT_KEYS, OF_OTHERS, OF_SERVICES, OLD_AUTHORIZERS, REFUSED, RENAMED};
+use self::tables::{
+    KUBERNETES_SERVICE_MARKERS, NON_BROKER_PREFIXES, NOT_KEYS, OLD_AUTHORIZERS, REFUSED, RENAMED,
+    SENSITIVE_WORDS,
+};
 use crate::{
     authorizer::STANDARD,
     error::{ConfigError, ConfigErrors},
+    flat_source::FlatSource,
     jvm,
     key::Scope,
     listeners::Endpoint,
     origin::Origin,
-    provider::Flat,
     remote,
     settings::Settings,
     table,
@@ -29,7 +32,7 @@ const CFG: &str = "KAFKA_CFG_";
 /// Returns the key that a variable sets, if any. `_` means `.`, `__` means `_`, and `___` means `-`.
 pub fn key_of(variable: &str) -> Option<String> {
     let of_listener = variable.contains("_LISTENER_NAME_") || variable.ends_with("_CLIENT_AUTH");
-    let of_service = !of_listener && OF_SERVICES.iter().any(|part| variable.contains(part));
+    let of_service = !of_listener && KUBERNETES_SERVICE_MARKERS.iter().any(|part| variable.contains(part));
     if of_service || NOT_KEYS.contains(&variable) || bitnami::reads(variable) {
         return None;
     }
@@ -51,7 +54,7 @@ pub fn key_of(variable: &str) -> Option<String> {
 }
 
 /// Applies the variables to `into`. Bitnami's `KAFKA_CFG_*` variables override the plain `KAFKA_*` ones.
-pub(crate) fn read(environment: &[(String, String)], into: &mut Flat) {
+pub(crate) fn read(environment: &[(String, String)], into: &mut FlatSource) {
     let is_renamed = |variable: &str| RENAMED.iter().any(|(name, _)| *name == variable);
     let mut ranked: Vec<_> = environment.iter().collect();
     ranked.sort_by_key(|(variable, _)| (is_renamed(variable), variable.starts_with(CFG)));
@@ -83,7 +86,7 @@ pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
         let is_known = table::find_broker(key).is_some()
             || table::removed(key).is_some()
             || remote::plug_in_key(settings, key).is_some()
-            || OF_OTHERS.iter().any(|first| format!("{key}.").starts_with(&format!("{first}.")));
+            || NON_BROKER_PREFIXES.iter().any(|first| format!("{key}.").starts_with(&format!("{first}.")));
         if is_known {
             return None;
         }
@@ -103,7 +106,7 @@ pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
 
 fn is_guarded(key: &str) -> bool {
     let key = format!(".{key}.");
-    GUARDED.iter().any(|word| key.contains(&format!(".{word}.")))
+    SENSITIVE_WORDS.iter().any(|word| key.contains(&format!(".{word}.")))
 }
 
 /// Returns the known key that was probably meant by an unknown one.
@@ -131,7 +134,7 @@ fn error(place: String, problem: String, remedy: String) -> ConfigErrors {
 }
 
 /// Returns the trimmed text of a key, unless it is missing or blank.
-fn filled<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
+fn non_blank<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
     settings.text(key).map(str::trim).filter(|text| !text.is_empty())
 }
 

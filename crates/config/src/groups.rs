@@ -1,6 +1,6 @@
 //! The typed configuration of groups: classic, consumer (KIP-848), Streams (KIP-1071) and share (KIP-932).
 
-use crate::{fields::fields, key::Scope, reader::Reader, settings::Layers, table};
+use crate::{fields::fields, key::Scope, reader::ConfigReader, settings::Layers, table};
 
 pub(crate) const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 pub(crate) const CONSUMER_ASSIGNORS: &str = "group.consumer.assignors";
@@ -19,7 +19,7 @@ const ASSIGNORS: [(&str, &str, &str); 4] = [
 
 fields! {
     /// `group.*`. Fields that do not name a group type apply to classic groups.
-    GroupLimits(from: Reader<'_>) {
+    GroupLimits(from: ConfigReader<'_>) {
         initial_rebalance_delay_ms: i32 = "group.initial.rebalance.delay.ms";
         min_session_timeout_ms: i32 = "group.min.session.timeout.ms";
         max_session_timeout_ms: i32 = "group.max.session.timeout.ms";
@@ -37,7 +37,7 @@ fields! {
 
 fields! {
     /// `group.consumer.*`.
-    ConsumerGroupLimits(from: Reader<'_>) {
+    ConsumerGroupLimits(from: ConfigReader<'_>) {
         /// Timeouts, intervals and the maximum size.
         modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "consumer") };
         /// `group.consumer.assignors`, each by its name: `uniform` or `range`.
@@ -52,16 +52,16 @@ fields! {
 
 fields! {
     /// `group.streams.*`.
-    StreamsGroupLimits(from: Reader<'_>) {
+    StreamsGroupLimits(from: ConfigReader<'_>) {
         /// Timeouts, intervals and the maximum size.
         modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "streams") };
         initial_rebalance_delay_ms: i32 = "group.streams.initial.rebalance.delay.ms";
         /// `group.streams.num.standby.replicas`.
-        standby_replicas: Bounded = { Bounded::read(from.layers, "streams", "num.standby.replicas") };
+        standby_replicas: BoundedDefault = { BoundedDefault::read(from.layers, "streams", "num.standby.replicas") };
         rack_aware_tags: Vec<String> = "group.streams.rack.aware.assignment.tags";
         /// `group.streams.task.offset.interval.ms`.
-        task_offset_interval_ms: Bounded = {
-            Bounded::read(from.layers, "streams", "task.offset.interval.ms")
+        task_offset_interval_ms: BoundedDefault = {
+            BoundedDefault::read(from.layers, "streams", "task.offset.interval.ms")
         };
         acceptable_recovery_lag: i64 = "group.streams.acceptable.recovery.lag";
         /// Only Kafka's in-memory plug-in is accepted.
@@ -71,20 +71,20 @@ fields! {
 
 fields! {
     /// `group.share.*` and `errors.deadletterqueue.*`.
-    ShareGroupLimits(from: Reader<'_>) {
+    ShareGroupLimits(from: ConfigReader<'_>) {
         /// Timeouts, intervals and the maximum size.
         modern: ModernGroupLimits = { ModernGroupLimits::read(from.layers, "share") };
         /// True if the operator has set `group.share.assignment.interval.ms`, even to its default.
         is_assignment_interval_set: bool = {
-            from.layers.set_text("group.share.assignment.interval.ms").is_some()
+            from.layers.explicit_text("group.share.assignment.interval.ms").is_some()
         };
         initialize_retry_interval_ms: i32 = "group.share.initialize.retry.interval.ms";
         /// `group.share.record.lock.duration.ms`.
-        lock_ms: Bounded = { Bounded::read(from.layers, "share", "record.lock.duration.ms") };
+        lock_ms: BoundedDefault = { BoundedDefault::read(from.layers, "share", "record.lock.duration.ms") };
         /// `group.share.delivery.count.limit`.
-        delivery_limit: Bounded = { Bounded::read(from.layers, "share", "delivery.count.limit") };
+        delivery_limit: BoundedDefault = { BoundedDefault::read(from.layers, "share", "delivery.count.limit") };
         /// `group.share.partition.max.record.locks`.
-        max_locks: Bounded = { Bounded::read(from.layers, "share", "partition.max.record.locks") };
+        max_locks: BoundedDefault = { BoundedDefault::read(from.layers, "share", "partition.max.record.locks") };
         max_backoff_ms: i32 = "group.share.max.release.backoff.ms";
         max_sessions: usize = "group.share.max.share.sessions";
         /// `errors.deadletterqueue.topic.name.prefix`. The empty prefix allows all names.
@@ -100,11 +100,11 @@ fields! {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModernGroupLimits {
     /// `session.timeout.ms`.
-    pub session_timeout_ms: Bounded,
+    pub session_timeout_ms: BoundedDefault,
     /// `heartbeat.interval.ms`.
-    pub heartbeat_interval_ms: Bounded,
+    pub heartbeat_interval_ms: BoundedDefault,
     /// `assignment.interval.ms`.
-    pub assignment_interval_ms: Bounded,
+    pub assignment_interval_ms: BoundedDefault,
     /// `assignor.offload.enable`.
     pub offloads_assignor: bool,
     /// `max.size`.
@@ -115,9 +115,9 @@ impl ModernGroupLimits {
     fn read(layers: &Layers, kind: &str) -> Self {
         let key = |name: &str| format!("group.{kind}.{name}");
         Self {
-            session_timeout_ms: Bounded::read(layers, kind, "session.timeout.ms"),
-            heartbeat_interval_ms: Bounded::read(layers, kind, "heartbeat.interval.ms"),
-            assignment_interval_ms: Bounded::read(layers, kind, "assignment.interval.ms"),
+            session_timeout_ms: BoundedDefault::read(layers, kind, "session.timeout.ms"),
+            heartbeat_interval_ms: BoundedDefault::read(layers, kind, "heartbeat.interval.ms"),
+            assignment_interval_ms: BoundedDefault::read(layers, kind, "assignment.interval.ms"),
             offloads_assignor: layers.flag(&key("assignor.offload.enable")),
             max_size: layers.int(&key("max.size")),
         }
@@ -126,7 +126,7 @@ impl ModernGroupLimits {
 
 /// The broker's default for a group setting, and the range within which a group may override it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounded {
+pub struct BoundedDefault {
     /// The value for groups without an override.
     pub value: i32,
     /// The lowest value; 0 if no key limits it.
@@ -135,7 +135,7 @@ pub struct Bounded {
     pub max: i32,
 }
 
-impl Bounded {
+impl BoundedDefault {
     fn read(layers: &Layers, kind: &str, name: &str) -> Self {
         let limit = |which: &str| limit_key(kind, which, name).map(|key| layers.int(key));
         let min = limit("min").unwrap_or(0);
@@ -145,7 +145,7 @@ impl Bounded {
     }
 
     /// Returns the group's override `own`, clamped to the limits, or the broker's default if there is none.
-    pub fn or_own(self, own: Option<i32>) -> i32 {
+    pub fn with_override(self, own: Option<i32>) -> i32 {
         own.map_or(self.value, |own| own.min(self.max).max(self.min))
     }
 }

@@ -5,7 +5,7 @@
 //! therefore stores a summary of these "guards", without secrets, and a restore refuses a configuration whose
 //! guards are weaker.
 
-use crate::{BrokerConfig, ClientAuth, REVOCATION_LISTS, SecurityProtocol, kept::Values};
+use crate::{BrokerConfig, ClientAuth, REVOCATION_LISTS, SecurityProtocol, preserved_topic_configs::Values};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const WITHOUT_ACLS: &str = "allow.everyone.if.no.acl.found";
@@ -13,12 +13,12 @@ const SUPER_USERS: &str = "super.users";
 const CONSOLE: &str = "ottla.console.mode";
 const DELETIONS: &str = "delete.topic.enable";
 /// Guards that each listener has. They are stored under the key `<guard>:<listener>`.
-const LOGINS: &str = "logins";
+const AUTHENTICATION: &str = "logins";
 const TLS: &str = "TLS";
 
 /// Settings whose defaults may admit more clients or delete data earlier. If the lost cluster set one, the
 /// new cluster must set it too, but any value is accepted as a deliberate choice.
-const DECISIONS: &[&str] = &[
+const MUST_STAY_SET: &[&str] = &[
     "offsets.retention.minutes",
     "ottla.remote.delete.grace.ms",
     "sasl.kerberos.principal.to.local.rules",
@@ -43,14 +43,14 @@ pub fn of(config: &BrokerConfig) -> Values {
         let has_tls = matches!(protocol, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl);
         let needs_certificate =
             has_tls && layers.tls_config(name, protocol).client_auth == ClientAuth::Required;
-        let needs_login = protocol.sasl() && !accepts_unsigned_tokens(config, name);
+        let needs_auth = protocol.sasl() && !accepts_unsigned_tokens(config, name);
         guards.insert(format!("{TLS}:{name}"), has_tls.to_string());
-        guards.insert(format!("{LOGINS}:{name}"), (needs_certificate || needs_login).to_string());
+        guards.insert(format!("{AUTHENTICATION}:{name}"), (needs_certificate || needs_auth).to_string());
     }
-    for key in DECISIONS {
+    for key in MUST_STAY_SET {
         // The setting may have a listener prefix.
-        let name = layers.set_names().find(|name| name.ends_with(key));
-        if let Some(text) = name.and_then(|name| layers.set_text(name)) {
+        let name = layers.explicit_names().find(|name| name.ends_with(key));
+        if let Some(text) = name.and_then(|name| layers.explicit_text(name)) {
             guards.insert((*key).to_owned(), text.to_owned());
         }
     }
@@ -80,7 +80,7 @@ pub fn weakened(lost: &Values, new: &Values) -> Vec<String> {
     );
     let allows_deletions = text(lost, DELETIONS) == "false" && text(new, DELETIONS) == "true";
     let forgotten =
-        DECISIONS.iter().copied().filter(|key| lost.contains_key(*key) && !new.contains_key(*key));
+        MUST_STAY_SET.iter().copied().filter(|key| lost.contains_key(*key) && !new.contains_key(*key));
     let keys = forgotten.chain(opens_console.then_some(CONSOLE)).chain(allows_deletions.then_some(DELETIONS));
     found.extend(keys.map(|key| format!("the lost cluster had {key}={}", text(lost, key))));
     found

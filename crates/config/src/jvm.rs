@@ -8,7 +8,7 @@ use crate::{
     KeyStoreConfig, TlsConfig,
     error::ConfigError,
     jaas::{LoginModule, Secret},
-    rule::Rule,
+    rule::RuleViolation,
 };
 
 /// Variables from which Kafka's scripts or the JVM take options. Later ones override earlier ones.
@@ -52,7 +52,7 @@ const GUARDED: &[&str] = &[
 ];
 
 /// Properties that Ottla honors.
-const OBEYED: &[&str] = &[
+const HONORED: &[&str] = &[
     CHECK_REVOCATION,
     "java.security.auth.login.config",
     "java.security.krb5.conf",
@@ -90,7 +90,7 @@ const HARMLESS: &[&str] = &[
 
 /// The system properties in the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Jvm {
+pub struct JvmProperties {
     /// `javax.net.ssl.trustStore`: the trust store for connections that have none of their own.
     trust_store: Option<KeyStoreConfig>,
     checks_revocation: bool,
@@ -99,7 +99,7 @@ pub struct Jvm {
     disallowed_modules: Vec<String>,
 }
 
-impl Jvm {
+impl JvmProperties {
     /// Reads the properties that Ottla honors.
     pub fn read(environment: &[(String, String)]) -> Self {
         let text = |name: &str| property(environment, name).map(str::to_owned);
@@ -131,11 +131,11 @@ impl Jvm {
 
     /// Refuses the URL of an identity provider if it is missing from the list of allowed URLs, or if Java
     /// would check the provider's certificate for revocation, which Ottla cannot do.
-    pub(crate) fn check_url(&self, place: &str, key: &'static str, url: &str) -> Result<(), Rule> {
+    pub(crate) fn check_url(&self, place: &str, key: &'static str, url: &str) -> Result<(), RuleViolation> {
         if self.checks_revocation && url.to_lowercase().starts_with("https:") {
             let problem =
                 format!("{place}: Ottla does not support -D{CHECK_REVOCATION} for identity providers");
-            return Err(Rule::new(
+            return Err(RuleViolation::new(
                 key,
                 problem,
                 "remove that property. ottla.ssl.crl.location works without it",
@@ -146,11 +146,11 @@ impl Jvm {
             return Ok(());
         }
         let problem = format!("{place}: the system property {ALLOWED_URLS} does not allow the URL in {key}");
-        Err(Rule::new(key, problem, "add the URL to that property, or correct the setting"))
+        Err(RuleViolation::new(key, problem, "add the URL to that property, or correct the setting"))
     }
 
     /// Refuses a login module that the lists forbid. As in Kafka, a list of allowed modules takes precedence.
-    pub(crate) fn check_module(&self, key: &'static str, class: &str) -> Result<(), Rule> {
+    pub(crate) fn check_module(&self, key: &'static str, class: &str) -> Result<(), RuleViolation> {
         let has = |list: &[String]| list.iter().any(|listed| listed == class);
         let name = match &self.allowed_modules {
             Some(allowed) if !has(allowed) => ALLOWED_MODULES,
@@ -158,12 +158,12 @@ impl Jvm {
             _ => return Ok(()),
         };
         let problem = format!("the system property {name} does not allow the login module {class}");
-        Err(Rule::new(key, problem, "change that property, or use another SASL mechanism"))
+        Err(RuleViolation::new(key, problem, "change that property, or use another SASL mechanism"))
     }
 
     /// Adds the JVM's default trust store to the options of an OAuth login module, unless the module has its
     /// own.
-    pub(crate) fn lend_trust_store(&self, module: &mut LoginModule) {
+    pub(crate) fn apply_default_trust_store(&self, module: &mut LoginModule) {
         let Some(store) = &self.trust_store else { return };
         if KeyStoreConfig::of_trust(|key| module.option(key).map(str::to_owned)).is_set() {
             return;
@@ -210,7 +210,7 @@ pub(crate) fn refusals(environment: &[(String, String)]) -> Vec<ConfigError> {
 fn remedy(name: &str, value: &str) -> Option<&'static str> {
     let begins = |list: &[&str]| list.iter().any(|begin| name.starts_with(begin));
     let is_guarded = begins(GUARDED) || name.starts_with("org.apache.kafka.") && name.contains("allowed");
-    if !is_guarded || OBEYED.contains(&name) || begins(HARMLESS) || name.ends_with(".debug") {
+    if !is_guarded || HONORED.contains(&name) || begins(HARMLESS) || name.ends_with(".debug") {
         return None;
     }
     let is = |words: &[&str]| words.iter().any(|word| value.eq_ignore_ascii_case(word));

@@ -1,7 +1,7 @@
 //! The `sasl.kerberos.*` settings (GSSAPI): the keytab of this node, and the rules that map principals to
 //! user names.
 
-use crate::{jaas::LoginModule, lookup::Lookup, rule::Rule};
+use crate::{jaas::LoginModule, lookup::Lookup, rule::RuleViolation};
 
 const SERVICE: &str = "sasl.kerberos.service.name";
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
@@ -17,7 +17,7 @@ pub struct KerberosIdentity {
 
 /// Settings with which a listener authenticates Kerberos clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KerberosRules {
+pub struct KerberosServerConfig {
     /// The principal for which clients need tickets.
     pub identity: KerberosIdentity,
     /// `sasl.kerberos.principal.to.local.rules`: rules that turn principals into user names.
@@ -43,7 +43,7 @@ impl KerberosIdentity {
     }
 }
 
-impl KerberosRules {
+impl KerberosServerConfig {
     /// Reads the settings of a listener.
     pub(crate) fn read(module: &LoginModule, get: Lookup<'_>) -> Self {
         let rules = get(RULES).unwrap_or("DEFAULT".into());
@@ -54,7 +54,7 @@ impl KerberosRules {
 
 impl KerberosLogin {
     /// Reads the Kerberos credentials of this node or of a command line tool.
-    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, Rule> {
+    pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, RuleViolation> {
         let key = get(SERVICE);
         let option = module.option("serviceName").map(str::to_owned);
         if let (Some(key), Some(option)) = (&key, &option)
@@ -64,11 +64,11 @@ impl KerberosLogin {
                 "{place}: Conflicting serviceName values found in JAAS and Kafka configs value in JAAS file {option}, \
                  value in Kafka config {key}"
             );
-            return Err(Rule::new(SERVICE, problem, "remove one of them"));
+            return Err(RuleViolation::new(SERVICE, problem, "remove one of them"));
         }
         let service = key.or(option).ok_or_else(|| {
             let problem = format!("{place}: No serviceName defined in either JAAS or Kafka config");
-            Rule::new(SERVICE, problem, format!("set {SERVICE}=kafka"))
+            RuleViolation::new(SERVICE, problem, format!("set {SERVICE}=kafka"))
         })?;
         Ok(Self { identity: KerberosIdentity::read(module), service })
     }

@@ -122,7 +122,7 @@ pub enum Importance {
 
 /// Whether and how a value can be changed at runtime (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Update {
+pub enum UpdateMode {
     /// Only with a restart.
     ReadOnly,
     /// While the broker runs, for one broker at a time.
@@ -140,10 +140,10 @@ pub enum Status {
     Implemented,
     /// The value has no effect, because it tunes a part of Kafka that Ottla does not have. The description
     /// says why.
-    Needless,
+    NoEffect,
     /// Ottla does not implement the setting, and ignoring it would be unsafe, so only the default and Kafka's
     /// built-in classes are accepted.
-    Refused,
+    Unsupported,
 }
 
 /// The definition of a configuration key.
@@ -164,7 +164,7 @@ pub struct Key {
     /// Importance.
     pub importance: Importance,
     /// Whether and how the value can be changed at runtime.
-    pub update: Update,
+    pub update: UpdateMode,
     /// True if DescribeConfigs hides the key unless it was set.
     pub internal: bool,
     /// How this version of Ottla supports the key.
@@ -183,7 +183,7 @@ impl Key {
     }
 
     /// True if Kafka 4.4 lacks the key: Ottla's own keys, Confluent's, and those of KIP-1395.
-    pub fn is_own(&self) -> bool {
+    pub fn is_missing_in_kafka(&self) -> bool {
         self.name.starts_with("ottla.")
             || self.name.starts_with("confluent.")
             || self.name.contains(".release.backoff.")
@@ -191,7 +191,7 @@ impl Key {
 
     /// True if the value may change while the broker runs.
     pub fn is_dynamic(&self) -> bool {
-        self.update != Update::ReadOnly
+        self.update != UpdateMode::ReadOnly
     }
 
     /// Describes the valid values for the documentation. Empty if all values are valid.

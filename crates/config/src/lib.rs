@@ -23,38 +23,38 @@ mod cleaner;
 mod client_metrics;
 mod console;
 mod controller;
+mod credentials;
 mod derived;
 mod describe;
 mod duration;
 pub mod environment;
 mod error;
 mod fields;
+mod flat_source;
 mod groups;
 pub mod guards;
 mod jaas;
 mod jvm;
-pub mod kept;
 mod kerberos;
 mod key;
 mod listeners;
 mod load;
 mod location;
 mod log_levels;
-mod login;
 mod lookup;
 mod mechanism;
 mod memory;
 mod memory_limit;
 pub mod mirror;
 mod origin;
+pub mod outdated;
 mod overrides;
 mod pattern;
 mod placeholders;
+pub mod preserved_topic_configs;
 pub mod properties;
-mod provider;
 mod reader;
 mod reconfigure;
-mod refused;
 mod remote;
 pub mod restored;
 mod rule;
@@ -64,28 +64,31 @@ mod schema_registry;
 mod settings;
 mod spelling;
 pub mod state;
-pub mod stored;
 mod synonyms;
 pub mod table;
 mod tls;
 mod topic;
 mod unit;
+mod unsupported;
 mod validate;
 mod value;
 
 pub use authorizer::AuthorizerConfig;
 pub use balance::BalanceConfig;
 pub use bearer::{
-    BearerLogin, BearerRules, Claim, KeySource, TokenProvider, TokenRefresh, TokenSource, WebTimeouts,
+    BearerCredentials, Claim, HttpTimeouts, JwksSource, TokenProvider, TokenRefresh, TokenSource,
+    TokenValidationConfig,
 };
 pub use broker::{
-    AcksAllFsync, BrokerConfig, ConnectionLimits, Dirs, NewTopics, OffsetsConfig, Quorum, ReplicaFetch,
-    ReplicationThrottle, ShareCoordinatorConfig, Sockets, Voter,
+    AcksAllFsync, BrokerConfig, ConnectionLimits, LogDirsConfig, OffsetsConfig, QuorumConfig,
+    ReplicaFetchConfig, ReplicationThrottle, ShareCoordinatorConfig, SocketConfig, TopicCreationConfig,
+    Voter,
 };
 pub use cleaner::CleanerConfig;
 pub use client_metrics::{ClientCondition, ClientProperty, Subscription};
-pub use console::{ConsoleConfig, OutsideRegistry};
-pub use controller::{ControllerConfig, DelegationTokens};
+pub use console::{ConsoleConfig, ExternalRegistry};
+pub use controller::{ControllerConfig, DelegationTokenConfig};
+pub use credentials::{PasswordCredentials, SaslCredentials};
 pub use describe::{
     ConfigEntry, ConfigSource, ConfigSynonym, describe_broker, describe_broker_default,
     describe_client_metrics, describe_group, describe_topic,
@@ -93,20 +96,21 @@ pub use describe::{
 pub use duration::{java_duration_ms, reset_duration_ms};
 pub use error::{ConfigError, ConfigErrors};
 pub use groups::{
-    Bounded, ConsumerGroupLimits, GroupLimits, ModernGroupLimits, ShareGroupLimits, StreamsGroupLimits,
+    BoundedDefault, ConsumerGroupLimits, GroupLimits, ModernGroupLimits, ShareGroupLimits, StreamsGroupLimits,
 };
 pub use jaas::{LoginContexts, LoginModule, Secret, parse_file as parse_login_file};
-pub use jvm::Jvm;
-pub use kerberos::{KerberosIdentity, KerberosLogin, KerberosRules};
-pub use key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status, Update};
+pub use jvm::JvmProperties;
+pub use kerberos::{KerberosIdentity, KerberosLogin, KerberosServerConfig};
+pub use key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status, UpdateMode};
 pub use listeners::{Endpoint, Listener, Listeners, SecurityProtocol};
-pub use load::{FileText, Inputs, Loaded, inspect, load};
-pub use location::{Location, WebAddress};
+pub use load::{ConfigSources, FileText, LoadedConfig, inspect, load};
+pub use location::{HttpUrl, Location};
 pub use log_levels::{LogLevel, LogLevels, ROOT_LOGGER};
-pub use login::{PasswordLogin, SaslLogin};
 pub use lookup::Lookup;
 pub use mechanism::SaslMechanism;
-pub use memory::{Creator, Growth, Holding, MemoryBudget, MemoryPart, StateKind, StateMemory};
+pub use memory::{
+    ClientStateMemory, MemoryBudget, MemoryPool, StateAdmission, StateCreator, StateKind, StateReservation,
+};
 pub use memory_limit::{MemoryLimit, MemoryOrigin};
 pub use origin::Origin;
 pub use ottla_types::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
@@ -114,10 +118,9 @@ pub use overrides::{BrokerResource, Overrides};
 pub use pattern::Pattern;
 pub use placeholders::ReadFile;
 pub use reconfigure::validate_broker_change;
-pub use refused::{check_tiering_is_on, inherited_refusals};
-pub use remote::{RemoteConfig, RemoteQuota, StoreConfig, StorePlace};
-pub use rule::Rule;
-pub use sasl::{SaslConfig, SaslListener, SaslRules};
+pub use remote::{RemoteConfig, RemoteQuota, StoreConfig, StoreLocation};
+pub use rule::RuleViolation;
+pub use sasl::{SaslConfig, SaslListener, SaslMechanismConfig};
 pub use schema_registry::SchemaRegistryConfig;
 pub use settings::{Layers, Setting, Settings};
 pub use spelling::closest;
@@ -127,6 +130,7 @@ pub use topic::{
     FieldValidation, SchemaValidation, SubjectStrategy, ThrottledReplicas, TopicConfig, TopicTiering,
 };
 pub use unit::Unit;
+pub use unsupported::{check_tiering_is_on, inherited_refusals};
 pub use validate::{
     validate_broker_overrides, validate_group_overrides, validate_topic_change, validate_topic_override,
     validate_topic_overrides,

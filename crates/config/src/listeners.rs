@@ -3,8 +3,8 @@
 use std::fmt;
 
 use crate::{
-    reader::Reader,
-    rule::{Prefix, Rule},
+    reader::ConfigReader,
+    rule::{MessagePrefix, RuleViolation},
     settings::Layers,
 };
 
@@ -141,7 +141,7 @@ impl Listeners {
 
     /// Returns the listeners that are meant for clients. The inter-broker and controller listeners may be
     /// behind a firewall, so they are only returned if there is no other.
-    pub fn for_users(&self) -> impl Iterator<Item = &Listener> {
+    pub fn for_clients(&self) -> impl Iterator<Item = &Listener> {
         let rank = |it: &Listener| (it.is_controller, self.inter_broker.as_ref() == Some(&it.endpoint.name));
         let best = self.listeners.iter().map(rank).min();
         self.listeners.iter().filter(move |it| Some(rank(it)) == best)
@@ -162,10 +162,10 @@ impl Listeners {
         }
     }
 
-    pub(crate) fn read(from: &mut Reader<'_>) -> Self {
+    pub(crate) fn read(from: &mut ConfigReader<'_>) -> Self {
         let is_broker = from.has_role("broker");
         let layers = from.layers;
-        let rules = &mut from.rules;
+        let rules = &mut from.violations;
         let controllers = names(&layers.list("controller.listener.names"));
         let endpoints = read_endpoints(layers, "listeners", rules);
         let protocols = read_protocols(layers, &controllers, &endpoints, rules);
@@ -176,7 +176,9 @@ impl Listeners {
             let Some(protocol) = protocol(&endpoint.name) else {
                 let problem = format!("No security protocol defined for listener {}", endpoint.name);
                 let remedy = format!("add {}:PLAINTEXT to listener.security.protocol.map", endpoint.name);
-                rules.push(Rule::new("listeners", problem, remedy).with_prefix(Prefix::Listeners));
+                rules.push(
+                    RuleViolation::new("listeners", problem, remedy).with_prefix(MessagePrefix::Listeners),
+                );
                 continue;
             };
             listeners.push(Listener {
@@ -186,7 +188,7 @@ impl Listeners {
             });
         }
         let advertised =
-            if layers.set_text("advertised.listeners").is_some_and(|text| !text.trim().is_empty()) {
+            if layers.explicit_text("advertised.listeners").is_some_and(|text| !text.trim().is_empty()) {
                 read_endpoints(layers, "advertised.listeners", rules)
             } else {
                 endpoints.iter().filter(|endpoint| !controllers.contains(&endpoint.name)).cloned().collect()
@@ -211,7 +213,7 @@ fn names(list: &[String]) -> Vec<String> {
     list.iter().map(|name| name.to_uppercase()).collect()
 }
 
-fn read_endpoints(layers: &Layers, key: &'static str, rules: &mut Vec<Rule>) -> Vec<Endpoint> {
+fn read_endpoints(layers: &Layers, key: &'static str, rules: &mut Vec<RuleViolation>) -> Vec<Endpoint> {
     let mut endpoints = Vec::new();
     for text in layers.list(key) {
         match Endpoint::parse(&text) {
@@ -219,7 +221,7 @@ fn read_endpoints(layers: &Layers, key: &'static str, rules: &mut Vec<Rule>) -> 
             None => {
                 let problem = format!("Unable to parse {text} to a broker endpoint");
                 let remedy = "write it as NAME://host:port, for example PLAINTEXT://localhost:9092";
-                rules.push(Rule::new(key, problem, remedy).with_prefix(Prefix::Listeners));
+                rules.push(RuleViolation::new(key, problem, remedy).with_prefix(MessagePrefix::Listeners));
             }
         }
     }
@@ -230,7 +232,7 @@ fn read_protocols(
     layers: &Layers,
     controllers: &[String],
     endpoints: &[Endpoint],
-    rules: &mut Vec<Rule>,
+    rules: &mut Vec<RuleViolation>,
 ) -> Vec<(String, SecurityProtocol)> {
     const KEY: &str = "listener.security.protocol.map";
     let text = layers.text(KEY).unwrap_or_default();
@@ -238,7 +240,10 @@ fn read_protocols(
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let Some((name, protocol)) = entry.rsplit_once(':') else {
             let problem = format!("Unable to parse {entry} in {KEY}");
-            rules.push(Rule::new(KEY, problem, "write entries as NAME:PROTOCOL").with_prefix(Prefix::None));
+            rules.push(
+                RuleViolation::new(KEY, problem, "write entries as NAME:PROTOCOL")
+                    .with_prefix(MessagePrefix::None),
+            );
             continue;
         };
         match SecurityProtocol::parse(protocol.trim()) {
@@ -246,13 +251,13 @@ fn read_protocols(
             None => {
                 let problem = format!("Invalid security protocol `{protocol}` defined in {KEY}");
                 let remedy = "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
-                rules.push(Rule::new(KEY, problem, remedy).with_prefix(Prefix::None));
+                rules.push(RuleViolation::new(KEY, problem, remedy).with_prefix(MessagePrefix::None));
             }
         }
     }
     let mut names = controllers.iter().chain(endpoints.iter().map(|endpoint| &endpoint.name));
     let is_secure = names.any(|name| ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].contains(&name.as_str()));
-    if layers.set_text(KEY).is_none() && !is_secure {
+    if layers.explicit_text(KEY).is_none() && !is_secure {
         // As in Kafka, the default map assigns PLAINTEXT to all controller listeners, unless some listener is
         // named after a protocol with encryption or authentication.
         let unmapped = controllers.iter().filter(|name| protocols.iter().all(|(known, _)| known != *name));
@@ -265,11 +270,11 @@ fn read_protocols(
 fn inter_broker(
     layers: &Layers,
     protocols: &[(String, SecurityProtocol)],
-    rules: &mut Vec<Rule>,
+    rules: &mut Vec<RuleViolation>,
 ) -> Option<String> {
     let named = layers.text("inter.broker.listener.name").filter(|name| !name.is_empty());
-    if named.is_some() && layers.set_text("security.inter.broker.protocol").is_some() {
-        rules.push(Rule::new(
+    if named.is_some() && layers.explicit_text("security.inter.broker.protocol").is_some() {
+        rules.push(RuleViolation::new(
             "security.inter.broker.protocol",
             "Only one of inter.broker.listener.name and security.inter.broker.protocol should be set.",
             "remove security.inter.broker.protocol",
@@ -278,7 +283,7 @@ fn inter_broker(
     let Some(name) = named else { return layers.text("security.inter.broker.protocol") };
     let name = name.to_uppercase();
     if protocols.iter().all(|(known, _)| *known != name) {
-        rules.push(Rule::new(
+        rules.push(RuleViolation::new(
             "inter.broker.listener.name",
             format!(
                 "Listener with name {name} defined in inter.broker.listener.name not found in \

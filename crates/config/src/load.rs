@@ -6,15 +6,15 @@ use crate::{
     broker::BrokerConfig,
     environment::{self, bitnami::Bitnami, zookeeper},
     error::{ConfigError, ConfigErrors},
+    flat_source::{self, FlatSource},
     jaas::parse_file,
-    jvm::{self, Jvm},
+    jvm::{self, JvmProperties},
     key::{ConfigType, Key},
     memory_limit::MemoryLimit,
     origin::Origin,
     overrides::Overrides,
     placeholders::{ReadFile, Sources},
     properties,
-    provider::{self, Flat},
     settings::{Layers, Setting, Settings},
     table,
     validate::tiering,
@@ -32,7 +32,7 @@ pub struct FileText<'a> {
 
 /// The sources of a configuration. Later fields override earlier ones.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Inputs<'a> {
+pub struct ConfigSources<'a> {
     /// `server.properties`. Without a file, the process starts as a single-node cluster.
     pub file: Option<FileText<'a>>,
     /// All environment variables. `KAFKA_*` variables set keys, and a few variables carry JVM options.
@@ -40,7 +40,7 @@ pub struct Inputs<'a> {
     /// Arguments `--override`, each `key=value`.
     pub overrides: &'a [String],
     /// The JAAS file that `KAFKA_OPTS` names (see [`environment::login_file`]).
-    pub logins: Option<FileText<'a>>,
+    pub jaas_file: Option<FileText<'a>>,
     /// Reads files for config providers. It is kept to resolve placeholders in dynamic configs later.
     pub files: ReadFile,
     /// The limit of the cgroup, or the memory of the machine.
@@ -49,7 +49,7 @@ pub struct Inputs<'a> {
 
 /// A valid configuration.
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedConfig {
     /// Every value that was set, with its origin.
     pub settings: Arc<Settings>,
     /// The typed configuration.
@@ -62,7 +62,7 @@ pub struct Loaded {
 ///
 /// # Errors
 /// All errors of the configuration. A syntax error in the file or an argument is reported alone.
-pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
+pub fn load(inputs: &ConfigSources<'_>) -> Result<LoadedConfig, ConfigErrors> {
     let (mut settings, mut warnings) = gather(inputs)?;
     let mut errors = fill_placeholders(&mut settings, inputs);
     if errors.is_empty() {
@@ -73,17 +73,17 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
-    let layers = Layers::fixed_only(settings);
-    let broker =
-        BrokerConfig::resolve(&layers).map_err(|rules| ConfigErrors::of_rules(rules, &layers.fixed))?;
+    let layers = Layers::static_only(settings);
+    let broker = BrokerConfig::resolve(&layers)
+        .map_err(|rules| ConfigErrors::of_rules(rules, &layers.static_config))?;
     // `resolve` must not make these checks, because it also validates dynamic changes, for which they have a
     // different error message.
-    let rules = tiering::rules_of_defaults(&layers);
+    let rules = tiering::violations_in_defaults(&layers);
     if broker.is_broker && !rules.is_empty() {
-        return Err(ConfigErrors::of_rules(rules, &layers.fixed));
+        return Err(ConfigErrors::of_rules(rules, &layers.static_config));
     }
     warnings.extend(warnings::all(&broker));
-    Ok(Loaded { settings: layers.fixed, broker, warnings })
+    Ok(LoadedConfig { settings: layers.static_config, broker, warnings })
 }
 
 /// Like [`load`], but continues after errors, so that a configuration check can list all of them. Invalid
@@ -91,7 +91,7 @@ pub fn load(inputs: &Inputs<'_>) -> Result<Loaded, ConfigErrors> {
 ///
 /// # Errors
 /// If the sources cannot be read, for example after a syntax error.
-pub fn inspect(inputs: &Inputs<'_>) -> Result<(Loaded, Vec<ConfigError>), ConfigErrors> {
+pub fn inspect(inputs: &ConfigSources<'_>) -> Result<(LoadedConfig, Vec<ConfigError>), ConfigErrors> {
     let (mut settings, mut warnings) = gather(inputs)?;
     let names = |errors: &[ConfigError], name: &str| {
         errors.iter().any(|error| matches!(error, ConfigError::Value { key, .. } if key == name))
@@ -102,37 +102,37 @@ pub fn inspect(inputs: &Inputs<'_>) -> Result<(Loaded, Vec<ConfigError>), Config
     errors.extend(invalid);
     errors.extend(jvm::refusals(inputs.environment));
     errors.extend(environment::refusals(&settings));
-    let broker = BrokerConfig::unchecked(settings).start_with(&Overrides::new(), &Overrides::new());
-    let mut rules = broker.broken.clone();
+    let broker = BrokerConfig::unchecked(settings).with_dynamic_configs(&Overrides::new(), &Overrides::new());
+    let mut rules = broker.violations.clone();
     if broker.is_broker {
-        rules.extend(tiering::rules_of_defaults(&broker.layers));
+        rules.extend(tiering::violations_in_defaults(&broker.layers));
     }
     rules.retain(|rule| !names(&errors, rule.key));
-    errors.extend(ConfigErrors::of_rules(rules, &broker.layers.fixed).0);
+    errors.extend(ConfigErrors::of_rules(rules, &broker.layers.static_config).0);
     warnings.extend(warnings::all(&broker));
-    Ok((Loaded { settings: Arc::clone(&broker.layers.fixed), broker, warnings }, errors))
+    Ok((LoadedConfig { settings: Arc::clone(&broker.layers.static_config), broker, warnings }, errors))
 }
 
 /// Merges all sources. Returns their values, and the warnings about them.
-fn gather(inputs: &Inputs<'_>) -> Result<(Settings, Vec<String>), ConfigErrors> {
-    let mut sources = ["without a file", "file", "environment", "arguments"].map(Flat::new);
+fn gather(inputs: &ConfigSources<'_>) -> Result<(Settings, Vec<String>), ConfigErrors> {
+    let mut sources = ["without a file", "file", "environment", "arguments"].map(FlatSource::new);
     read_file(inputs.file, &mut sources[1])?;
     read_arguments(inputs.overrides, &mut sources[3])?;
     environment::read(inputs.environment, &mut sources[2]);
     let bitnami = Bitnami::read(inputs.environment, inputs.files)?;
     if inputs.file.is_none() {
-        let given = provider::merge(&sources);
+        let given = flat_source::merge(&sources);
         zookeeper::adapt(&given, &mut sources[2])?;
         if let Some(bitnami) = &bitnami {
             bitnami.add_defaults(&given, &mut sources[2])?;
         }
-        zero::config(&mut sources);
+        single_node_defaults::config(&mut sources);
     }
-    let mut settings = provider::merge(&sources);
-    mirror_node_id(&mut settings);
+    let mut settings = flat_source::merge(&sources);
+    sync_node_id_and_broker_id(&mut settings);
     settings.memory = inputs.memory;
-    settings.jvm = Jvm::read(inputs.environment);
-    if let Some(file) = inputs.logins {
+    settings.jvm = JvmProperties::read(inputs.environment);
+    if let Some(file) = inputs.jaas_file {
         let error = |problem| ConfigErrors(vec![ConfigError::LoginFile { path: file.path.into(), problem }]);
         settings.set_logins(parse_file(file.text).map_err(error)?);
     }
@@ -143,7 +143,7 @@ fn gather(inputs: &Inputs<'_>) -> Result<(Settings, Vec<String>), ConfigErrors> 
     Ok((settings, warnings))
 }
 
-fn read_file(file: Option<FileText<'_>>, into: &mut Flat) -> Result<(), ConfigErrors> {
+fn read_file(file: Option<FileText<'_>>, into: &mut FlatSource) -> Result<(), ConfigErrors> {
     let Some(file) = file else { return Ok(()) };
     let path: Arc<str> = file.path.into();
     let properties = properties::parse(file.text).map_err(|bad| {
@@ -155,7 +155,7 @@ fn read_file(file: Option<FileText<'_>>, into: &mut Flat) -> Result<(), ConfigEr
     Ok(())
 }
 
-fn read_arguments(overrides: &[String], into: &mut Flat) -> Result<(), ConfigErrors> {
+fn read_arguments(overrides: &[String], into: &mut FlatSource) -> Result<(), ConfigErrors> {
     for argument in overrides {
         let (key, value) = argument
             .split_once('=')
@@ -167,7 +167,7 @@ fn read_arguments(overrides: &[String], into: &mut Flat) -> Result<(), ConfigErr
 }
 
 /// Copies `node.id` to the older `broker.id`, or the other way round, if only one is set.
-fn mirror_node_id(settings: &mut Settings) {
+fn sync_node_id_and_broker_id(settings: &mut Settings) {
     for (set, missing) in [("node.id", "broker.id"), ("broker.id", "node.id")] {
         if let (Some(text), None) = (settings.text(set).map(str::to_owned), settings.text(missing)) {
             settings.set(missing, text, Origin::Derived(set));
@@ -188,7 +188,7 @@ fn check_values(settings: &Settings) -> Vec<ConfigError> {
 }
 
 /// Replaces the placeholders of config providers.
-fn fill_placeholders(settings: &mut Settings, inputs: &Inputs<'_>) -> Vec<ConfigError> {
+fn fill_placeholders(settings: &mut Settings, inputs: &ConfigSources<'_>) -> Vec<ConfigError> {
     let sources = Sources { environment: inputs.environment.to_vec(), files: inputs.files };
     let unfilled = settings.fill_placeholders(sources).into_iter();
     let error = |(name, problem): (String, String)| {
@@ -205,7 +205,7 @@ fn fill_placeholders(settings: &mut Settings, inputs: &Inputs<'_>) -> Vec<Config
     unfilled.filter_map(error).collect()
 }
 
-/// Returns the known keys that were set, except derived values such as those from `mirror_node_id`.
+/// Returns the known keys that were set, except derived values such as those from `sync_node_id_and_broker_id`.
 fn known(settings: &Settings) -> impl Iterator<Item = (&str, &Setting, &'static Key)> {
     let set = settings.iter().filter(|(_, setting)| !matches!(setting.origin, Origin::Derived(_)));
     set.filter_map(|(name, setting)| Some((name, setting, table::find_broker(name)?)))
@@ -249,12 +249,12 @@ fn remedy(key: &Key, text: &str) -> String {
 fn in_unit(key: &Key, text: &str) -> Option<String> {
     let unit = crate::Unit::of(key.name)?;
     let name = if matches!(unit, crate::Unit::Time(_)) { key.name.rsplit('.').next()? } else { "bytes" };
-    Some(format!("write it in {name}: {}={}", key.name, unit.read(text.trim())?))
+    Some(format!("write it in {name}: {}={}", key.name, unit.parse(text.trim())?))
 }
 
-mod broken_rules;
+mod single_node_defaults;
+mod violations;
 mod warnings;
-mod zero;
 
 /// Returns the leading part of an argument that could be a key, for an error message. The rest is left out
 /// because it may be a password.

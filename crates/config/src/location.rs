@@ -6,12 +6,12 @@ pub enum Location {
     /// Path of a file (`file:`).
     File(String),
     /// Address of a web server (`http:` or `https:`).
-    Web(WebAddress),
+    Web(HttpUrl),
 }
 
 /// Address on a web server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WebAddress {
+pub struct HttpUrl {
     /// True for `https`.
     pub is_encrypted: bool,
     /// Host name or IP address. IPv6 addresses have no brackets.
@@ -70,7 +70,7 @@ impl Location {
         if host.is_empty() || !is_valid(host) || !is_valid(&path) {
             return Err("is malformed".into());
         }
-        Ok(Self::Web(WebAddress { is_encrypted, host: host.to_owned(), port, path }))
+        Ok(Self::Web(HttpUrl { is_encrypted, host: host.to_owned(), port, path }))
     }
 }
 
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     fn web(is_encrypted: bool, host: &str, port: u16, path: &str) -> Location {
-        Location::Web(WebAddress { is_encrypted, host: host.into(), port, path: path.into() })
+        Location::Web(HttpUrl { is_encrypted, host: host.into(), port, path: path.into() })
     }
 
     #[test]

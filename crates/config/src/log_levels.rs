@@ -102,7 +102,7 @@ impl LogLevels {
     }
 
     /// True if setting a level for all these loggers stays within the limit on explicit levels.
-    pub fn has_room<'a>(&self, loggers: impl Iterator<Item = &'a str>) -> bool {
+    pub fn can_set_all<'a>(&self, loggers: impl Iterator<Item = &'a str>) -> bool {
         let new = loggers.filter(|logger| *logger != ROOT_LOGGER && !self.own.contains_key(*logger)).count();
         self.own.len() + new <= MAX_OWN
     }

@@ -3,15 +3,15 @@
 //! Each pool gets a fixed fraction of the budget, within a floor and a cap, unless the operator sets its
 //! size. Whatever remains after the pools and a reserve goes to the pool for client state.
 
-mod part;
+mod pool;
 mod state;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeMap, fmt};
 
-pub use part::MemoryPart;
-pub use state::{Creator, Growth, Holding, StateKind, StateMemory};
+pub use pool::MemoryPool;
+pub use state::{ClientStateMemory, StateAdmission, StateCreator, StateKind, StateReservation};
 
 use crate::{
     key::Scope,
@@ -35,7 +35,7 @@ const RESERVE: usize = 32 * MIB;
 pub struct MemoryBudget {
     /// The whole budget.
     pub total: MemoryLimit,
-    parts: [usize; MemoryPart::ALL.len()],
+    pools: [usize; MemoryPool::ALL.len()],
     is_tiered: bool,
     has_registry: bool,
 }
@@ -44,26 +44,29 @@ impl MemoryBudget {
     /// Divides the budget. A pool whose size is set explicitly gets that size.
     pub(crate) fn read(layers: &Layers) -> Self {
         let set = set_bytes(layers, KEY).filter(|bytes| *bytes > 0);
-        let total = set.map_or(layers.fixed.memory, |bytes| MemoryLimit { bytes, origin: MemoryOrigin::Key });
+        let total =
+            set.map_or(layers.static_config.memory, |bytes| MemoryLimit { bytes, origin: MemoryOrigin::Key });
         let dirs = log_dirs(layers);
-        let parts = MemoryPart::ALL.map(|part| {
-            let size = part.size(dirs);
+        let pools = MemoryPool::ALL.map(|pool| {
+            let size = pool.size(dirs);
             let share = if total.bytes >= AMPLE { size.cap } else { None };
             // Share groups also work without this pool, so it only gets a fraction of what exceeds the
             // smallest budget, which has nothing to spare.
-            let spared = if part == MemoryPart::Queues { SMALLEST } else { 0 };
-            let share = share.unwrap_or(total.bytes.saturating_sub(spared) / part::SHARES * size.shares);
+            let spared = if pool == MemoryPool::Queues { SMALLEST } else { 0 };
+            let share = share.unwrap_or(total.bytes.saturating_sub(spared) / pool::SHARES * size.shares);
             share.min(size.cap.unwrap_or(usize::MAX)).max(size.floor)
         });
         let has_registry = layers.text("ottla.schema.registry.address").is_some_and(|it| !it.is_empty());
-        let mut budget = Self { total, parts, is_tiered: layers.flag(remote::SWITCH), has_registry };
+        let mut budget =
+            Self { total, pools, is_tiered: layers.flag(remote::REMOTE_STORAGE_SYSTEM_ENABLE), has_registry };
         // The remainder is computed before explicit pool sizes are applied, because some of those change at
         // runtime and must not resize the pool for client state.
-        budget.parts[MemoryPart::ClientState as usize] += budget.unassigned();
-        budget.parts = MemoryPart::ALL.map(|part| set_part(layers, part).unwrap_or(budget.of(part)));
-        if let Some(requests) = set_part(layers, MemoryPart::Requests) {
+        budget.pools[MemoryPool::ClientState as usize] += budget.unassigned();
+        budget.pools =
+            MemoryPool::ALL.map(|pool| configured_pool_size(layers, pool).unwrap_or(budget.of(pool)));
+        if let Some(requests) = configured_pool_size(layers, MemoryPool::Requests) {
             // `queued.max.request.bytes` also limits each of the two kinds of responses.
-            let responses = &mut budget.parts[MemoryPart::Responses as usize];
+            let responses = &mut budget.pools[MemoryPool::Responses as usize];
             *responses = requests.saturating_mul(2).min(*responses);
         }
         budget
@@ -72,22 +75,22 @@ impl MemoryBudget {
     /// Returns the bytes that belong neither to a pool nor to the reserve.
     fn unassigned(&self) -> usize {
         let reserve = self.total.bytes.div_ceil(5).max(RESERVE);
-        self.total.bytes.saturating_sub(reserve + self.parts().map(|(_, bytes)| bytes).sum::<usize>())
+        self.total.bytes.saturating_sub(reserve + self.pools().map(|(_, bytes)| bytes).sum::<usize>())
     }
 
     /// Returns the limit of a pool in bytes, for the whole process.
-    pub fn of(&self, part: MemoryPart) -> usize {
-        self.parts[part as usize]
+    pub fn of(&self, pool: MemoryPool) -> usize {
+        self.pools[pool as usize]
     }
 
     /// Returns the pools with their limits in bytes, except those of disabled features.
-    pub fn parts(&self) -> impl Iterator<Item = (MemoryPart, usize)> {
-        let is_used = |part: &MemoryPart| match part {
-            MemoryPart::RemoteCache | MemoryPart::RemoteIndexes => self.is_tiered,
-            MemoryPart::Schemas => self.has_registry,
+    pub fn pools(&self) -> impl Iterator<Item = (MemoryPool, usize)> {
+        let is_used = |pool: &MemoryPool| match pool {
+            MemoryPool::RemoteCache | MemoryPool::RemoteIndexes => self.is_tiered,
+            MemoryPool::Schemas => self.has_registry,
             _ => true,
         };
-        MemoryPart::ALL.into_iter().filter(is_used).map(|part| (part, self.of(part)))
+        MemoryPool::ALL.into_iter().filter(is_used).map(|pool| (pool, self.of(pool)))
     }
 
     /// Checks that a node can work with this budget.
@@ -108,17 +111,19 @@ impl MemoryBudget {
     /// Returns the effective values of the settings that the budget changes.
     pub(crate) fn derived_values(&self, layers: &Layers) -> BTreeMap<&'static str, i64> {
         let mut values = BTreeMap::new();
-        for part in MemoryPart::ALL {
-            let Some(key) = part.key() else { continue };
-            let is_lowered = part.size(log_dirs(layers)).cap.is_some_and(|cap| self.of(part) < cap);
-            if is_lowered && set_part(layers, part).is_none() {
-                values.insert(key, self.of(part) / copies(layers, part));
+        for pool in MemoryPool::ALL {
+            let Some(key) = pool.key() else { continue };
+            let is_lowered = pool.size(log_dirs(layers)).cap.is_some_and(|cap| self.of(pool) < cap);
+            if is_lowered && configured_pool_size(layers, pool).is_none() {
+                values.insert(key, self.of(pool) / copies(layers, pool));
             }
         }
         // Unlike the others, this setting is lowered even if it is set explicitly, because Kafka's sample
         // file sets it.
-        let largest = self.of(MemoryPart::Requests) / 2;
-        if wanted_request_max(layers) > largest && set_part(layers, MemoryPart::Requests).is_none() {
+        let largest = self.of(MemoryPool::Requests) / 2;
+        if configured_request_max(layers) > largest
+            && configured_pool_size(layers, MemoryPool::Requests).is_none()
+        {
             values.insert(REQUEST_MAX, largest);
         }
         values.insert(KEY, self.total.bytes);
@@ -128,14 +133,14 @@ impl MemoryBudget {
     /// Returns warnings about settings that do not fit into the available memory, one line each.
     pub(crate) fn warnings(&self, layers: &Layers) -> Vec<String> {
         let mut warnings = Vec::new();
-        let found = layers.fixed.memory;
+        let found = layers.static_config.memory;
         if self.total.bytes > found.bytes && found.origin != MemoryOrigin::Assumed {
             warnings
                 .push(format!("{KEY} is more than {found}. The kernel may kill this node: lower the value"));
         }
-        let sum = self.parts().fold(0_usize, |sum, (_, bytes)| sum.saturating_add(bytes));
-        let set = self.parts().filter(|(part, _)| set_part(layers, *part).is_some());
-        let set: Vec<_> = set.filter_map(|(part, _)| part.key()).collect();
+        let sum = self.pools().fold(0_usize, |sum, (_, bytes)| sum.saturating_add(bytes));
+        let set = self.pools().filter(|(pool, _)| configured_pool_size(layers, *pool).is_some());
+        let set: Vec<_> = set.filter_map(|(pool, _)| pool.key()).collect();
         if sum > self.total.bytes && !set.is_empty() {
             warnings.push(format!(
                 "With {}, the memory pools add up to {} MiB, but the memory budget is {}. The kernel \
@@ -158,28 +163,28 @@ impl MemoryBudget {
 
 impl fmt::Display for MemoryBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts: Vec<_> =
-            self.parts().map(|(part, bytes)| format!("{} {}", part.name(), bytes.div_ceil(MIB))).collect();
-        write!(f, "{}. Pool limits in MiB: {}", self.total, parts.join(", "))
+        let pools: Vec<_> =
+            self.pools().map(|(pool, bytes)| format!("{} {}", pool.name(), bytes.div_ceil(MIB))).collect();
+        write!(f, "{}. Pool limits in MiB: {}", self.total, pools.join(", "))
     }
 }
 
 /// Returns the value of a setting if it is set explicitly and is not negative.
 fn set_bytes(layers: &Layers, key: &str) -> Option<usize> {
-    layers.set_text(key)?.trim().parse().ok()
+    layers.explicit_text(key)?.trim().parse().ok()
 }
 
 /// Returns the size of a pool if it is set explicitly. `queued.max.request.bytes=0` counts as unset, because
 /// it is no limit in Kafka either.
-fn set_part(layers: &Layers, part: MemoryPart) -> Option<usize> {
-    let bytes = set_bytes(layers, part.key()?).filter(|bytes| *bytes > 0 || part != MemoryPart::Requests)?;
-    Some(bytes.saturating_mul(copies(layers, part)))
+fn configured_pool_size(layers: &Layers, pool: MemoryPool) -> Option<usize> {
+    let bytes = set_bytes(layers, pool.key()?).filter(|bytes| *bytes > 0 || pool != MemoryPool::Requests)?;
+    Some(bytes.saturating_mul(copies(layers, pool)))
 }
 
 /// Returns the factor between a pool's setting and its total size. The size of the tail cache is set per log
 /// directory.
-fn copies(layers: &Layers, part: MemoryPart) -> usize {
-    if part == MemoryPart::TailCache { log_dirs(layers) } else { 1 }
+fn copies(layers: &Layers, pool: MemoryPool) -> usize {
+    if pool == MemoryPool::TailCache { log_dirs(layers) } else { 1 }
 }
 
 fn log_dirs(layers: &Layers) -> usize {
@@ -187,7 +192,7 @@ fn log_dirs(layers: &Layers) -> usize {
 }
 
 /// Returns `socket.request.max.bytes` as configured, before the budget lowers it.
-pub(crate) fn wanted_request_max(layers: &Layers) -> usize {
+pub(crate) fn configured_request_max(layers: &Layers) -> usize {
     set_bytes(layers, REQUEST_MAX).unwrap_or_else(default_request_max)
 }
 

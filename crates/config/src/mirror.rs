@@ -1,27 +1,27 @@
 //! The part of a mirror's [state](crate::state) that determines how replicas treat a topic (docs/adr/0079).
 
-use ottla_types::{FinishedSwitch, LeaderEpoch, MirrorState, ProducerId};
+use ottla_types::{FinishedCutover, LeaderEpoch, MirrorState, ProducerId};
 use serde::{Deserialize, Serialize};
 
 use crate::{overrides::Overrides, state::StateKey};
 
 /// The mirror that replicates a topic from another cluster, or did so in the past.
 pub const TOPIC: StateKey<TopicMirror> = StateKey::new("ottla.state.mirror.topic", 1);
-/// The fields of [`FinishedSwitch`], which describes a topic's completed cutover. The key is kept when the
+/// The fields of [`FinishedCutover`], which describes a topic's completed cutover. The key is kept when the
 /// mirror is deleted.
-pub const SWITCH: StateKey<(LeaderEpoch, i32, ProducerId)> = StateKey::new("ottla.state.mirror.switch", 1);
+pub const CUTOVER: StateKey<(LeaderEpoch, i32, ProducerId)> = StateKey::new("ottla.state.mirror.switch", 1);
 
 /// True if these stored configs belong to a mirror topic, whose next offsets are assigned by the source
 /// cluster.
-pub fn is_copy(values: &Overrides) -> bool {
-    TopicMirror::of(values).is_some_and(|mirror| mirror.state.is_copy())
+pub fn is_mirror_topic(values: &Overrides) -> bool {
+    TopicMirror::of(values).is_some_and(|mirror| mirror.state.follows_source())
 }
 
 /// Reads the last cutover from the stored configs of a topic. Returns `None` if there was none, or if the
 /// topic has since become a mirror topic again.
-pub fn finished_switch(values: &Overrides) -> Option<FinishedSwitch> {
-    let (own_epoch, partitions, old_ids) = SWITCH.get(values).ok()??;
-    Some(FinishedSwitch { own_epoch, partitions, old_ids })
+pub fn finished_cutover(values: &Overrides) -> Option<FinishedCutover> {
+    let (own_epoch, partitions, old_ids) = CUTOVER.get(values).ok()??;
+    Some(FinishedCutover { own_epoch, partitions, old_producer_id_limit: old_ids })
 }
 
 /// The mirroring state of a topic.
@@ -63,7 +63,7 @@ impl TopicMirror {
     /// If the state is unreadable, the topic is treated as a paused mirror topic, because in that state
     /// nothing modifies its records.
     pub fn of(values: &Overrides) -> Option<Self> {
-        let stored = SWITCH.get(values).and_then(|_| TOPIC.get(values));
+        let stored = CUTOVER.get(values).and_then(|_| TOPIC.get(values));
         stored.unwrap_or_else(|_| Some(Self::new("of a newer version", MirrorState::Paused)))
     }
 
@@ -89,7 +89,7 @@ mod tests {
         let stopped = r#"{"name":"m","state":"STOPPED","since":5}"#;
         assert_eq!(state(TOPIC.name(), &format!("1:{stopped}")), Some(MirrorState::Stopped));
         assert_eq!(state(TOPIC.name(), &format!("2:{stopped}")), Some(MirrorState::Paused));
-        assert_eq!(state(SWITCH.name(), "1:[7,1,0]"), None);
-        assert_eq!(state(SWITCH.name(), "2:[7,1,0]"), Some(MirrorState::Paused));
+        assert_eq!(state(CUTOVER.name(), "1:[7,1,0]"), None);
+        assert_eq!(state(CUTOVER.name(), "2:[7,1,0]"), Some(MirrorState::Paused));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::key::{ConfigType, Key, Update};
+use crate::key::{ConfigType, Key, UpdateMode};
 
 /// The dynamic configs of a resource, by key.
 pub type Overrides = BTreeMap<Arc<str>, Arc<str>>;
@@ -18,7 +18,7 @@ pub enum BrokerResource {
 
 /// The reason why a key cannot be set dynamically on a resource. `Display` gives Kafka's message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Misplaced {
+pub(crate) enum DynamicScopeError {
     #[error("Cannot update these configs dynamically")]
     NotDynamic,
     #[error("These security configs can be dynamically updated only per-listener using the listener prefix")]
@@ -28,14 +28,14 @@ pub(crate) enum Misplaced {
 }
 
 /// Returns the reason why `name` cannot be set dynamically on the resource, or `None` if it can.
-pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Option<Misplaced> {
+pub(crate) fn misplaced(name: &str, key: &Key, resource: BrokerResource) -> Option<DynamicScopeError> {
     // Kafka makes the first two checks only for names without a listener prefix.
     if key.name == name && !key.is_dynamic() && key.kind != ConfigType::Unknown {
-        Some(Misplaced::NotDynamic)
+        Some(DynamicScopeError::NotDynamic)
     } else if key.name == name && is_key_material(name) {
-        Some(Misplaced::NeedsListener)
-    } else if resource == BrokerResource::Default && key.update == Update::PerBroker {
-        Some(Misplaced::NeedsBroker)
+        Some(DynamicScopeError::NeedsListener)
+    } else if resource == BrokerResource::Default && key.update == UpdateMode::PerBroker {
+        Some(DynamicScopeError::NeedsBroker)
     } else {
         None
     }

@@ -45,7 +45,7 @@ impl Providers {
     pub(crate) fn read<'a>(
         text_of: &dyn Fn(&str) -> Option<&'a str>,
         sources: Sources,
-    ) -> (Self, Vec<Unfilled>) {
+    ) -> (Self, Vec<PlaceholderError>) {
         let names = text_of(PROVIDERS).unwrap_or_default().split(',').map(str::trim);
         let mut declared = Vec::new();
         let mut problems = Vec::new();
@@ -118,7 +118,7 @@ enum ProviderType {
 }
 
 /// A key whose value cannot be used, and the reason.
-pub(crate) type Unfilled = (String, String);
+pub(crate) type PlaceholderError = (String, String);
 
 /// Returns the text with its placeholders replaced, or `None` if no placeholder names a configured provider.
 fn replace(text: &str, providers: &Providers) -> Result<Option<String>, String> {
@@ -152,7 +152,10 @@ fn placeholder(text: &str) -> Option<(&str, &str, &str)> {
 
 impl Provider {
     /// Reads the settings of a provider. As in Kafka, a provider without a class is ignored.
-    fn read<'a>(text_of: &dyn Fn(&str) -> Option<&'a str>, name: &str) -> Result<Option<Self>, Unfilled> {
+    fn read<'a>(
+        text_of: &dyn Fn(&str) -> Option<&'a str>,
+        name: &str,
+    ) -> Result<Option<Self>, PlaceholderError> {
         let key = |key: &str| format!("{PROVIDERS}.{name}.{key}");
         let Some(class) = text_of(&key("class")) else { return Ok(None) };
         let kind = match class.trim().strip_prefix(PACKAGE).unwrap_or_default() {

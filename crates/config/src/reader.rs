@@ -1,14 +1,14 @@
 //! The context in which typed configurations are read.
 
-use crate::{rule::Rule, settings::Layers, value::Value};
+use crate::{rule::RuleViolation, settings::Layers, value::Value};
 
 /// The values that a configuration is read from, and the rule violations found so far.
-pub(crate) struct Reader<'a> {
+pub(crate) struct ConfigReader<'a> {
     pub(crate) layers: &'a Layers,
-    pub(crate) rules: Vec<Rule>,
+    pub(crate) violations: Vec<RuleViolation>,
 }
 
-impl Reader<'_> {
+impl ConfigReader<'_> {
     pub(crate) fn value(&self, key: &str) -> Option<Value> {
         self.layers.value(key)
     }
@@ -16,7 +16,7 @@ impl Reader<'_> {
     /// Returns a numeric setting only if it is set explicitly. This is for settings whose default Ottla
     /// chooses itself.
     pub(crate) fn number_if_set(&self, key: &str) -> Option<i64> {
-        self.layers.set_text(key).map(|_| self.layers.number(key))
+        self.layers.explicit_text(key).map(|_| self.layers.number(key))
     }
 
     pub(crate) fn has_role(&self, role: &str) -> bool {

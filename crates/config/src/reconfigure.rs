@@ -4,11 +4,12 @@
 use crate::{
     broker::BrokerConfig,
     key::Scope,
+    outdated,
     overrides::{BrokerResource, Overrides},
     placeholders::dynamic,
-    rule::{Prefix, Rule},
+    rule::{MessagePrefix, RuleViolation},
     settings::Layers,
-    stored, table,
+    table,
     validate::{tiering, validate_broker_overrides},
     value::Value,
 };
@@ -42,11 +43,11 @@ pub fn validate_broker_change(
         BrokerResource::One => (&now.broker, &now.cluster),
         BrokerResource::Default => (&now.cluster, &now.broker),
     };
-    dynamic::check(&now.fixed.providers, before, wanted, other)?;
-    validate_broker_overrides(&stored::to_check(Scope::Broker, before, wanted), resource)?;
+    dynamic::check(&now.static_config.providers, before, wanted, other)?;
+    validate_broker_overrides(&outdated::to_check(Scope::Broker, before, wanted), resource)?;
     let next = match resource {
-        BrokerResource::One => Layers::new(now.fixed.clone(), now.cluster.clone(), wanted.clone()),
-        BrokerResource::Default => Layers::new(now.fixed.clone(), wanted.clone(), now.broker.clone()),
+        BrokerResource::One => Layers::new(now.static_config.clone(), now.cluster.clone(), wanted.clone()),
+        BrokerResource::Default => Layers::new(now.static_config.clone(), wanted.clone(), now.broker.clone()),
     };
     required(now, &next)?;
     let refused = threads(now, &next)
@@ -66,20 +67,20 @@ pub fn validate_broker_change(
 fn required(now: &Layers, next: &Layers) -> Result<(), String> {
     let broken = |layers: &Layers| BrokerConfig::resolve(layers).err().unwrap_or_default();
     let before = broken(now);
-    let new: Option<Rule> = broken(next).into_iter().find(|rule| !before.contains(rule));
+    let new: Option<RuleViolation> = broken(next).into_iter().find(|rule| !before.contains(rule));
     let failed = |problem: String| Err(format!("requirement failed: {problem}"));
     match new {
         // Kafka detects these errors in different code, which adds no prefix to their messages.
         Some(rule) if rule.key == "max.connections.per.ip.overrides" || rule.key.starts_with("group.") => {
             Err(rule.problem)
         }
-        Some(Rule { key, problem, prefix, .. }) => match prefix {
-            Prefix::Requirement => failed(problem),
-            Prefix::Listeners => Err(format!(
+        Some(RuleViolation { key, problem, prefix, .. }) => match prefix {
+            MessagePrefix::Requirement => failed(problem),
+            MessagePrefix::Listeners => Err(format!(
                 "Error creating broker listeners from '[{}]': {problem}",
                 next.list(key).join(", ")
             )),
-            Prefix::None => Err(problem),
+            MessagePrefix::None => Err(problem),
         },
         None => cleaner_buffer(next).map_or(Ok(()), failed),
     }
@@ -135,7 +136,7 @@ fn listener_threads(now: &Layers, wanted: &Overrides) -> Option<String> {
             Ok(Value::Number(number)) => Some(number),
             _ => None,
         };
-        let old = now.set_text(name).and_then(number).unwrap_or_else(|| now.number(NETWORK));
+        let old = now.explicit_text(name).and_then(number).unwrap_or_else(|| now.number(NETWORK));
         pool(NETWORK, old, number(text)?)
     })
     .next()

@@ -9,20 +9,20 @@ mod tests;
 
 use std::ops::RangeInclusive;
 
-pub use store_config::{StoreConfig, StorePlace};
+pub use store_config::{StoreConfig, StoreLocation};
 
 use crate::{
     fields::fields,
     key::{Key, Scope},
     origin::Origin,
-    reader::Reader,
-    rule::Rule,
+    reader::ConfigReader,
+    rule::RuleViolation,
     settings::Settings,
     table,
 };
 
 /// The setting that enables tiered storage on a broker.
-pub(crate) const SWITCH: &str = "remote.log.storage.system.enable";
+pub(crate) const REMOTE_STORAGE_SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 /// The setting with the URL of the object store.
 pub(crate) const URL: &str = "ottla.remote.storage.url";
 const OPTIONS: &str = "ottla.remote.storage.options";
@@ -38,7 +38,7 @@ const MIN_ISR: &str = "remote.log.metadata.topic.min.isr";
 
 fields! {
     /// Settings of tiered storage. Times are in milliseconds.
-    RemoteConfig(from: Reader<'_>) {
+    RemoteConfig(from: ConfigReader<'_>) {
         /// The object store. `None` if tiered storage is disabled, and on a controller that has no store
         /// configured.
         store: Option<StoreConfig> = { store::read(from) };
@@ -99,7 +99,7 @@ pub struct RemoteQuota {
 }
 
 impl RemoteQuota {
-    fn read(from: &Reader<'_>, direction: &str) -> Self {
+    fn read(from: &ConfigReader<'_>, direction: &str) -> Self {
         let key = |rest| format!("remote.log.manager.{direction}.{rest}");
         Self {
             bytes_per_second: from.layers.number(&key("max.bytes.per.second")),
@@ -109,36 +109,36 @@ impl RemoteQuota {
     }
 }
 
-fn read_copy_quota(from: &mut Reader<'_>) -> RemoteQuota {
+fn read_copy_quota(from: &mut ConfigReader<'_>) -> RemoteQuota {
     let quota = RemoteQuota::read(from, "copy");
-    let limit = PlugIn::of_store(&from.layers.fixed).number(aiven::UPLOAD_LIMIT, 1..=i64::MAX);
+    let limit = PlugIn::of_store(&from.layers.static_config).number(aiven::UPLOAD_LIMIT, 1..=i64::MAX);
     let limit = of_tiering_broker(from, limit).unwrap_or(i64::MAX);
     RemoteQuota { bytes_per_second: quota.bytes_per_second.min(limit), ..quota }
 }
 
-fn metadata_number<T>(from: &mut Reader<'_>, name: &str, valid: RangeInclusive<T>) -> Option<T>
+fn metadata_number<T>(from: &mut ConfigReader<'_>, name: &str, valid: RangeInclusive<T>) -> Option<T>
 where
     T: std::str::FromStr + std::fmt::Display + PartialOrd,
 {
-    let number = PlugIn::of_metadata(&from.layers.fixed).number(name, valid);
+    let number = PlugIn::of_metadata(&from.layers.static_config).number(name, valid);
     of_tiering_broker(from, number)
 }
 
 /// Unwraps the result of reading a plug-in setting. An error is only reported on brokers with tiered storage,
 /// because Kafka does not load the plug-ins on other nodes.
-fn of_tiering_broker<T>(from: &mut Reader<'_>, read: Result<Option<T>, Rule>) -> Option<T> {
+fn of_tiering_broker<T>(from: &mut ConfigReader<'_>, read: Result<Option<T>, RuleViolation>) -> Option<T> {
     read.unwrap_or_else(|rule| {
-        if from.layers.flag(SWITCH) && from.has_role("broker") {
-            from.rules.push(rule);
+        if from.layers.flag(REMOTE_STORAGE_SYSTEM_ENABLE) && from.has_role("broker") {
+            from.violations.push(rule);
         }
         None
     })
 }
 
 /// Enables tiered storage if the URL is set and `remote.log.storage.system.enable` is not.
-pub(crate) fn imply_switch(settings: &mut Settings) {
-    if filled(settings, URL).is_some() && settings.get(SWITCH).is_none() {
-        settings.set(SWITCH, "true", Origin::Derived(URL));
+pub(crate) fn enable_if_url_is_set(settings: &mut Settings) {
+    if non_blank(settings, URL).is_some() && settings.get(REMOTE_STORAGE_SYSTEM_ENABLE).is_none() {
+        settings.set(REMOTE_STORAGE_SYSTEM_ENABLE, "true", Origin::Derived(URL));
     }
 }
 
@@ -156,13 +156,17 @@ pub(crate) fn plug_in_key(settings: &Settings, name: &str) -> Option<PlugInKey> 
     let behind = |plug_in: PlugIn<'_>| name.strip_prefix(plug_in.prefix);
     let of_store = behind(PlugIn::of_store(settings)).and_then(aiven::key);
     let found = of_store.or_else(|| behind(PlugIn::of_metadata(settings)).and_then(metadata_key))?;
-    Some(if !filled(settings, SWITCH).is_some_and(|text| text.eq_ignore_ascii_case("true")) {
-        PlugInKey::Ignored("tiered storage is off")
-    } else if of_store.is_some() && filled(settings, STORE_CLASS).is_none() {
-        PlugInKey::Ignored("remote.log.storage.manager.class.name is not set")
-    } else {
-        found
-    })
+    Some(
+        if !non_blank(settings, REMOTE_STORAGE_SYSTEM_ENABLE)
+            .is_some_and(|text| text.eq_ignore_ascii_case("true"))
+        {
+            PlugInKey::Ignored("tiered storage is off")
+        } else if of_store.is_some() && non_blank(settings, STORE_CLASS).is_none() {
+            PlugInKey::Ignored("remote.log.storage.manager.class.name is not set")
+        } else {
+            found
+        },
+    )
 }
 
 fn metadata_key(name: &str) -> Option<PlugInKey> {
@@ -181,7 +185,7 @@ fn metadata_key(name: &str) -> Option<PlugInKey> {
 }
 
 /// Returns the trimmed text of a key, unless it is missing or blank.
-fn filled<'a>(settings: &'a Settings, name: &str) -> Option<&'a str> {
+fn non_blank<'a>(settings: &'a Settings, name: &str) -> Option<&'a str> {
     settings.text(name).map(str::trim).filter(|text| !text.is_empty())
 }
 
@@ -211,24 +215,24 @@ impl<'a> PlugIn<'a> {
     }
 
     fn new(settings: &'a Settings, class_key: &'static str, prefix_key: &str) -> Self {
-        let prefix = filled(settings, prefix_key).unwrap_or_else(|| default_text(prefix_key));
+        let prefix = non_blank(settings, prefix_key).unwrap_or_else(|| default_text(prefix_key));
         Self { settings, class_key, prefix }
     }
 
     fn text(self, name: &str) -> Option<&'a str> {
-        filled(self.settings, &format!("{}{name}", self.prefix))
+        non_blank(self.settings, &format!("{}{name}", self.prefix))
     }
 
-    fn required(self, name: &str) -> Result<&'a str, Rule> {
+    fn required(self, name: &str) -> Result<&'a str, RuleViolation> {
         self.text(name).ok_or_else(|| self.rule(name, "is not set", "set it"))
     }
 
-    fn flag(self, name: &str) -> Result<Option<bool>, Rule> {
+    fn flag(self, name: &str) -> Result<Option<bool>, RuleViolation> {
         let flag = self.text(name).map(|text| text.to_ascii_lowercase().parse::<bool>());
         flag.transpose().map_err(|_| self.rule(name, "is not a boolean", "write true or false"))
     }
 
-    fn number<T>(self, name: &str, valid: RangeInclusive<T>) -> Result<Option<T>, Rule>
+    fn number<T>(self, name: &str, valid: RangeInclusive<T>) -> Result<Option<T>, RuleViolation>
     where
         T: std::str::FromStr + std::fmt::Display + PartialOrd,
     {
@@ -239,7 +243,7 @@ impl<'a> PlugIn<'a> {
     }
 
     /// Builds an error. `problem` continues a sentence that begins with the key.
-    fn rule(self, name: &str, problem: &str, remedy: &str) -> Rule {
-        Rule::new(self.class_key, format!("{}{name} {problem}", self.prefix), remedy)
+    fn rule(self, name: &str, problem: &str, remedy: &str) -> RuleViolation {
+        RuleViolation::new(self.class_key, format!("{}{name} {problem}", self.prefix), remedy)
     }
 }

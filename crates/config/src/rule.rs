@@ -3,20 +3,20 @@
 
 /// A violated validation rule. [`crate::ConfigErrors`] adds where the key was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rule {
+pub struct RuleViolation {
     /// The key to change.
     pub key: &'static str,
     /// Description of the problem. In Kafka's words if Kafka has the same rule.
     pub problem: String,
     /// Advice for the operator.
     pub remedy: String,
-    pub(crate) prefix: Prefix,
+    pub(crate) prefix: MessagePrefix,
 }
 
 /// The prefix of the error message when a dynamic config is refused. It depends on which part of Kafka
 /// detects the error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Prefix {
+pub(crate) enum MessagePrefix {
     /// `requirement failed`.
     Requirement,
     /// `Error creating broker listeners from`, and the value of the rule's key.
@@ -25,20 +25,20 @@ pub(crate) enum Prefix {
     None,
 }
 
-impl Rule {
+impl RuleViolation {
     /// Creates a violation with Kafka's usual prefix, `requirement failed`.
     pub fn new(key: &'static str, problem: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { key, problem: problem.into(), remedy: remedy.into(), prefix: Prefix::Requirement }
+        Self { key, problem: problem.into(), remedy: remedy.into(), prefix: MessagePrefix::Requirement }
     }
 
-    pub(crate) fn with_prefix(self, prefix: Prefix) -> Self {
+    pub(crate) fn with_prefix(self, prefix: MessagePrefix) -> Self {
         Self { prefix, ..self }
     }
 }
 
 /// Returns the violation for a setting that names a custom Java class.
-pub(crate) fn foreign_class(key: &'static str, class: &str, remedy: String) -> Rule {
+pub(crate) fn custom_class_violation(key: &'static str, class: &str, remedy: String) -> RuleViolation {
     let problem =
         format!("Java class {class} cannot be loaded, because this program is not written in Java.");
-    Rule::new(key, problem, remedy)
+    RuleViolation::new(key, problem, remedy)
 }

@@ -6,16 +6,16 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
-    bearer::{BearerRules, KEYS_URL, LOGIN_HANDLER, SERVER_HANDLER, TOKEN_URL, TokenSource},
+    bearer::{KEYS_URL, LOGIN_HANDLER, SERVER_HANDLER, TOKEN_URL, TokenSource, TokenValidationConfig},
+    credentials::SaslCredentials,
     fields::FromValue,
     jaas::{JAAS, LoginModule, Secret, parse_module},
-    kerberos::KerberosRules,
+    kerberos::KerberosServerConfig,
     listeners::Listeners,
-    login::SaslLogin,
     mechanism::{SaslMechanism, known_names},
     placeholders::dynamic::is_password_option,
-    reader::Reader,
-    rule::Rule,
+    reader::ConfigReader,
+    rule::RuleViolation,
     settings::Layers,
     table,
     value::Value,
@@ -31,30 +31,30 @@ pub struct SaslConfig {
     /// Settings by listener name, for the listeners that use SASL.
     pub listeners: BTreeMap<String, Arc<SaslListener>>,
     /// Credentials for connections to other brokers. `None` if those do not use SASL.
-    pub to_brokers: Option<Arc<SaslLogin>>,
+    pub to_brokers: Option<Arc<SaslCredentials>>,
     /// Credentials for connections to controllers. `None` if those do not use SASL.
-    pub to_controllers: Option<Arc<SaslLogin>>,
+    pub to_controllers: Option<Arc<SaslCredentials>>,
 }
 
 /// SASL settings of a listener.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SaslListener {
     /// `sasl.enabled.mechanisms`, in their order.
-    pub mechanisms: Vec<SaslRules>,
+    pub mechanisms: Vec<SaslMechanismConfig>,
     /// `sasl.server.max.receive.size`, in bytes.
     pub max_receive_bytes: usize,
 }
 
 impl SaslListener {
     /// Returns the settings of a mechanism, if clients may use it.
-    pub fn mechanism(&self, name: &str) -> Option<&SaslRules> {
+    pub fn mechanism(&self, name: &str) -> Option<&SaslMechanismConfig> {
         self.mechanisms.iter().find(|rules| rules.mechanism.name() == name)
     }
 }
 
 /// Settings of a mechanism on a listener.
 #[derive(Clone, Debug, PartialEq)]
-pub struct SaslRules {
+pub struct SaslMechanismConfig {
     /// The mechanism.
     pub mechanism: SaslMechanism,
     /// Passwords by user name. For PLAIN, these are all users. For SCRAM, this is only the user as which this
@@ -63,15 +63,16 @@ pub struct SaslRules {
     /// `connections.max.reauth.ms`: after this time, clients must authenticate again. 0 or less for no limit.
     pub max_reauth_ms: i64,
     /// Token validation settings, only for OAUTHBEARER.
-    pub bearer: Option<Arc<BearerRules>>,
+    pub bearer: Option<Arc<TokenValidationConfig>>,
     /// Kerberos settings, only for GSSAPI.
-    pub kerberos: Option<Arc<KerberosRules>>,
+    pub kerberos: Option<Arc<KerberosServerConfig>>,
 }
 
 impl SaslConfig {
     /// Returns a warning for each listener that accepts unsigned OAuth tokens.
     pub fn warnings(&self) -> Vec<String> {
-        let is_open = |rules: &SaslRules| rules.bearer.as_ref().is_some_and(|bearer| bearer.keys.is_none());
+        let is_open =
+            |rules: &SaslMechanismConfig| rules.bearer.as_ref().is_some_and(|bearer| bearer.keys.is_none());
         let open = self.listeners.iter().filter(|(_, listener)| listener.mechanisms.iter().any(is_open));
         let warning = |name: &str| {
             format!(
@@ -84,42 +85,43 @@ impl SaslConfig {
         open.map(|(name, _)| warning(name)).collect()
     }
 
-    pub(crate) fn read(from: &mut Reader<'_>) -> Self {
+    pub(crate) fn read(from: &mut ConfigReader<'_>) -> Self {
         // Errors in the listeners are discarded here, because `BrokerConfig` reads them too and reports them.
-        let listeners = Listeners::read(&mut Reader { layers: from.layers, rules: Vec::new() });
+        let listeners = Listeners::read(&mut ConfigReader { layers: from.layers, violations: Vec::new() });
         let layers = from.layers;
-        let rules = &mut from.rules;
+        let rules = &mut from.violations;
         let uses_sasl = |name: &str| listeners.protocol(name).is_some_and(|protocol| protocol.sasl());
         let mut config = Self::default();
         for listener in listeners.listeners.iter().filter(|listener| listener.protocol.sasl()) {
             let name = &listener.endpoint.name;
             config.listeners.insert(name.clone(), Arc::new(read_listener(layers, name, rules)));
         }
-        let mut login = |name: Option<&String>, key: &'static str| {
+        let mut credentials = |name: Option<&String>, key: &'static str| {
             let name = name.filter(|name| uses_sasl(name))?;
-            let login = read_login(layers, name, key);
-            login.map_err(|rule| rules.push(rule)).ok().map(Arc::new)
+            let credentials = read_credentials(layers, name, key);
+            credentials.map_err(|rule| rules.push(rule)).ok().map(Arc::new)
         };
-        config.to_brokers = login(listeners.inter_broker.as_ref(), BETWEEN_BROKERS);
-        config.to_controllers = login(listeners.controllers.first(), TO_CONTROLLERS);
+        config.to_brokers = credentials(listeners.inter_broker.as_ref(), BETWEEN_BROKERS);
+        config.to_controllers = credentials(listeners.controllers.first(), TO_CONTROLLERS);
         if listeners.inter_broker.is_none() && uses_sasl(&listeners.to_brokers) {
             // On a controller, only the console needs these credentials, so it is not an error if they are
             // missing.
-            config.to_brokers = read_login(layers, &listeners.to_brokers, BETWEEN_BROKERS).ok().map(Arc::new);
+            config.to_brokers =
+                read_credentials(layers, &listeners.to_brokers, BETWEEN_BROKERS).ok().map(Arc::new);
         }
         let own = listeners.inter_broker.as_ref().filter(|name| config.listeners.contains_key(*name));
         // Check the configured names instead of the parsed mechanisms, because a mechanism with invalid
         // settings already has its own error.
-        if let (Some(login), Some(own)) = (&config.to_brokers, own)
-            && !enabled_names(layers, own).iter().any(|name| name == login.mechanism().name())
+        if let (Some(credentials), Some(own)) = (&config.to_brokers, own)
+            && !enabled_names(layers, own).iter().any(|name| name == credentials.mechanism().name())
         {
             let problem = format!(
                 "{BETWEEN_BROKERS} must be included in {ENABLED} when SASL is used for inter-broker communication"
             );
-            rules.push(Rule::new(
+            rules.push(RuleViolation::new(
                 BETWEEN_BROKERS,
                 problem,
-                format!("add {} to {ENABLED}", login.mechanism().name()),
+                format!("add {} to {ENABLED}", credentials.mechanism().name()),
             ));
         }
         config
@@ -130,9 +132,9 @@ fn enabled_names(layers: &Layers, listener: &str) -> Vec<String> {
     Vec::from_value(of_listener(layers, listener, "", ENABLED))
 }
 
-fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<Rule>) -> SaslListener {
+fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<RuleViolation>) -> SaslListener {
     let enabled = enabled_names(layers, listener);
-    let mut found: Vec<SaslRules> = Vec::new();
+    let mut found: Vec<SaslMechanismConfig> = Vec::new();
     for name in &enabled {
         match read_mechanism(layers, listener, name) {
             Ok(rules) if found.iter().any(|known| known.mechanism == rules.mechanism) => {}
@@ -142,7 +144,7 @@ fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<Rule>) -> Sasl
     }
     if enabled.is_empty() {
         let remedy = format!("set {} to some of {}", prefixed(listener, "", ENABLED), known_names());
-        rules.push(Rule::new(
+        rules.push(RuleViolation::new(
             ENABLED,
             format!("listener {listener}: No SASL mechanisms are enabled"),
             remedy,
@@ -152,45 +154,50 @@ fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<Rule>) -> Sasl
     SaslListener { mechanisms: found, max_receive_bytes: usize::from_value(bytes) }
 }
 
-fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslRules, Rule> {
+fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<SaslMechanismConfig, RuleViolation> {
     let mechanism = supported(listener, name, ENABLED)?;
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
     let place = format!("listener {listener}");
     check_handler(layers, listener, mechanism, SERVER_HANDLER)?;
-    Ok(SaslRules {
+    Ok(SaslMechanismConfig {
         mechanism,
         users: if mechanism == SaslMechanism::Plain { users(&module) } else { own_user(&module) },
         max_reauth_ms: i64::from_value(of_listener(layers, listener, name, "connections.max.reauth.ms")),
         bearer: match mechanism {
             SaslMechanism::OauthBearer => {
-                let rules = BearerRules::read(&place, &module, &get)?;
+                let rules = TokenValidationConfig::read(&place, &module, &get)?;
                 if let Some(keys) = &rules.keys {
-                    layers.fixed.jvm.check_url(&place, KEYS_URL, &keys.url)?;
+                    layers.static_config.jvm.check_url(&place, KEYS_URL, &keys.url)?;
                 }
                 Some(Arc::new(rules))
             }
             _ => None,
         },
         kerberos: match mechanism {
-            SaslMechanism::Gssapi => Some(Arc::new(KerberosRules::read(&module, &get))),
+            SaslMechanism::Gssapi => Some(Arc::new(KerberosServerConfig::read(&module, &get))),
             _ => None,
         },
     })
 }
 
 /// Reads the credentials for connecting to the given listener. `key` is the setting that names the mechanism.
-fn read_login(layers: &Layers, listener: &str, key: &'static str) -> Result<SaslLogin, Rule> {
+fn read_credentials(
+    layers: &Layers,
+    listener: &str,
+    key: &'static str,
+) -> Result<SaslCredentials, RuleViolation> {
     let mechanism = supported(listener, &layers.text(key).unwrap_or_default(), key)?;
     let module = login_module(layers, listener, mechanism)?;
     let get = |key: &str| text_of_listener(layers, listener, mechanism, key);
     let place = format!("listener {listener}");
     check_handler(layers, listener, mechanism, LOGIN_HANDLER)?;
-    let login = SaslLogin::read(mechanism, &place, &module, &get)?;
-    if matches!(&login, SaslLogin::Bearer(own) if !matches!(own.source, TokenSource::Unsigned(..))) {
-        layers.fixed.jvm.check_url(&place, TOKEN_URL, &get(TOKEN_URL).unwrap_or_default())?;
+    let credentials = SaslCredentials::read(mechanism, &place, &module, &get)?;
+    if matches!(&credentials, SaslCredentials::Bearer(own) if !matches!(own.source, TokenSource::Unsigned(..)))
+    {
+        layers.static_config.jvm.check_url(&place, TOKEN_URL, &get(TOKEN_URL).unwrap_or_default())?;
     }
-    Ok(login)
+    Ok(credentials)
 }
 
 /// Refuses a callback handler other than Kafka's default, because a custom class could reject users that
@@ -201,7 +208,7 @@ fn check_handler(
     listener: &str,
     mechanism: SaslMechanism,
     key: &'static str,
-) -> Result<(), Rule> {
+) -> Result<(), RuleViolation> {
     let default = match mechanism {
         // OAuth has several built-in handlers, so `bearer.rs` checks the class.
         SaslMechanism::OauthBearer => return Ok(()),
@@ -213,19 +220,19 @@ fn check_handler(
         SaslMechanism::Gssapi => "authenticator.SaslServerCallbackHandler",
     };
     let setting = prefixed(listener, mechanism.name(), key);
-    let class = layers.set_text(&setting).unwrap_or_default().trim();
+    let class = layers.explicit_text(&setting).unwrap_or_default().trim();
     if class.is_empty() || class == format!("org.apache.kafka.common.security.{default}") {
         return Ok(());
     }
     let problem =
         format!("listener {listener}: the class {class} is not supported, because Ottla runs no Java code");
-    Err(Rule::new(key, problem, format!("remove {setting}")))
+    Err(RuleViolation::new(key, problem, format!("remove {setting}")))
 }
 
-fn supported(listener: &str, name: &str, key: &'static str) -> Result<SaslMechanism, Rule> {
+fn supported(listener: &str, name: &str, key: &'static str) -> Result<SaslMechanism, RuleViolation> {
     SaslMechanism::named(name).ok_or_else(|| {
         let setting = if key == ENABLED { prefixed(listener, "", key) } else { key.to_owned() };
-        Rule::new(
+        RuleViolation::new(
             key,
             format!("listener {listener}: the SASL mechanism {name} is not supported"),
             format!("set {setting} to {}", known_names()),
@@ -252,22 +259,26 @@ pub(crate) fn login_module(
     layers: &Layers,
     listener: &str,
     mechanism: SaslMechanism,
-) -> Result<LoginModule, Rule> {
+) -> Result<LoginModule, RuleViolation> {
     let mut module = find_module(layers, listener, mechanism)?;
-    layers.fixed.jvm.check_module(JAAS, &module.class)?;
+    layers.static_config.jvm.check_module(JAAS, &module.class)?;
     if mechanism == SaslMechanism::OauthBearer {
-        layers.fixed.jvm.lend_trust_store(&mut module);
+        layers.static_config.jvm.apply_default_trust_store(&mut module);
     }
     Ok(module)
 }
 
 /// Finds a login module in `sasl.jaas.config`, or else in the JAAS file.
-fn find_module(layers: &Layers, listener: &str, mechanism: SaslMechanism) -> Result<LoginModule, Rule> {
+fn find_module(
+    layers: &Layers,
+    listener: &str,
+    mechanism: SaslMechanism,
+) -> Result<LoginModule, RuleViolation> {
     let key = prefixed(listener, mechanism.name(), JAAS);
     let class = mechanism.login_module();
     let remedy = || format!("set {key} to {class} required ...;");
-    if let Some(text) = layers.set_text(&key) {
-        let refuse = |problem: String| Rule::new(JAAS, format!("{key}: {problem}"), remedy());
+    if let Some(text) = layers.explicit_text(&key) {
+        let refuse = |problem: String| RuleViolation::new(JAAS, format!("{key}: {problem}"), remedy());
         let mut module = parse_module(text).map_err(refuse)?;
         for (_, value) in module.options.iter_mut().filter(|(option, _)| is_password_option(option)) {
             // An unresolved placeholder is an error, because its literal text must not become the password.
@@ -280,13 +291,13 @@ fn find_module(layers: &Layers, listener: &str, mechanism: SaslMechanism) -> Res
         };
     }
     let own = format!("{}.KafkaServer", listener.to_lowercase());
-    let contexts = layers.fixed.logins();
+    let contexts = layers.static_config.logins();
     let modules = contexts.get(&own).or_else(|| contexts.get("KafkaServer"));
     let module = modules.and_then(|modules| modules.iter().find(|module| module.class == class));
     module.cloned().ok_or_else(|| {
         let problem =
             format!("Could not find a 'KafkaServer' or '{own}' entry with {class} in the JAAS configuration");
-        Rule::new(JAAS, problem, remedy())
+        RuleViolation::new(JAAS, problem, remedy())
     })
 }
 
@@ -301,7 +312,7 @@ fn prefixed(listener: &str, mechanism: &str, key: &str) -> String {
 fn of_listener(layers: &Layers, listener: &str, mechanism: &str, key: &str) -> Option<Value> {
     let definition = table::find_broker(key).expect("a broker key");
     let names = [prefixed(listener, mechanism, key), prefixed(listener, "", key)];
-    let own = names.iter().find_map(|name| Value::parse(definition, layers.set_text(name)?).ok());
+    let own = names.iter().find_map(|name| Value::parse(definition, layers.explicit_text(name)?).ok());
     own.or_else(|| layers.value(key))
 }
 
@@ -314,7 +325,7 @@ fn text_of_listener(layers: &Layers, listener: &str, mechanism: SaslMechanism, k
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{PasswordLogin, jaas::parse_file, origin::Origin, settings::Settings};
+    use crate::{PasswordCredentials, jaas::parse_file, origin::Origin, settings::Settings};
 
     const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
@@ -333,10 +344,10 @@ mod tests {
             settings.set(*key, *text, Origin::Argument);
         }
         settings.set_logins(parse_file(file).expect("a valid file"));
-        let layers = Layers::fixed_only(settings);
-        let mut from = Reader { layers: &layers, rules: Vec::new() };
+        let layers = Layers::static_only(settings);
+        let mut from = ConfigReader { layers: &layers, violations: Vec::new() };
         let config = SaslConfig::read(&mut from);
-        (config, from.rules.into_iter().map(|rule| rule.problem).collect())
+        (config, from.violations.into_iter().map(|rule| rule.problem).collect())
     }
 
     #[test]
@@ -372,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_own_login_when_brokers_use_sasl() {
+    fn reads_own_credentials_when_brokers_use_sasl() {
         let jaas = format!("{PLAIN} username=me password=secret user_me=secret;");
         let lines = [
             ("inter.broker.listener.name", "CLIENTS"),
@@ -382,8 +393,8 @@ mod tests {
         ];
         let (config, problems) = read(&lines, "");
         assert_eq!(problems, [""; 0]);
-        let login = PasswordLogin::new(SaslMechanism::Plain, "me", "secret");
-        assert_eq!(config.to_brokers.as_deref(), Some(&SaslLogin::Password(login)));
+        let credentials = PasswordCredentials::new(SaslMechanism::Plain, "me", "secret");
+        assert_eq!(config.to_brokers.as_deref(), Some(&SaslCredentials::Password(credentials)));
     }
 
     /// Returns the errors for an inter-broker listener whose only mechanism has this callback handler.

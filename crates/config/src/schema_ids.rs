@@ -16,7 +16,7 @@ use crate::{
 pub const PREFIX: &str = "ottla.state.schema.ids.";
 /// The id reservations of each schema context. The key's suffix is the context name, including its leading
 /// dot.
-pub const NOTES: StateKey<Note> = StateKey::new("ottla.state.schema.ids.in", 1);
+pub const RESERVATIONS: StateKey<IdReservation> = StateKey::new("ottla.state.schema.ids.in", 1);
 /// The number of ids that all restores together have skipped.
 pub const SKIPPED: StateKey<i32> = StateKey::new("ottla.state.schema.ids.skipped", 1);
 
@@ -27,7 +27,7 @@ pub fn is_used(defaults: &Overrides) -> bool {
 
 /// The id reservations of one schema context.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub struct IdReservation {
     /// The value of [`SKIPPED`] when this entry was stored.
     pub skipped: i32,
     /// The highest id.
@@ -41,7 +41,7 @@ pub struct Note {
     pub last: Option<(i32, String)>,
 }
 
-impl Note {
+impl IdReservation {
     /// Returns the entry adjusted for restores, which have skipped a total of `skipped` ids.
     ///
     /// An entry from before a restore may be missing the newest ids, so its highest id and its mark are

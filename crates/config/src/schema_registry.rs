@@ -1,10 +1,10 @@
 //! The typed configuration of the schema registry.
 
-use crate::{fields::fields, listeners::parse_host_port, reader::Reader, rule::Rule};
+use crate::{fields::fields, listeners::parse_host_port, reader::ConfigReader, rule::RuleViolation};
 
 fields! {
     /// `ottla.schema.registry.*`.
-    SchemaRegistryConfig(from: Reader<'_>) {
+    SchemaRegistryConfig(from: ConfigReader<'_>) {
         /// Host and port. `None` if this node has no registry. Only brokers have one.
         address: Option<String> = { address(from) };
         has_tls: bool = "ottla.schema.registry.ssl.enable";
@@ -37,7 +37,7 @@ impl SchemaRegistryConfig {
     }
 }
 
-fn address(from: &mut Reader<'_>) -> Option<String> {
+fn address(from: &mut ConfigReader<'_>) -> Option<String> {
     const KEY: &str = "ottla.schema.registry.address";
     if !from.has_role("broker") {
         return None;
@@ -45,11 +45,11 @@ fn address(from: &mut Reader<'_>) -> Option<String> {
     let address = text(from, KEY)?;
     if parse_host_port(&address).is_none_or(|(host, _)| host.is_empty()) {
         let problem = format!("{address} is not a host with a port");
-        from.rules.push(Rule::new(KEY, problem, "write it as HOST:PORT, such as 0.0.0.0:8081"));
+        from.violations.push(RuleViolation::new(KEY, problem, "write it as HOST:PORT, such as 0.0.0.0:8081"));
     }
     Some(address)
 }
 
-fn text(from: &Reader<'_>, key: &str) -> Option<String> {
+fn text(from: &ConfigReader<'_>, key: &str) -> Option<String> {
     from.layers.text(key).filter(|text| !text.is_empty())
 }

@@ -4,16 +4,17 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
+    credentials::PasswordCredentials,
     fields::FromValue,
     jaas::LoginContexts,
-    jvm::Jvm,
+    jvm::JvmProperties,
     key::Scope,
-    login::PasswordLogin,
     memory_limit::MemoryLimit,
     origin::Origin,
+    outdated,
     overrides::{BrokerResource, Overrides},
-    placeholders::{Providers, Sources, Unfilled, dynamic::Secrets},
-    stored, synonyms, table,
+    placeholders::{PlaceholderError, Providers, Sources, dynamic::Secrets},
+    synonyms, table,
     value::{Value, default_of},
 };
 
@@ -31,9 +32,9 @@ pub struct Setting {
 pub struct Settings {
     by_name: BTreeMap<String, Setting>,
     logins: LoginContexts,
-    pub(crate) first_users: Vec<PasswordLogin>,
+    pub(crate) first_users: Vec<PasswordCredentials>,
     pub(crate) providers: Arc<Providers>,
-    pub(crate) jvm: Jvm,
+    pub(crate) jvm: JvmProperties,
     pub(crate) memory: MemoryLimit,
 }
 
@@ -54,7 +55,7 @@ impl Settings {
     }
 
     /// Returns the initial SCRAM users of a new cluster, which come from Bitnami's variables.
-    pub fn first_users(&self) -> &[PasswordLogin] {
+    pub fn initial_scram_users(&self) -> &[PasswordCredentials] {
         &self.first_users
     }
 
@@ -75,7 +76,7 @@ impl Settings {
 
     /// Replaces the placeholders of all configured providers. As in Kafka, other placeholders remain literal
     /// text. The providers are kept to resolve dynamic configs later.
-    pub(crate) fn fill_placeholders(&mut self, sources: Sources) -> Vec<Unfilled> {
+    pub(crate) fn fill_placeholders(&mut self, sources: Sources) -> Vec<PlaceholderError> {
         let (providers, mut problems) = Providers::read(&|key| self.text(key), sources);
         for (key, setting) in &mut self.by_name {
             match providers.fill(key, &setting.text) {
@@ -96,7 +97,7 @@ impl Settings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layers {
     /// The static configuration that the process was started with.
-    pub fixed: Arc<Settings>,
+    pub static_config: Arc<Settings>,
     /// Cluster-wide dynamic configs. Kafka stores them on the broker resource with the empty name.
     pub cluster: Overrides,
     /// Dynamic configs of this broker.
@@ -112,8 +113,8 @@ pub struct Layers {
 impl Layers {
     /// Merges the layers. Unlike [`new`](Self::new), it does not add the values that the memory budget sets.
     pub(crate) fn merge(fixed: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
-        let cluster = stored::usable_by_broker(cluster, BrokerResource::Default);
-        let broker = stored::usable_by_broker(broker, BrokerResource::One);
+        let cluster = outdated::usable_by_broker(cluster, BrokerResource::Default);
+        let broker = outdated::usable_by_broker(broker, BrokerResource::One);
         let mut effective: BTreeMap<String, String> =
             fixed.iter().map(|(name, setting)| (name.to_owned(), setting.text.clone())).collect();
         for (name, text) in cluster.iter().chain(&broker) {
@@ -126,38 +127,45 @@ impl Layers {
             }
             effective.insert(name.to_string(), text.to_string());
         }
-        Self { fixed, cluster, broker, effective, derived: BTreeMap::new(), secrets: Secrets::default() }
+        Self {
+            static_config: fixed,
+            cluster,
+            broker,
+            effective,
+            derived: BTreeMap::new(),
+            secrets: Secrets::default(),
+        }
     }
 
     /// True if these stored dynamic configs would produce the same layers. Ottla's state keys and unusable
     /// values make no difference.
-    pub(crate) fn has_dynamic(&self, cluster: &Overrides, broker: &Overrides) -> bool {
+    pub(crate) fn has_same_dynamic_configs(&self, cluster: &Overrides, broker: &Overrides) -> bool {
         let is_same = |own: &Overrides, values: &Overrides, resource| {
-            own == values || *own == stored::usable_by_broker(values.clone(), resource)
+            own == values || *own == outdated::usable_by_broker(values.clone(), resource)
         };
         is_same(&self.cluster, cluster, BrokerResource::Default)
             && is_same(&self.broker, broker, BrokerResource::One)
     }
 
     /// Returns one message for each dynamic config whose placeholders cannot be resolved.
-    pub fn unfilled(&self) -> &[String] {
+    pub fn placeholder_errors(&self) -> &[String] {
         &self.secrets.problems
     }
 
     /// Returns the names of all keys that any layer sets.
-    pub(crate) fn set_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn explicit_names(&self) -> impl Iterator<Item = &str> {
         self.effective.keys().map(String::as_str)
     }
 
     /// Returns the text that is in effect, if any layer sets the key.
-    pub fn set_text(&self, name: &str) -> Option<&str> {
+    pub fn explicit_text(&self, name: &str) -> Option<&str> {
         self.effective.get(name).map(String::as_str)
     }
 
     /// Returns the value of a broker key that is in effect. `None` if it is null.
     pub fn value(&self, name: &str) -> Option<Value> {
         let key = table::find(Scope::Broker, name).expect("a broker key");
-        let set = self.set_text(name).and_then(|text| Value::parse(key, text).ok());
+        let set = self.explicit_text(name).and_then(|text| Value::parse(key, text).ok());
         self.derived_value(name).or(set).or_else(|| default_of(key))
     }
 
@@ -204,7 +212,7 @@ impl Layers {
 
     /// Returns `log.dirs`, or `log.dir` if `log.dirs` is not set.
     pub(crate) fn log_dirs(&self) -> Vec<String> {
-        let key = if self.set_text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
+        let key = if self.explicit_text("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
         self.list(key)
     }
 }

@@ -14,7 +14,7 @@ use ottla_types::{ApiError, ErrorCode};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The dynamic configs of a topic, or the defaults of all brokers.
-type Stored = BTreeMap<Arc<str>, Arc<str>>;
+type StoredConfigs = BTreeMap<Arc<str>, Arc<str>>;
 
 const PREFIX: &str = "ottla.state.";
 /// Prefix of the keys that neither backups nor the audit log may reveal.
@@ -38,7 +38,7 @@ pub fn is_backed_up(name: &str) -> bool {
 }
 
 /// Returns the stored keys that begin with `prefix`, in order.
-pub fn keys_with<'a>(stored: &'a Stored, prefix: &str) -> Vec<&'a str> {
+pub fn keys_with<'a>(stored: &'a StoredConfigs, prefix: &str) -> Vec<&'a str> {
     let following = stored.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
     following.map(|(name, _)| &**name).take_while(|name| name.starts_with(prefix)).collect()
 }
@@ -46,16 +46,16 @@ pub fn keys_with<'a>(stored: &'a Stored, prefix: &str) -> Vec<&'a str> {
 /// The error for a stored value that has another format version, or is malformed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this version of Ottla cannot read {0} in the cluster metadata. Run the version that wrote it")]
-pub struct Unreadable(String);
+pub struct UnreadableState(String);
 
-impl From<Unreadable> for ApiError {
-    fn from(error: Unreadable) -> Self {
+impl From<UnreadableState> for ApiError {
+    fn from(error: UnreadableState) -> Self {
         Self::new(ErrorCode::UNSUPPORTED_VERSION, error.to_string())
     }
 }
 
-impl From<Unreadable> for String {
-    fn from(error: Unreadable) -> Self {
+impl From<UnreadableState> for String {
+    fn from(error: UnreadableState) -> Self {
         error.to_string()
     }
 }
@@ -84,12 +84,12 @@ impl<T: Serialize + DeserializeOwned> StateKey<T> {
     }
 
     /// True if the key has a value, even an unreadable one.
-    pub fn is_set(&self, stored: &Stored) -> bool {
+    pub fn is_set(&self, stored: &StoredConfigs) -> bool {
         stored.contains_key(self.name())
     }
 
     /// Returns the suffixes of the stored members of this family.
-    pub fn suffixes<'a>(&self, stored: &'a Stored) -> Vec<&'a str> {
+    pub fn suffixes<'a>(&self, stored: &'a StoredConfigs) -> Vec<&'a str> {
         keys_with(stored, &self.name).into_iter().map(|name| &name[self.name.len()..]).collect()
     }
 
@@ -97,21 +97,21 @@ impl<T: Serialize + DeserializeOwned> StateKey<T> {
     ///
     /// # Errors
     /// The stored value is unreadable.
-    pub fn get(&self, stored: &Stored) -> Result<Option<T>, Unreadable> {
+    pub fn get(&self, stored: &StoredConfigs) -> Result<Option<T>, UnreadableState> {
         let decode = |text: &str| {
             let (_, json) =
                 text.split_once(':').filter(|(version, _)| version.parse() == Ok(self.version))?;
             serde_json::from_str(json).ok()
         };
         let text = stored.get(self.name());
-        text.map(|text| decode(text).ok_or_else(|| Unreadable(self.name.to_string()))).transpose()
+        text.map(|text| decode(text).ok_or_else(|| UnreadableState(self.name.to_string()))).transpose()
     }
 
     /// Returns the suffix and value of each member of this family.
     ///
     /// # Errors
     /// One of the values is unreadable.
-    pub fn all<'a>(&self, stored: &'a Stored) -> Result<Vec<(&'a str, T)>, Unreadable> {
+    pub fn all<'a>(&self, stored: &'a StoredConfigs) -> Result<Vec<(&'a str, T)>, UnreadableState> {
         let mut members = Vec::new();
         for suffix in self.suffixes(stored) {
             members.extend(self.at(suffix).get(stored)?.map(|value| (suffix, value)));
@@ -123,27 +123,27 @@ impl<T: Serialize + DeserializeOwned> StateKey<T> {
     ///
     /// # Errors
     /// The stored value is unreadable, so it must not be overwritten.
-    pub fn write(&self, stored: &Stored, value: Option<&T>) -> Result<Write, Unreadable> {
+    pub fn write(&self, stored: &StoredConfigs, value: Option<&T>) -> Result<StateWrite, UnreadableState> {
         debug_assert!(is_key(&self.name));
         self.get(stored)?;
         let json = value.map(|value| serde_json::to_string(value).expect("state has a JSON form"));
         // Escape `$`, because Kafka would treat `${...}` as the placeholder of a config provider.
         let value = json.map(|json| format!("{}:{}", self.version, json.replace('$', "\\u0024")).into());
-        Ok(Write { key: self.name().into(), expected: stored.get(self.name()).cloned(), value })
+        Ok(StateWrite { key: self.name().into(), expected: stored.get(self.name()).cloned(), value })
     }
 
     /// Prepares the writes that delete all members of this family.
     ///
     /// # Errors
     /// One of the values is unreadable.
-    pub fn clear(&self, stored: &Stored) -> Result<Vec<Write>, Unreadable> {
+    pub fn clear(&self, stored: &StoredConfigs) -> Result<Vec<StateWrite>, UnreadableState> {
         self.suffixes(stored).into_iter().map(|suffix| self.at(suffix).write(stored, None)).collect()
     }
 }
 
 /// A compare-and-set of one key. `None` stands for a key without a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Write {
+pub struct StateWrite {
     /// The config key.
     pub key: Arc<str>,
     /// The text that the writer has read.
@@ -152,9 +152,9 @@ pub struct Write {
     pub value: Option<Arc<str>>,
 }
 
-impl Write {
+impl StateWrite {
     /// Applies the write to a local copy of the configs, without checking the expected value.
-    pub fn apply(&self, stored: &mut Stored) {
+    pub fn apply(&self, stored: &mut StoredConfigs) {
         match &self.value {
             Some(value) => stored.insert(self.key.clone(), value.clone()),
             None => stored.remove(&self.key),
@@ -168,7 +168,7 @@ mod tests {
 
     const NAMES: StateKey<String> = StateKey::new("ottla.state.names.", 2);
 
-    fn stored(pairs: &[(&str, &str)]) -> Stored {
+    fn stored(pairs: &[(&str, &str)]) -> StoredConfigs {
         pairs.iter().map(|(name, text)| ((*name).into(), (*text).into())).collect()
     }
 

@@ -6,7 +6,6 @@ mod extra;
 mod group;
 mod log;
 mod network;
-mod new_groups;
 mod ottla;
 mod quorum;
 mod quota;
@@ -14,13 +13,14 @@ mod remote;
 mod removed;
 mod replication;
 mod sasl;
+mod share_streams_groups;
 mod ssl;
 mod topic;
 mod transactions;
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use crate::key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status, Update};
+use crate::key::{ConfigType, DefaultValue, Importance, Key, Range, Scope, Status, UpdateMode};
 
 pub use removed::removed;
 
@@ -35,8 +35,8 @@ pub(crate) const STRATEGIES: &[&str] = &[
 /// `Implemented`. The broker key of a topic key is in parentheses.
 macro_rules! keys {
     (@status done) => { crate::key::Status::Implemented };
-    (@status needless) => { crate::key::Status::Needless };
-    (@status refused) => { crate::key::Status::Refused };
+    (@status needless) => { crate::key::Status::NoEffect };
+    (@status refused) => { crate::key::Status::Unsupported };
     (@default required) => { crate::key::DefaultValue::Required };
     (@default null) => { crate::key::DefaultValue::Null };
     (@default $text:literal) => { crate::key::DefaultValue::Value($text) };
@@ -56,7 +56,7 @@ macro_rules! keys {
             default: keys!(@default $default),
             range: crate::key::Range::$range $(($($limit),+))?,
             importance: crate::key::Importance::$importance,
-            update: crate::key::Update::$update,
+            update: crate::key::UpdateMode::$update,
             internal: keys!(@internal $($internal)?),
             status: keys!(@status $status),
             doc: $doc,
@@ -71,7 +71,7 @@ static TABLES: &[&[Key]] = &[
     log::LOG,
     replication::REPLICATION,
     classic_groups::CLASSIC_GROUPS,
-    new_groups::NEW_GROUPS,
+    share_streams_groups::SHARE_STREAMS_GROUPS,
     transactions::TRANSACTIONS,
     sasl::SASL,
     ssl::SSL,
@@ -134,9 +134,9 @@ pub(crate) static UNKNOWN: Key = Key {
     default: DefaultValue::Null,
     range: Range::Any,
     importance: Importance::Low,
-    update: Update::ReadOnly,
+    update: UpdateMode::ReadOnly,
     internal: true,
-    status: Status::Needless,
+    status: Status::NoEffect,
     doc: "",
 };
 
@@ -158,14 +158,14 @@ mod tests {
     #[test]
     fn has_every_key_of_kafka_once() {
         let extra = extra::EXTRA.len() + extra::ADDRESS_QUOTA.len();
-        assert_eq!(all().filter(|key| !key.is_own()).count() - extra, 451);
+        assert_eq!(all().filter(|key| !key.is_missing_in_kafka()).count() - extra, 451);
         assert_eq!(INDEX.len(), all().count(), "names are unique in their scope");
         assert!(all().all(|key| key.doc.ends_with('.') && key.doc.len() > 15), "every key has a description");
     }
 
     #[test]
     fn says_why_a_key_has_no_effect() {
-        for key in all().filter(|key| key.status == Status::Needless) {
+        for key in all().filter(|key| key.status == Status::NoEffect) {
             assert!(key.doc.contains(". Ottla"), "{}", key.name);
         }
     }

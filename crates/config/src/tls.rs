@@ -41,7 +41,7 @@ impl Layers {
     pub fn tls_config(&self, listener: &str, protocol: SecurityProtocol) -> TlsConfig {
         let prefix = format!("listener.name.{}.", listener.to_lowercase());
         let value = |key: &str| {
-            let own = self.set_text(&format!("{prefix}{key}"));
+            let own = self.explicit_text(&format!("{prefix}{key}"));
             let parse =
                 |text| Value::parse(table::find(Scope::Broker, key).expect("a broker key"), text).ok();
             own.and_then(parse).or_else(|| self.value(key))
@@ -61,13 +61,13 @@ impl Layers {
         // KIP-684: a SASL listener requests client certificates only if `ssl.client.auth` is set with its
         // prefix.
         let auth_key = "ssl.client.auth";
-        let is_requested = !protocol.sasl() || self.set_text(&format!("{prefix}{auth_key}")).is_some();
+        let is_requested = !protocol.sasl() || self.explicit_text(&format!("{prefix}{auth_key}")).is_some();
         let client_auth = match text(auth_key).as_deref() {
             Some("required") if is_requested => ClientAuth::Required,
             Some("requested") if is_requested => ClientAuth::Requested,
             _ => ClientAuth::None,
         };
-        self.fixed.jvm.apply(TlsConfig {
+        self.static_config.jvm.apply(TlsConfig {
             key_store: revealed(KeyStoreConfig::of_keys(whole)),
             key: secret("ssl.keystore.key"),
             key_password: secret("ssl.key.password"),
@@ -95,7 +95,7 @@ mod tests {
         for (key, value) in pairs {
             settings.set(*key, *value, Origin::Argument);
         }
-        Layers::fixed_only(settings).tls_config("INTERNAL", protocol)
+        Layers::static_only(settings).tls_config("INTERNAL", protocol)
     }
 
     #[test]

@@ -11,11 +11,12 @@ pub use schema_validation::{FieldValidation, SchemaValidation, SubjectStrategy};
 use crate::{
     fields::{FromValue, fields},
     key::{Key, Scope},
-    mirror::{TopicMirror, finished_switch},
+    mirror::{TopicMirror, finished_cutover},
+    outdated,
     overrides::Overrides,
     remote,
     settings::Layers,
-    stored, synonyms, table,
+    synonyms, table,
     value::{Value, default_of},
 };
 
@@ -55,7 +56,7 @@ impl TopicValues<'_> {
     }
 
     fn is_tiered(&self) -> bool {
-        self.wants_tiering() && self.layers.flag(remote::SWITCH)
+        self.wants_tiering() && self.layers.flag(remote::REMOTE_STORAGE_SYSTEM_ENABLE)
     }
 
     fn tiering(&self) -> Option<TopicTiering> {
@@ -75,7 +76,13 @@ impl TopicValues<'_> {
         let (local_retention_bytes, copy_lag_bytes) = resolve("bytes");
         // If neither an age nor a size triggers the upload, Kafka never uploads the segment.
         let copy_lag_ms = if lag_ms < 0 && copy_lag_bytes < 0 { i64::MAX } else { lag_ms };
-        Some(TopicTiering { copies, local_retention_ms, local_retention_bytes, copy_lag_ms, copy_lag_bytes })
+        Some(TopicTiering {
+            uploads_enabled: copies,
+            local_retention_ms,
+            local_retention_bytes,
+            copy_lag_ms,
+            copy_lag_bytes,
+        })
     }
 
     fn segment_bytes(&self) -> u32 {
@@ -109,7 +116,7 @@ fields! {
         compression: TargetCompression = { from.compression() };
         delete_retention_ms: i64 = "delete.retention.ms";
         /// True if tiering is disabled and `remote.log.delete.on.disable` allows deleting the remote records.
-        drops_remote: bool = { !from.wants_tiering() && from.get::<bool>("remote.log.delete.on.disable") };
+        deletes_remote_on_disable: bool = { !from.wants_tiering() && from.get::<bool>("remote.log.delete.on.disable") };
         file_delete_delay_ms: i64 = "file.delete.delay.ms";
         /// Number of appended records after which the log is synced. `i64::MAX` leaves syncing to the kernel.
         flush_messages: i64 = "flush.messages";
@@ -131,7 +138,7 @@ fields! {
         /// `None` unless the topic is or was a mirror topic.
         mirror: Option<TopicMirror> = { TopicMirror::of(from.overrides) };
         /// `None` unless this is a former mirror topic that a cutover has made writable.
-        mirror_switch: Option<ottla_types::FinishedSwitch> = { finished_switch(from.overrides) };
+        mirror_cutover: Option<ottla_types::FinishedCutover> = { finished_cutover(from.overrides) };
         preallocate: bool = "preallocate";
         /// -1 for no limit.
         retention_bytes: i64 = "retention.bytes";
@@ -154,11 +161,11 @@ fields! {
 
 impl TopicConfig {
     /// True if this is a mirror topic, whose next offsets are still assigned by the source cluster.
-    pub fn is_copy(&self) -> bool {
-        self.mirror.as_ref().is_some_and(|mirror| mirror.state.is_copy())
+    pub fn is_mirror_topic(&self) -> bool {
+        self.mirror.as_ref().is_some_and(|mirror| mirror.state.follows_source())
     }
 
-    /// Resolves the configuration of a topic. See [`stored`] for how invalid stored values are handled.
+    /// Resolves the configuration of a topic. See [`outdated`] for how invalid stored values are handled.
     pub fn resolve(overrides: &Overrides, layers: &Layers) -> Self {
         Self::read(&mut TopicValues { overrides, layers })
     }
@@ -168,7 +175,7 @@ impl TopicConfig {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicTiering {
     /// False if `remote.log.copy.disable` is true (KIP-950).
-    pub copies: bool,
+    pub uploads_enabled: bool,
     /// Age after which an uploaded segment is deleted from local disk. -1 for no limit.
     pub local_retention_ms: i64,
     /// Size of the local log above which uploaded segments are deleted from local disk. -1 for no limit.
@@ -246,7 +253,7 @@ impl FromValue for ThrottledReplicas {
 
 /// Returns the effective value of a topic setting, or `None` if it is null.
 pub(crate) fn effective(key: &Key, overrides: &Overrides, layers: &Layers) -> Option<Value> {
-    let own = overrides.get(key.name).and_then(|text| stored::topic_value(key, text));
+    let own = overrides.get(key.name).and_then(|text| outdated::topic_value(key, text));
     own.or_else(|| from_broker(key, layers)).or_else(|| default_of(key))
 }
 
@@ -274,7 +281,7 @@ mod tests {
         for (name, text) in set {
             settings.set(*name, *text, Origin::Argument);
         }
-        Layers::fixed_only(settings)
+        Layers::static_only(settings)
     }
 
     #[test]

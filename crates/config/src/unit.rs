@@ -68,7 +68,7 @@ impl Unit {
     }
 
     /// Formats a number in the largest unit that fits, without rounding if possible.
-    pub fn show(self, number: u64) -> String {
+    pub fn format(self, number: u64) -> String {
         let (amount, names) = match self {
             Self::Time(step) => (number.saturating_mul(step), &TIMES[..]),
             _ => (number, &SIZES[..]),
@@ -86,7 +86,7 @@ impl Unit {
 
     /// Parses an integer with a unit suffix and converts it to this unit. Returns `None` if the text is
     /// malformed or the result is not an integer.
-    pub fn read(self, text: &str) -> Option<u64> {
+    pub fn parse(self, text: &str) -> Option<u64> {
         let text = if self == Self::BytesPerSecond { text.trim_end_matches("/s") } else { text };
         let (number, name) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
         let (step, names) = match self {

@@ -7,10 +7,10 @@ pub use group::validate_group_overrides;
 
 use crate::{
     key::{ConfigType, Key, Scope},
-    overrides::{BrokerResource, Misplaced, Overrides, misplaced},
-    refused::is_built_in,
+    overrides::{BrokerResource, DynamicScopeError, Overrides, misplaced},
     settings::Layers,
     table, topic,
+    unsupported::is_built_in,
     value::{Value, has_duplicates},
 };
 
@@ -69,7 +69,9 @@ pub fn validate_topic_change(before: &Overrides, after: &Overrides, layers: &Lay
 pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource) -> Result<(), String> {
     let known =
         || overrides.iter().filter_map(|(name, text)| Some((&**name, text, table::find_broker(name)?)));
-    for problem in [Misplaced::NotDynamic, Misplaced::NeedsListener, Misplaced::NeedsBroker] {
+    for problem in
+        [DynamicScopeError::NotDynamic, DynamicScopeError::NeedsListener, DynamicScopeError::NeedsBroker]
+    {
         let refused = known().filter(|(name, _, key)| misplaced(name, key, resource) == Some(problem));
         let names: Vec<&str> = refused.map(|(name, ..)| name).collect();
         if !names.is_empty() {
@@ -89,7 +91,7 @@ pub fn validate_broker_overrides(overrides: &Overrides, resource: BrokerResource
         }
         Value::parse(key, text).map_err(|error| error.to_string())?;
         // Reject the value now, because the broker would refuse it at its next startup.
-        if key.status == crate::Status::Refused && crate::refused::is_unsupported(key, text) {
+        if key.status == crate::Status::Unsupported && crate::unsupported::is_unsupported(key, text) {
             return Err(format!("Ottla supports only the default of {}.", key.name));
         }
         Ok(())

@@ -41,7 +41,7 @@ pub(crate) struct Change {
     /// True if the current values destroy nothing, in which case the form hides the confirmation field.
     pub is_harmless: bool,
     /// A sentence for the notice and the audit log. It must not contain secrets or record contents.
-    pub done: String,
+    pub success_message: String,
     /// The page to return to if the user cancels.
     pub back: String,
     /// The page after the change, if it differs from `back`.
@@ -62,17 +62,17 @@ impl Notices {
 
 impl Change {
     /// Shows the form, or runs `make` if the user has submitted and confirmed it.
-    pub(crate) async fn offer(
+    pub(crate) async fn show_or_apply(
         self,
         request: &Request,
         make: impl Future<Output = Result<()>>,
     ) -> Result<Reply> {
-        let done = self.done.clone();
-        self.offer_and_tell(request, make.map(|made| made.map(|()| done))).await
+        let done = self.success_message.clone();
+        self.show_or_apply_with_message(request, make.map(|made| made.map(|()| done))).await
     }
 
-    /// Same as [`offer`](Self::offer), but `make` returns the text for `done`.
-    pub(crate) async fn offer_and_tell(
+    /// Same as [`show_or_apply`](Self::show_or_apply), but `make` returns the text for `success_message`.
+    pub(crate) async fn show_or_apply_with_message(
         self,
         request: &Request,
         make: impl Future<Output = Result<String>>,
@@ -88,18 +88,18 @@ impl Change {
         if !request.is_post {
             return Ok(self.form(request, None));
         }
-        if request.given("preview").is_some() {
-            return Ok(Reply::Part(self.effects()));
+        if request.param("preview").is_some() {
+            return Ok(Reply::Fragment(self.effects()));
         }
         // An HTML input cannot contain control characters, so they are ignored in the name.
         let is_confirmed = |name: &String| name.replace(char::is_control, "") == request.text("confirm");
         let asked = if self.is_harmless { None } else { self.confirm.as_ref() };
         let outcome = match asked.is_none_or(is_confirmed) {
-            true => make.await.inspect_err(|fault| {
+            true => make.await.inspect_err(|error| {
                 // A destructive change is audited even if it fails, because some brokers may already have
                 // applied it.
                 if asked.is_some() {
-                    audit_failure(request, &self.title, fault);
+                    audit_failure(request, &self.title, error);
                 }
             }),
             false if request.text("confirm").is_empty() => Err(PageError::invalid(
@@ -110,8 +110,8 @@ impl Change {
             }
         };
         Ok(match outcome {
-            Ok(done) => Self { done, ..self }.finish(request),
-            Err(fault) => self.form(request, Some(fault)),
+            Ok(done) => Self { success_message: done, ..self }.finish(request),
+            Err(error) => self.form(request, Some(error)),
         })
     }
 
@@ -122,11 +122,11 @@ impl Change {
         }
     }
 
-    fn form(self, request: &Request, fault: Option<PageError>) -> Reply {
+    fn form(self, request: &Request, error: Option<PageError>) -> Reply {
         let body = html! {
             h1 { (self.title) }
-            @if let Some(fault) = &fault { (html::alert(Tone::Bad, &html! { (fault.text) })) }
-            form.card.change method="post" action=(request.here()) {
+            @if let Some(error) = &error { (html::alert(Tone::Bad, &html! { (error.text) })) }
+            form.card.change method="post" action=(request.url()) {
                 input type="hidden" name="token" value=(request.token);
                 (self.fields)
                 div #preview { (self.effects()) }
@@ -142,14 +142,14 @@ impl Change {
                 }
             }
         };
-        Reply::Page { status: fault.map_or(StatusCode::OK, |fault| fault.status), title: self.title, body }
+        Reply::Page { status: error.map_or(StatusCode::OK, |error| error.status), title: self.title, body }
     }
 
     fn finish(self, request: &Request) -> Reply {
         request.shared.parts.counts.changes.add(1);
-        audit(request, "console_change", "Changed in the console", &self.done);
+        audit(request, "console_change", "Changed in the console", &self.success_message);
         let notice = html! {
-            p { (self.done) }
+            p { (self.success_message) }
             @if self.command.len() <= MAX_COMMAND { (html::command("Equivalent command", &self.command)) }
         };
         let id = format!("{:x}", (request.shared.parts.random)());
@@ -165,13 +165,13 @@ impl Change {
 /// unresponsive brokers.
 pub(crate) fn needs_preview(request: &Request, name: &str) -> bool {
     let is_confirmed =
-        request.is_post && request.given("preview").is_none() && request.text("confirm") == name;
+        request.is_post && request.param("preview").is_none() && request.text("confirm") == name;
     request.may_change() && !is_confirmed
 }
 
 /// Writes an audit log entry for a change that failed but may still have taken effect.
-pub(crate) fn audit_failure(request: &Request, title: &str, fault: &PageError) {
-    audit(request, "console_change_failed", "Failed in the console", &format!("{title}: {}", fault.text));
+pub(crate) fn audit_failure(request: &Request, title: &str, error: &PageError) {
+    audit(request, "console_change_failed", "Failed in the console", &format!("{title}: {}", error.text));
 }
 
 /// Writes an audit log entry. Controllers only log their own decisions, so a purge or an offset reset would

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use maud::{Markup, html};
-use ottla_client::{Client, Error, Node, Spec, To, Topic, text};
+use ottla_client::{Client, Destination, Error, Node, OffsetSpec, Topic, text};
 use ottla_codec::{
     Request,
     messages::{OttlaReportRequest, OttlaReportResponse},
@@ -18,13 +18,13 @@ use crate::{
 };
 
 /// The brokers' responses to one request.
-pub(crate) struct Answers<T> {
+pub(crate) struct BrokerResponses<T> {
     /// All registered brokers, sorted by id.
     pub nodes: Vec<Node>,
     pub by_node: BTreeMap<NodeId, T>,
 }
 
-impl<T> Answers<T> {
+impl<T> BrokerResponses<T> {
     pub(crate) fn all(&self) -> impl Iterator<Item = &T> {
         self.by_node.values()
     }
@@ -42,7 +42,7 @@ impl<T> Answers<T> {
     }
 }
 
-impl Answers<Report> {
+impl BrokerResponses<Report> {
     /// True if the user lacks the permission for a section of the report.
     pub(crate) fn denies(&self, part: i32) -> bool {
         self.all().any(|report| report.denied & part != 0)
@@ -55,20 +55,25 @@ pub(crate) async fn ask_all<R: Request<Response: ottla_codec::ErrorCodes>, T>(
     client: &Client,
     request: impl Fn(i16) -> R + Sync,
     read: impl Fn(R::Response) -> Option<T>,
-) -> Result<Answers<T>> {
+) -> Result<BrokerResponses<T>> {
     let mut nodes = client.cluster_with_fenced().await?.nodes;
     nodes.shared_sort_by_key(|node| node.id);
     let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
-        let answer =
-            client.once("console", To::Node(node.id), ottla_balancer_manager::CALL_TIMEOUT, &request).await;
+        let answer = client
+            .once("console", Destination::Node(node.id), ottla_balancer_manager::CALL_TIMEOUT, &request)
+            .await;
         Some((node.id, read(answer.ok()?.1)?))
     });
     let by_node = join_all(asked).await.into_iter().flatten().collect_tree();
-    Ok(Answers { nodes, by_node })
+    Ok(BrokerResponses { nodes, by_node })
 }
 
 /// Returns the selected report sections from all brokers. `name` restricts them to one topic or group.
-pub(crate) async fn reports(client: &Client, parts: i32, name: Option<&str>) -> Result<Answers<Report>> {
+pub(crate) async fn reports(
+    client: &Client,
+    parts: i32,
+    name: Option<&str>,
+) -> Result<BrokerResponses<Report>> {
     ask_all(
         client,
         |_| OttlaReportRequest { parts, name: name.map(text), ..Default::default() },
@@ -80,7 +85,7 @@ pub(crate) async fn reports(client: &Client, parts: i32, name: Option<&str>) -> 
 /// Returns the selected report sections from any one broker.
 pub(crate) async fn any_report(client: &Client, parts: i32) -> Result<Report> {
     let request = |_| OttlaReportRequest { parts, ..Default::default() };
-    let report = client.call("report", To::Any, request, |_, answer| {
+    let report = client.call("report", Destination::Any, request, |_, answer| {
         Error::check(answer.error_code, None).map(|()| parse(&answer))
     });
     report.await?.ok_or_else(|| {
@@ -115,7 +120,11 @@ pub(crate) fn leaders<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Leader
 }
 
 /// Requests offsets from the leaders. Partitions whose lookup fails are omitted.
-pub(crate) async fn offsets(client: &Client, leaders: &Leaders, spec: Spec) -> BTreeMap<TopicPartition, i64> {
+pub(crate) async fn offsets(
+    client: &Client,
+    leaders: &Leaders,
+    spec: OffsetSpec,
+) -> BTreeMap<TopicPartition, i64> {
     let offsets = client.offsets_at(Vec::from_iter(leaders.clone()), spec).await;
     offsets.into_iter().filter_map(|(at, offset)| Some((at, offset.ok()?))).collect_tree()
 }
@@ -125,8 +134,10 @@ pub(crate) async fn ranges(
     client: &Client,
     leaders: &Leaders,
 ) -> BTreeMap<TopicPartition, std::ops::Range<i64>> {
-    let (starts, ends) =
-        futures::join!(offsets(client, leaders, Spec::EARLIEST), offsets(client, leaders, Spec::LATEST));
+    let (starts, ends) = futures::join!(
+        offsets(client, leaders, OffsetSpec::EARLIEST),
+        offsets(client, leaders, OffsetSpec::LATEST)
+    );
     starts
         .into_iter()
         .filter_map(|(at, start)| ends.get(&at).map(|end| (at, start..start.max(*end))))

@@ -3,24 +3,24 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use maud::{Markup, html};
-use ottla_client::{Client, Spec, Topic};
+use ottla_client::{Client, OffsetSpec, Topic};
 use ottla_report::Report;
 use ottla_types::{CollectTree as _, TopicPartition};
 
 use crate::{
-    cluster::{self, Answers, Leaders},
+    cluster::{self, BrokerResponses, Leaders},
     html,
 };
 
 /// The offset ranges of a set of partitions. Record counts are derived from them, so they include offsets
 /// removed by compaction and transaction markers.
-pub(crate) struct Contents {
+pub(crate) struct OffsetRanges {
     leaders: Leaders,
     /// Only the partitions whose leaders have answered.
     pub ranges: BTreeMap<TopicPartition, Range<i64>>,
 }
 
-impl Contents {
+impl OffsetRanges {
     pub(crate) async fn of(client: &Client, topics: impl IntoIterator<Item = &Topic>) -> Self {
         let leaders = cluster::leaders(topics);
         Self { ranges: cluster::ranges(client, &leaders).await, leaders }
@@ -29,7 +29,7 @@ impl Contents {
     /// Returns the ranges that precede the first record at or after `time`, which is in milliseconds since
     /// 1970.
     pub(crate) async fn before(&self, client: &Client, time: i64) -> Self {
-        let firsts = cluster::offsets(client, &self.leaders, Spec(time.max(0))).await;
+        let firsts = cluster::offsets(client, &self.leaders, OffsetSpec(time.max(0))).await;
         let older = |(at, all): (&TopicPartition, &Range<i64>)| match *firsts.get(at)? {
             -1 => Some((at.clone(), all.clone())),
             first => Some((at.clone(), all.start..first.clamp(all.start, all.end))),
@@ -60,7 +60,7 @@ impl Contents {
 }
 
 /// Returns the groups that have a position in a topic, each with its lag there.
-pub(crate) fn readers<'a>(reports: &'a Answers<Report>, topic: &str) -> BTreeMap<&'a str, i64> {
+pub(crate) fn readers<'a>(reports: &'a BrokerResponses<Report>, topic: &str) -> BTreeMap<&'a str, i64> {
     let mut lags = BTreeMap::new();
     for group in reports.all().flat_map(|report| &report.groups) {
         let of_topic = group.topics.iter().filter(|(name, _)| name == topic);
@@ -73,7 +73,7 @@ pub(crate) fn readers<'a>(reports: &'a Answers<Report>, topic: &str) -> BTreeMap
 }
 
 /// Returns a warning if the [`readers`] of a topic may be incomplete.
-pub(crate) fn unknown_readers(reports: &Answers<Report>, topic: &str) -> Markup {
+pub(crate) fn unknown_readers(reports: &BrokerResponses<Report>, topic: &str) -> Markup {
     let lacks = |report: &Report| {
         report.lacks_groups || report.queues.iter().any(|it| it.topic == topic && it.load_error.is_some())
     };

@@ -1,6 +1,6 @@
 //! The metrics of the console.
 
-use ottla_metrics::{Counter, Source, Text};
+use ottla_metrics::{Counter, MetricsSource, MetricsWriter};
 
 /// Counters of the console.
 #[derive(Debug, Default)]
@@ -17,8 +17,8 @@ pub struct ConsoleCounts {
     pub refused: Counter,
 }
 
-impl Source for ConsoleCounts {
-    fn write(&self, text: &mut Text) {
+impl MetricsSource for ConsoleCounts {
+    fn write(&self, text: &mut MetricsWriter) {
         for (name, help, counter) in [
             ("pages", "Pages that the console has served", &self.pages),
             ("changes", "Changes that were made in the console", &self.changes),

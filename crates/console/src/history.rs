@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use ottla_report::{HISTORY_SECONDS, SAMPLE_SECONDS, Sample};
+use ottla_report::{HISTORY_SECONDS, LoadSample, SAMPLE_SECONDS};
 use ottla_types::{CollectTree as _, NodeId};
 
 /// The samples of the last hour, by their time and their broker.
 #[derive(Default)]
-pub(crate) struct History(BTreeMap<u32, BTreeMap<NodeId, Sample>>);
+pub(crate) struct History(BTreeMap<u32, BTreeMap<NodeId, LoadSample>>);
 
 impl History {
     /// Adds the samples of a broker, and drops old ones. `now` is in seconds since 1970.
-    pub(crate) fn add(&mut self, broker: NodeId, samples: &[Sample], now: u32) {
+    pub(crate) fn add(&mut self, broker: NodeId, samples: &[LoadSample], now: u32) {
         let kept = now.saturating_sub(HISTORY_SECONDS)..=now;
         self.0.retain(|time, _| kept.contains(time));
         for sample in samples.iter().filter(|sample| kept.contains(&sample.time)) {
@@ -23,7 +23,7 @@ impl History {
     /// Returns one value for each sample time, combining the brokers' values with `join`.
     pub(crate) fn series(
         &self,
-        value: fn(&Sample) -> Option<f32>,
+        value: fn(&LoadSample) -> Option<f32>,
         join: fn(f32, f32) -> f32,
     ) -> BTreeMap<u32, f32> {
         let joined = |samples: &BTreeMap<_, _>| samples.values().filter_map(value).reduce(join);
@@ -32,8 +32,8 @@ impl History {
 
     /// Returns for each sample time whether it is complete: every broker that was running then has a sample
     /// for which `counts` is true.
-    pub(crate) fn coverage(&self, now: u32, counts: fn(&Sample) -> bool) -> BTreeMap<u32, bool> {
-        let is_whole = |samples: &BTreeMap<NodeId, Sample>| {
+    pub(crate) fn coverage(&self, now: u32, counts: fn(&LoadSample) -> bool) -> BTreeMap<u32, bool> {
+        let is_whole = |samples: &BTreeMap<NodeId, LoadSample>| {
             samples.values().all(|sample| counts(sample) && sample.brokers <= samples.len())
         };
         let all = self.0.iter().map(|(time, samples)| (*time, is_whole(samples)));
@@ -46,8 +46,8 @@ impl History {
 mod tests {
     use super::*;
 
-    fn sample(time: u32, brokers: usize) -> Sample {
-        Sample { time, brokers, lag: 1.0, ..Sample::default() }
+    fn sample(time: u32, brokers: usize) -> LoadSample {
+        LoadSample { time, brokers, lag: 1.0, ..LoadSample::default() }
     }
 
     #[test]

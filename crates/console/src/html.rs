@@ -1,13 +1,13 @@
 //! The page layout and the components that pages share. The templates escape every value.
 
 pub(crate) mod chart;
-mod difference;
+mod diff;
 mod prefix;
 mod text;
 
 use std::ops::Range;
 
-pub(crate) use difference::difference;
+pub(crate) use diff::difference;
 use maud::{DOCTYPE, Markup, html};
 use ottla_mirror_state::stored::Mirror;
 use ottla_security_core::Principal;
@@ -103,15 +103,15 @@ pub(crate) fn document(request: &Request, title: &str, body: &Markup) -> Markup 
     }
 }
 
-pub(crate) fn error_page(fault: PageError) -> Reply {
-    let title = match fault.status.as_u16() {
+pub(crate) fn error_page(error: PageError) -> Reply {
+    let title = match error.status.as_u16() {
         403 => "Not allowed",
         404 => "Not found",
         400 => "Invalid request",
         _ => "Not available",
     };
-    let body = html! { h1 { (title) } (alert(Tone::Bad, &html! { (fault.text) })) };
-    Reply::Page { status: fault.status, title: title.into(), body }
+    let body = html! { h1 { (title) } (alert(Tone::Bad, &html! { (error.text) })) };
+    Reply::Page { status: error.status, title: title.into(), body }
 }
 
 /// Returns the first heading of a page, with buttons beside it.
@@ -186,11 +186,11 @@ pub(crate) fn table(name: &str, columns: &[&str], rows: &Markup) -> Markup {
 }
 
 /// Returns the rows that the current page shows, and links to the other pages.
-pub(crate) fn pages(request: &Request, total: usize) -> (Range<usize>, Markup) {
+pub(crate) fn paginate(request: &Request, total: usize) -> (Range<usize>, Markup) {
     let last = total.div_ceil(ROWS).max(1);
     let page = request.number("page").ok().flatten().unwrap_or(1).clamp(1, last);
     let rows = (page - 1) * ROWS..total.min(page * ROWS);
-    let link = |to: usize| request.with(&[("page", &to.to_string())]);
+    let link = |to: usize| request.url_with(&[("page", &to.to_string())]);
     let links = html! {
         @if last > 1 {
             nav.pages aria-label="Pages" {

@@ -36,8 +36,8 @@ use std::{hash::RandomState, net::SocketAddr, sync::Arc};
 
 use arc_swap::ArcSwap;
 pub use counts::ConsoleCounts;
-use ottla_config::{BrokerConfig, ConsoleConfig, MemoryPart};
-use ottla_http::{Entrance, Gate, Site};
+use ottla_config::{BrokerConfig, ConsoleConfig, MemoryPool};
+use ottla_http::{AuthMethod, Site, SiteAuthenticator};
 use ottla_metadata::ImageCell;
 use ottla_metrics::Metrics;
 use ottla_net::{Tls, peer::PeerOptions};
@@ -61,7 +61,7 @@ pub fn site(config: &BrokerConfig) -> Site {
 }
 
 /// The components of a node that the console depends on.
-pub struct ConsoleParts {
+pub struct ConsoleDependencies {
     /// Version and commit of this node.
     pub build: Build,
     /// Id of the cluster.
@@ -83,7 +83,7 @@ pub struct ConsoleParts {
     /// TLS settings of the console. `None` for plain HTTP.
     pub tls: Option<Arc<Tls>>,
     /// Checks host names and logins.
-    pub gate: Arc<Gate>,
+    pub gate: Arc<SiteAuthenticator>,
     /// The console's counters, which the metrics page exports.
     pub counts: Arc<ConsoleCounts>,
     /// The node's metrics, to which the console reports its memory usage.
@@ -104,13 +104,13 @@ pub struct Console {
 
 /// The state that all requests share.
 struct ConsoleState {
-    parts: ConsoleParts,
+    parts: ConsoleDependencies,
     /// Name of the session's cookie. The name includes the port, because browsers share cookies among ports.
     cookie: String,
     /// The prefix of all paths. Page handlers see paths without it.
     prefix: String,
     /// The secret key for the CSRF tokens of forms.
-    tokens: RandomState,
+    hash_key: RandomState,
     sessions: Mutex<sessions::Sessions>,
     notices: Mutex<change::Notices>,
     history: Mutex<history::History>,
@@ -122,12 +122,12 @@ struct ConsoleState {
     schemas: Mutex<registry::Cache>,
     large_pages: server::LargePages,
     record_thread: TaskThread,
-    runs: watch::Receiver<()>,
+    shutdown: watch::Receiver<()>,
 }
 
 impl Console {
     /// Starts serving. If the address cannot be bound, it only logs a warning and returns `None`.
-    pub async fn start(parts: ConsoleParts) -> Option<Self> {
+    pub async fn start(parts: ConsoleDependencies) -> Option<Self> {
         let config = parts.configs.borrow().console.clone();
         let address = config.address.unwrap_or_default();
         let bound = TcpListener::bind(&address).await.and_then(|it| Ok((it.local_addr()?, it)));
@@ -145,7 +145,7 @@ impl Console {
         };
         let prefix = config.path_prefix;
         info!("The console is at {}://{shown}{prefix}", if tls.is_some() { "https" } else { "http" });
-        let bytes = parts.configs.borrow().memory.of(MemoryPart::Console);
+        let bytes = parts.configs.borrow().memory.of(MemoryPool::Console);
         let mut memory = memory::Memory::new(bytes);
         let for_schemas = if registry::exists(&parts) { bytes / 16 } else { 0 };
         memory.page_limit -= for_schemas;
@@ -153,7 +153,7 @@ impl Console {
             parts,
             cookie: format!("ottla-{}", local.port()),
             prefix,
-            tokens: RandomState::new(),
+            hash_key: RandomState::new(),
             sessions: Mutex::default(),
             notices: Mutex::default(),
             history: Mutex::default(),
@@ -165,9 +165,9 @@ impl Console {
             schemas: Mutex::new(registry::Cache::new(for_schemas)),
             large_pages: Default::default(),
             record_thread: TaskThread::new("console-records"),
-            runs,
+            shutdown: runs,
         });
-        shared.parts.metrics.memory.add(MemoryPart::Console.name(), &shared, ConsoleState::used_bytes);
+        shared.parts.metrics.memory.add(MemoryPool::Console.name(), &shared, ConsoleState::used_bytes);
         report_logins(&shared.parts, local);
         let gate = shared.parts.gate.clone();
         let counts = shared.parts.counts.clone();
@@ -178,19 +178,19 @@ impl Console {
 }
 
 /// Logs login settings that may surprise the operator.
-fn report_logins(parts: &ConsoleParts, local: SocketAddr) {
+fn report_logins(parts: &ConsoleDependencies, local: SocketAddr) {
     let named = parts.configs.borrow().console.login_listener.clone();
-    match (parts.gate.entrances().as_deref(), named) {
+    match (parts.gate.auth_methods().as_deref(), named) {
         (Err(why), Some(_)) => warn!("No user can log in to the console. {why}"),
         // Not a warning, because the console is on by default and the operator may not intend to use it.
         (Err(why), None) => info!("No user can log in to the console. {why}"),
-        (Ok([Entrance::Open]), Some(name)) => {
+        (Ok([AuthMethod::Open]), Some(name)) => {
             warn!(
                 "The console needs no login, because ottla.console.authentication.listener={name} \
                  requires none"
             );
         }
-        (Ok([Entrance::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
+        (Ok([AuthMethod::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
             warn!("Passwords reach the console without encryption. Set ottla.console.ssl.enable=true");
         }
         _ => {}
@@ -209,7 +209,7 @@ impl ConsoleState {
     /// Blocks on `work`, so it must not be called on a runtime worker. Returns `None` if the console shuts
     /// down first.
     fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let mut runs = self.runs.clone();
+        let mut runs = self.shutdown.clone();
         Handle::current().block_on(async {
             tokio::select! { biased; _ = runs.changed() => None, done = work => Some(done) }
         })

@@ -1,6 +1,6 @@
 //! Divides the console's memory pool among its uses (ADR 0066).
 //!
-//! A page that needs much memory reserves a [`Share`] before it runs, and a large rendered page stays
+//! A page that needs much memory reserves a [`Reservation`] before it runs, and a large rendered page stays
 //! accounted for until the browser has read it. So that a stalled browser cannot hold that memory forever,
 //! its page is dropped when another page needs the space.
 //!
@@ -11,7 +11,7 @@
 //! | 6 | reservations of large pages and of pages with records, and unsent pages; with a registry, 1 is for schemas |
 //! | 2 | the other responses that small pages read |
 
-mod intake;
+mod response_budget;
 
 use std::{
     io,
@@ -24,8 +24,8 @@ use std::{
 
 use axum::body::Body;
 use bytes::Bytes;
-pub(crate) use intake::Intake;
 use parking_lot::Mutex;
+pub(crate) use response_budget::ResponseBudget;
 use tokio::{
     sync::{Semaphore, watch},
     time::{Instant, timeout},
@@ -39,10 +39,10 @@ const PIECE: usize = 32 << 10;
 /// How long a browser may go without reading before its page can be dropped to free memory for another one.
 const GRACE: Duration = Duration::from_secs(3);
 
-struct Unsent {
+struct UnsentPage {
     bytes: Vec<u8>,
     last_read: Instant,
-    _share: Share,
+    _share: Reservation,
 }
 
 pub(crate) struct Memory {
@@ -53,21 +53,21 @@ pub(crate) struct Memory {
     pub fetches: Arc<Semaphore>,
     fetch_limit: usize,
     pub page_limit: usize,
-    /// Total bytes by which all [`Intake`]s exceed their reservations.
+    /// Total bytes by which all [`ResponseBudget`]s exceed their reservations.
     pub intakes: Arc<AtomicUsize>,
     pages: watch::Sender<usize>,
     /// Serves reservations in order, so that small pages cannot starve a large one.
-    line: tokio::sync::Mutex<()>,
-    unsent: Mutex<Vec<Weak<Mutex<Option<Unsent>>>>>,
+    reservation_queue: tokio::sync::Mutex<()>,
+    unsent: Mutex<Vec<Weak<Mutex<Option<UnsentPage>>>>>,
 }
 
 /// A memory reservation, which is released when this value is dropped.
-pub(crate) struct Share {
+pub(crate) struct Reservation {
     bytes: usize,
     used: watch::Sender<usize>,
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.used.send_modify(|used| *used -= self.bytes);
     }
@@ -84,7 +84,7 @@ impl Memory {
             page_limit: bytes / 16 * 6,
             pages: watch::Sender::new(0),
             intakes: Arc::default(),
-            line: Default::default(),
+            reservation_queue: Default::default(),
             unsent: Mutex::default(),
         }
     }
@@ -102,9 +102,9 @@ impl Memory {
 
     /// Waits until `bytes` can be reserved. A very large page reserves the whole limit and therefore runs
     /// alone. The caller must not hold another reservation.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Share {
+    pub(crate) async fn reserve(&self, bytes: usize) -> Reservation {
         let bytes = bytes.min(self.page_limit);
-        let _turn = self.line.lock().await;
+        let _turn = self.reservation_queue.lock().await;
         self.make_room(bytes).await;
         self.take(bytes)
     }
@@ -126,9 +126,9 @@ impl Memory {
         pages.any(|page| page.lock().take_if(|page| page.last_read.elapsed() >= GRACE).is_some())
     }
 
-    fn take(&self, bytes: usize) -> Share {
+    fn take(&self, bytes: usize) -> Reservation {
         self.pages.send_modify(|used| *used += bytes);
-        Share { bytes, used: self.pages.clone() }
+        Reservation { bytes, used: self.pages.clone() }
     }
 
     /// Returns the HTTP body for a rendered page, whose memory stays accounted for until it is sent.
@@ -138,7 +138,7 @@ impl Memory {
         if length <= PIECE {
             return page.into();
         }
-        let page = Unsent { bytes: page, last_read: Instant::now(), _share: self.take(length) };
+        let page = UnsentPage { bytes: page, last_read: Instant::now(), _share: self.take(length) };
         let page = Arc::new(Mutex::new(Some(page)));
         let mut unsent = self.unsent.lock();
         unsent.retain(|page| page.strong_count() > 0);

@@ -6,18 +6,18 @@
 
 mod decoder;
 mod fetch;
+mod filter;
 mod json;
 pub(crate) mod show;
 mod thread;
-mod wanted;
 
 use std::{collections::VecDeque, ops::Range};
 
-pub(crate) use decoder::{Decoded, Decoder, Part, Texts};
-pub(crate) use fetch::{Fate, Item, Source};
+pub(crate) use decoder::{Decoded, DecodedRecord, Decoder, KeyOrValue};
+pub(crate) use fetch::{PartitionSource, ScannedRecord, TransactionOutcome};
+pub(crate) use filter::RecordFilter;
 use futures::{StreamExt as _, stream};
 use ottla_types::SharedSort as _;
-pub(crate) use wanted::Wanted;
 
 use crate::{
     html::ROWS,
@@ -45,12 +45,12 @@ pub(crate) struct Row {
     pub timestamp: i64,
     /// The key and the value. `None` if the record is too large.
     pub content: Option<[show::Preview; 2]>,
-    pub fate: Fate,
+    pub fate: TransactionOutcome,
 }
 
 /// A cursor over the unread offsets of a partition.
 pub(crate) struct Reader<'a> {
-    pub source: Source<'a>,
+    pub source: PartitionSource<'a>,
     unread: Range<i64>,
     is_backward: bool,
     /// Records that were read and not taken yet, oldest first.
@@ -58,12 +58,12 @@ pub(crate) struct Reader<'a> {
     /// Number of offsets that the next read covers.
     window: i64,
     /// The reason why the partition cannot be read.
-    pub fault: Option<PageError>,
+    pub error: Option<PageError>,
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(source: Source<'a>, unread: Range<i64>, is_backward: bool) -> Self {
-        Self { source, unread, is_backward, rows: VecDeque::new(), window: 1, fault: None }
+    pub(crate) fn new(source: PartitionSource<'a>, unread: Range<i64>, is_backward: bool) -> Self {
+        Self { source, unread, is_backward, rows: VecDeque::new(), window: 1, error: None }
     }
 
     /// Returns the offsets that were not taken yet.
@@ -80,11 +80,11 @@ impl<'a> Reader<'a> {
     }
 
     fn needs_read(&self) -> bool {
-        self.rows.is_empty() && !self.unread.is_empty() && self.fault.is_none()
+        self.rows.is_empty() && !self.unread.is_empty() && self.error.is_none()
     }
 
     /// Reads the next window, and buffers at most `kept` matching records.
-    async fn read(&mut self, wanted: &Wanted, kept: usize) {
+    async fn read(&mut self, wanted: &RecordFilter, kept: usize) {
         let Range { start, end } = self.unread;
         let window = match self.is_backward {
             true => start.max(end.saturating_sub(self.window))..end,
@@ -96,9 +96,9 @@ impl<'a> Reader<'a> {
         let partition = self.source.partition;
         let is_backward = self.is_backward;
         let decoder = self.source.decoder;
-        let mut each = |item: &Item<'_>| {
-            let Item { offset, timestamp, fate, record, .. } = *item;
-            let texts = Texts::of(decoder, record);
+        let mut each = |item: &ScannedRecord<'_>| {
+            let ScannedRecord { offset, timestamp, fate, record, .. } = *item;
+            let texts = DecodedRecord::of(decoder, record);
             bytes += item.bytes + texts.bytes;
             // A record that is too large to read is listed anyway, because it might match.
             if record.is_none_or(|record| wanted.matches(&record, &texts)) {
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
         };
         let reached = match self.source.each(window.clone(), &mut each).await {
             Ok(reached) => reached,
-            Err(fault) => return self.fault = Some(fault),
+            Err(error) => return self.error = Some(error),
         };
         if !is_backward {
             self.unread.start = reached;
@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Takes one page of records from all partitions, in the order of their timestamps.
-pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>], wanted: &Wanted) -> Vec<Row> {
+pub(crate) async fn browse(request: &Request, readers: &mut [Reader<'_>], wanted: &RecordFilter) -> Vec<Row> {
     let clock = &request.shared.parts.clock;
     let end = clock.ticks().plus(PAGE_MS);
     let share = if wanted.is_all() { (ROWS / readers.len().max(1) + 2) as i64 } else { FIRST_SEARCH_WINDOW };
@@ -171,7 +171,7 @@ async fn search_turn(request: &Request) -> Result<tokio::sync::SemaphorePermit<'
 pub(crate) async fn search(
     request: &Request,
     readers: &mut [Reader<'_>],
-    wanted: &Wanted,
+    wanted: &RecordFilter,
 ) -> Result<Vec<Row>> {
     let _turn = search_turn(request).await?;
     let clock = &request.shared.parts.clock;
@@ -183,7 +183,7 @@ pub(crate) async fn search(
         let reader = &mut readers[turn];
         let before = reader.unread.clone();
         // Keep reading until there is progress, because the next step would start with a large window again.
-        while reader.unread == before && reader.fault.is_none() {
+        while reader.unread == before && reader.error.is_none() {
             reader.read(wanted, ROWS).await;
         }
         rows.extend(readers[turn].rows.drain(..));

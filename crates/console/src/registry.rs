@@ -1,28 +1,28 @@
 //! A client for the REST API of a schema registry, either this node's own or an external one (ADR 0078).
 
 mod api;
+mod authorization;
 mod cache;
-mod outside;
-mod rights;
+mod external;
 mod schema;
 
 use std::{cell::Cell, time::Duration};
 
-pub(crate) use api::{Draft, Reference, Use, Verdict, Version};
+pub(crate) use api::{CompatibilityResult, Reference, SchemaDefinition, SubjectVersion, Version};
+pub(crate) use authorization::Subject;
 use axum::http::StatusCode;
 pub(crate) use cache::Cache;
 use futures::FutureExt as _;
 use ottla_config::SchemaRegistryConfig;
 use ottla_schemas_manager::{LocalRegistry, User};
 use ottla_security_core::Principal;
-pub(crate) use rights::Subject;
 pub(crate) use schema::{Schema, id_text, parse_guid};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::{Instant, timeout};
 
-use self::outside::Outside;
+use self::external::ExternalClient;
 use crate::{
-    ConsoleParts,
+    ConsoleDependencies,
     request::{PageError, Request, Result},
 };
 
@@ -41,13 +41,13 @@ pub(crate) const NO_REGISTRY: &str = "This console has no schema registry. Set \
     ottla.console.schema.registry.url, or use a broker with ottla.schema.registry.address.";
 
 /// True if the console has a registry.
-pub(crate) fn exists(parts: &ConsoleParts) -> bool {
-    parts.registry.is_some() || parts.configs.borrow().console.outside_registry.is_some()
+pub(crate) fn exists(parts: &ConsoleDependencies) -> bool {
+    parts.registry.is_some() || parts.configs.borrow().console.external_registry.is_some()
 }
 
 enum Transport<'a> {
     Own(&'a LocalRegistry),
-    Outside(Box<Outside>),
+    External(Box<ExternalClient>),
 }
 
 /// A registry client for one page, limited to what that page's user may see.
@@ -63,8 +63,8 @@ impl<'a> Registry<'a> {
     /// own.
     pub(crate) fn of(request: &'a Request) -> Option<Self> {
         let parts = &request.shared.parts;
-        let transport = match &request.shared.config().console.outside_registry {
-            Some(config) => Transport::Outside(Box::new(Outside::new(config.clone()))),
+        let transport = match &request.shared.config().console.external_registry {
+            Some(config) => Transport::External(Box::new(ExternalClient::new(config.clone()))),
             None => Transport::Own(parts.registry.as_ref()?),
         };
         let user = User {
@@ -82,7 +82,7 @@ impl<'a> Registry<'a> {
 
     /// Returns the registry's base URL, for use in a shell command.
     pub(crate) fn url(&self) -> String {
-        if let Transport::Outside(outside) = &self.transport {
+        if let Transport::External(outside) = &self.transport {
             return outside.url();
         }
         let SchemaRegistryConfig { address, has_tls, .. } = &self.request.shared.config().schema_registry;
@@ -130,8 +130,8 @@ impl<'a> Registry<'a> {
             ));
         };
         // Hide the credentials, because a proxy's error message may echo the request's headers.
-        if let Transport::Outside(outside) = &self.transport
-            && let Some(login) = outside.encoded_login()
+        if let Transport::External(outside) = &self.transport
+            && let Some(login) = outside.encoded_user_info()
         {
             message = message.replace(&login, "[hidden]");
         }
@@ -144,7 +144,7 @@ impl<'a> Registry<'a> {
 
     async fn exchange(&self, path: &str, body: Option<String>) -> Result<(u16, Vec<u8>)> {
         match &self.transport {
-            Transport::Outside(outside) => outside.ask(path, body, self.max_bytes()).await,
+            Transport::External(outside) => outside.ask(path, body, self.max_bytes()).await,
             Transport::Own(own) => {
                 let method = if body.is_some() { "POST" } else { "GET" };
                 let answer = own.ask(self.user.clone(), method, path, body.unwrap_or_default().into()).await;

@@ -8,17 +8,17 @@ use std::{
 
 use axum::http::StatusCode;
 use maud::Markup;
-use ottla_client::{Client, ClientOptions, Error, Failure, PeerOptions, text};
+use ottla_client::{CallError, Client, ClientOptions, Error, PeerOptions, text};
 use ottla_codec::messages::OttlaActAsRequest;
-use ottla_http::Remote;
+use ottla_http::RemoteClient;
 use ottla_security_core::{Principal, relay};
 use ottla_types::{ErrorCode, SharedSort as _};
 use tokio::sync::watch;
 
-use crate::{ConsoleState, html, memory::Intake};
+use crate::{ConsoleState, html, memory::ResponseBudget};
 
 /// Timeout for a read-only request to the cluster. A node that takes longer counts as down.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a fetch, which may have to wait until other pages release memory.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of parameters of a request. Further ones are ignored.
@@ -34,7 +34,7 @@ pub(crate) struct Request {
     pub user: Option<Principal>,
     /// The session id from the cookie, or an empty string.
     pub session: String,
-    pub remote: Remote,
+    pub remote: RemoteClient,
     /// The new session, if this request is an attempt to log in.
     pub login: Option<Result<String>>,
     /// The CSRF token that each form of this user must contain.
@@ -43,7 +43,7 @@ pub(crate) struct Request {
     pub path: String,
     pub query: Vec<(String, String)>,
     form: Arc<Vec<(String, String)>>,
-    intake: Arc<Intake>,
+    intake: Arc<ResponseBudget>,
     client: OnceLock<Arc<Client>>,
     fetcher: OnceLock<Arc<Client>>,
     /// A reference to this request, for passing it to another thread.
@@ -60,7 +60,7 @@ pub(crate) enum Reply {
         body: Markup,
     },
     /// An HTML fragment for the browser script.
-    Part(Markup),
+    Fragment(Markup),
     /// A download.
     File {
         name: String,
@@ -119,7 +119,11 @@ impl From<Error> for PageError {
                 (StatusCode::CONFLICT, " Stop the group's members first.")
             }
             Code::SECURITY_DISABLED => (StatusCode::CONFLICT, " Set authorizer.class.name to use ACLs."),
-            _ if matches!(error, Error::Handshake { .. } | Error::Login { .. } | Error::Malformed { .. }) => {
+            _ if matches!(
+                error,
+                Error::Handshake { .. } | Error::Authentication { .. } | Error::Malformed { .. }
+            ) =>
+            {
                 (StatusCode::SERVICE_UNAVAILABLE, "")
             }
             _ if error.clone().retriable_if_temporary().is_retriable() => {
@@ -127,11 +131,11 @@ impl From<Error> for PageError {
             }
             _ => (StatusCode::BAD_REQUEST, ""),
         };
-        let fault = match error {
+        let description = match error {
             Error::UnknownNode { id: Some(..0), .. } => "The partition has no leader.".into(),
             error => html::sentence(&error.to_string()),
         };
-        Self { status, text: fault + remedy }
+        Self { status, text: description + remedy }
     }
 }
 
@@ -139,7 +143,7 @@ impl Request {
     pub(crate) fn new(
         shared: Arc<ConsoleState>,
         (path, query, form): (&str, &str, &[u8]),
-        (user, session, remote): (Option<Principal>, &str, Remote),
+        (user, session, remote): (Option<Principal>, &str, RemoteClient),
         token: String,
         is_post: bool,
     ) -> Self {
@@ -164,7 +168,7 @@ impl Request {
     }
 
     /// Returns a copy of the request for one attempt to render its page.
-    pub(crate) fn begin(&self, connection: watch::Sender<()>, intake: Arc<Intake>) -> Arc<Self> {
+    pub(crate) fn begin(&self, connection: watch::Sender<()>, intake: Arc<ResponseBudget>) -> Arc<Self> {
         Arc::new_cyclic(|this| Self { this: this.clone(), connection, intake, ..self.clone() })
     }
 
@@ -180,17 +184,17 @@ impl Request {
 
     /// True for a submitted form, unless it only requests a preview.
     pub(crate) fn is_change(&self) -> bool {
-        self.is_post && self.given("preview").is_none()
+        self.is_post && self.param("preview").is_none()
     }
 
     /// Returns a field of the form, or else a parameter of the URL.
-    pub(crate) fn given(&self, name: &str) -> Option<&str> {
+    pub(crate) fn param(&self, name: &str) -> Option<&str> {
         self.form.iter().chain(&self.query).find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Same as [`given`](Self::given), but a missing value is empty.
+    /// Same as [`param`](Self::param), but a missing value is empty.
     pub(crate) fn text(&self, name: &str) -> &str {
-        self.given(name).unwrap_or_default()
+        self.param(name).unwrap_or_default()
     }
 
     /// True if a check box is set.
@@ -199,7 +203,7 @@ impl Request {
     }
 
     /// Returns a value, or a default in place of an empty one.
-    pub(crate) fn or<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
+    pub(crate) fn param_or<'a>(&'a self, name: &str, default: &'a str) -> &'a str {
         Some(self.text(name)).filter(|text| !text.is_empty()).unwrap_or(default)
     }
 
@@ -217,12 +221,12 @@ impl Request {
     }
 
     /// Returns the URL of this page.
-    pub(crate) fn here(&self) -> String {
-        self.with(&[])
+    pub(crate) fn url(&self) -> String {
+        self.url_with(&[])
     }
 
     /// Returns the URL of this page with the parameters in `changed` added or replaced.
-    pub(crate) fn with(&self, changed: &[(&str, &str)]) -> String {
+    pub(crate) fn url_with(&self, changed: &[(&str, &str)]) -> String {
         let kept = self.query.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let kept = kept.filter(|(name, _)| *name != "done" && changed.iter().all(|(other, _)| other != name));
         html::url(&self.path, &kept.chain(changed.iter().copied()).collect::<Vec<_>>())
@@ -239,7 +243,7 @@ impl Request {
 
     /// Returns the client of this request. Its connections end with the request.
     pub(crate) fn client(&self) -> &Client {
-        let timeout = if self.is_post { ottla_balancer_manager::CALL_TIMEOUT } else { QUESTION_TIMEOUT };
+        let timeout = if self.is_post { ottla_balancer_manager::CALL_TIMEOUT } else { QUERY_TIMEOUT };
         self.client.get_or_init(|| self.counted(self.options_of_user(timeout)).into())
     }
 
@@ -273,7 +277,7 @@ impl Request {
     /// Returns a client with the node's own permissions. Its responses may only be used to reject an action
     /// of the user.
     pub(crate) fn client_of_node(&self) -> Client {
-        self.counted(self.options(QUESTION_TIMEOUT, None))
+        self.counted(self.options(QUERY_TIMEOUT, None))
     }
 
     fn options(&self, timeout: Duration, user: Option<OttlaActAsRequest>) -> ClientOptions {
@@ -298,7 +302,7 @@ impl Request {
             client_id: "ottla-console".into(),
             request_timeout: timeout,
             user: user.map(|user| Arc::new(relay::sign(user, &image, &signers))),
-            shortcut: address(own_id).zip(parts.own_socket).map(Arc::new),
+            address_override: address(own_id).zip(parts.own_socket).map(Arc::new),
             ..parts.peers.clone()
         };
         let bootstrap = brokers.iter().filter_map(|broker| address(broker.id)).collect();

@@ -1,7 +1,7 @@
 //! The table of pages, and the steps that take an HTTP request to its page: cross-site and CSRF checks,
 //! session lookup, form parsing, and rendering.
 
-mod turns;
+mod scheduling;
 
 use std::{hash::BuildHasher as _, sync::Arc, time::Duration};
 
@@ -14,16 +14,16 @@ use axum::{
     routing::{MethodFilter, on},
 };
 use futures::{FutureExt as _, future::LocalBoxFuture};
-use ottla_http::Remote;
+use ottla_http::RemoteClient;
+pub(crate) use scheduling::LargePages;
 use tokio::time::timeout;
-pub(crate) use turns::LargePages;
 
 use crate::{
     ConsoleState, guard, html,
-    memory::Share,
+    memory::Reservation,
     pages::*,
     request::{PageError, Reply, Request, Result},
-    sessions::is_same,
+    sessions::constant_time_eq,
 };
 
 /// Maximum number of pages that are rendered at a time. Further requests wait.
@@ -53,7 +53,7 @@ macro_rules! pages {
 
 pages! {
     "/" => overview::show,
-    "/login" => login::log_in,
+    "/login" => login::authenticate,
     "/logout" => login::log_out,
     "/topics" => topics::list,
     "/topics/show" => topics::show,
@@ -146,10 +146,10 @@ async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Res
         Err(refusal) => return refuse(refusal),
     };
     login::attempt(&mut request, &mark).await;
-    turns::run(page, request, upload).await.unwrap_or_else(refuse)
+    scheduling::run(page, request, upload).await.unwrap_or_else(refuse)
 }
 
-/// Returns the name of the cookie with the browser's [mark](ottla_http::Gate::mark).
+/// Returns the name of the cookie with the browser's [mark](ottla_http::Gate::priority_token).
 fn mark_cookie(shared: &ConsoleState) -> String {
     format!("{}-known", shared.cookie)
 }
@@ -158,14 +158,15 @@ fn mark_cookie(shared: &ConsoleState) -> String {
 async fn admit(
     shared: &Arc<ConsoleState>,
     http: HttpRequest,
-) -> Result<(Request, Option<Share>), (StatusCode, &'static str)> {
+) -> Result<(Request, Option<Reservation>), (StatusCode, &'static str)> {
     let (head, body) = http.into_parts();
     let is_post = head.method == Method::POST;
     guard::check(&head.headers, is_post).map_err(|why| (StatusCode::FORBIDDEN, why))?;
-    let remote: &Remote = head.extensions.get().ok_or((StatusCode::FORBIDDEN, "The client is unknown."))?;
+    let remote: &RemoteClient =
+        head.extensions.get().ok_or((StatusCode::FORBIDDEN, "The client is unknown."))?;
     let session = cookie(&head.headers, &shared.cookie).unwrap_or_default();
     let user = shared.user(session, remote);
-    let token = format!("{:016x}", shared.tokens.hash_one(user.as_ref().map(|user| (user, session))));
+    let token = format!("{:016x}", shared.hash_key.hash_one(user.as_ref().map(|user| (user, session))));
     let path = without_prefix(head.uri.path(), &shared.prefix)?;
     let query = head.uri.query().unwrap_or_default();
     let is_large = is_post && user.is_some() && LARGE_FORMS.contains(&path);
@@ -173,7 +174,8 @@ async fn admit(
     let length = body.size_hint().upper().map_or(limit, |length| limit.min(length as usize));
     // The form arrives in chunks that are then concatenated, and each byte of invalid UTF-8 becomes a
     // three-byte replacement character.
-    let upload = if is_large { Some(turns::reserve(shared, PAGE_BYTES + 5 * length).await?) } else { None };
+    let upload =
+        if is_large { Some(scheduling::reserve(shared, PAGE_BYTES + 5 * length).await?) } else { None };
     let form = to_bytes(if is_post { body } else { Body::empty() }, limit);
     let form = timeout(FORM_TIMEOUT, form)
         .await
@@ -183,7 +185,7 @@ async fn admit(
         Request::new(shared.clone(), (path, query, &form), (user, session, remote.clone()), token, is_post);
     // Once a session has ended, a form only redirects to the login page, so its token need not be checked.
     let has_effect = is_post && (request.user.is_some() || request.path == "/login");
-    if has_effect && !is_same(request.text("token"), &request.token) {
+    if has_effect && !constant_time_eq(request.text("token"), &request.token) {
         return Err((StatusCode::FORBIDDEN, "The form is out of date. Go back, and load the page again."));
     }
     if ["topic", "group", "id", "to", "partition"]
@@ -212,16 +214,16 @@ async fn render(page: Page, request: &Request) -> Response {
     // Look up the user again, because the credential may have changed while the form was being received.
     let user = request.shared.user(&request.session, &request.remote);
     let reply = match user.filter(|user| request.user.as_ref() == Some(user)) {
-        None if request.path != "/login" => Ok(Reply::to(html::url("/login", &[("next", &request.here())]))),
+        None if request.path != "/login" => Ok(Reply::to(html::url("/login", &[("next", &request.url())]))),
         _ => page(request).await,
     };
     let document = |status, text: maud::Markup| {
         let text = html::with_prefix(text.into_string(), prefix);
         (status, content(request, "text/html; charset=utf-8", text.into_bytes())).into_response()
     };
-    match reply.unwrap_or_else(|fault| html::error_page(with_hint(fault, request))) {
+    match reply.unwrap_or_else(|error| html::error_page(with_hint(error, request))) {
         Reply::Page { status, title, body } => document(status, html::document(request, &title, &body)),
-        Reply::Part(part) => document(StatusCode::OK, part),
+        Reply::Fragment(part) => document(StatusCode::OK, part),
         Reply::File { name, bytes } => {
             let name = [(header::CONTENT_DISPOSITION, format!("attachment; filename={name:?}"))];
             (name, content(request, "application/octet-stream", bytes)).into_response()
@@ -235,7 +237,7 @@ async fn render(page: Page, request: &Request) -> Response {
             let rules = format!("Path={prefix}/; HttpOnly; SameSite=Lax{secure}");
             let session = session.map(|id| format!("{}={id}; {rules}", request.shared.cookie));
             let mark = matches!(request.login, Some(Ok(_))).then(|| {
-                let mark = request.shared.parts.gate.mark(request.text("user"));
+                let mark = request.shared.parts.gate.priority_token(request.text("user"));
                 format!("{}={mark}; Max-Age={MARK_SECONDS}; {rules}", mark_cookie(&request.shared))
             });
             let cookies = session.into_iter().chain(mark).filter_map(|text| text.parse().ok());
@@ -251,13 +253,13 @@ fn content(request: &Request, kind: &'static str, bytes: Vec<u8>) -> Response {
 }
 
 /// Adds the likely cause to the error if a node without the broker role cannot reach any broker.
-fn with_hint(mut fault: PageError, request: &Request) -> PageError {
-    if fault.status == StatusCode::SERVICE_UNAVAILABLE && !request.shared.config().is_broker {
-        fault.text += &format!(
+fn with_hint(mut error: PageError, request: &Request) -> PageError {
+    if error.status == StatusCode::SERVICE_UNAVAILABLE && !request.shared.config().is_broker {
+        error.text += &format!(
             " If the brokers run, check this controller's access to their listener {}. Its config needs \
              their inter.broker.listener.name, with the TLS and SASL settings. Or use a broker's console.",
             request.shared.parts.listener
         );
     }
-    fault
+    error
 }

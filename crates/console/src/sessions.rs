@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_http::{Login, Remote};
+use ottla_http::{Authenticated, RemoteClient};
 use ottla_security_core::Principal;
 use ottla_types::Millis;
 use tracing::info;
@@ -26,14 +26,14 @@ pub(crate) struct Sessions {
 
 struct Session {
     id: String,
-    login: Arc<Login>,
+    login: Arc<Authenticated>,
     ends: Millis,
     used: Millis,
 }
 
 impl Sessions {
-    pub(crate) fn begin(&mut self, id: String, login: Login, now: Millis) {
-        let Login { ref user, lifetime_ms, .. } = login;
+    pub(crate) fn begin(&mut self, id: String, login: Authenticated, now: Millis) {
+        let Authenticated { ref user, lifetime_ms, .. } = login;
         let own: Vec<usize> = (0..self.open.len()).filter(|at| self.open[*at].login.user == *user).collect();
         if own.len() >= MAX_USER_SESSIONS {
             self.open.remove(own[0]);
@@ -45,26 +45,26 @@ impl Sessions {
     }
 
     /// Returns the login of a session, unless it has ended.
-    fn login(&mut self, id: &str, now: Millis) -> Option<Arc<Login>> {
+    fn login(&mut self, id: &str, now: Millis) -> Option<Arc<Authenticated>> {
         self.open.retain(|session| now < session.ends.min(session.used.plus(IDLE_MS)));
-        let session = self.open.iter_mut().find(|session| is_same(&session.id, id))?;
+        let session = self.open.iter_mut().find(|session| constant_time_eq(&session.id, id))?;
         session.used = now;
         Some(session.login.clone())
     }
 
     pub(crate) fn end(&mut self, id: &str) {
-        self.open.retain(|session| !is_same(&session.id, id));
+        self.open.retain(|session| !constant_time_eq(&session.id, id));
     }
 }
 
 /// Compares secrets in constant time, so that timing does not reveal where they differ.
-pub(crate) fn is_same(one: &str, other: &str) -> bool {
+pub(crate) fn constant_time_eq(one: &str, other: &str) -> bool {
     subtle::ConstantTimeEq::ct_eq(one.as_bytes(), other.as_bytes()).into()
 }
 
 impl ConsoleState {
     /// Returns the user of a request. Ends the session if its credential has changed.
-    pub(crate) fn user(&self, session: &str, remote: &Remote) -> Option<Principal> {
+    pub(crate) fn user(&self, session: &str, remote: &RemoteClient) -> Option<Principal> {
         let gate = &self.parts.gate;
         let login = self.sessions.lock().login(session, self.parts.clock.ticks());
         if let Some(login) = login {
@@ -85,9 +85,9 @@ impl ConsoleState {
 mod tests {
     use super::*;
 
-    fn login(name: &str, lifetime_ms: i64) -> Login {
+    fn login(name: &str, lifetime_ms: i64) -> Authenticated {
         let has_credential = Box::new(|| true);
-        Login { user: Principal::user(name), listener: String::new(), lifetime_ms, has_credential }
+        Authenticated { user: Principal::user(name), listener: String::new(), lifetime_ms, has_credential }
     }
 
     #[test]

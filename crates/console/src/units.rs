@@ -9,7 +9,7 @@ use crate::request::{PageError, Result};
 pub(crate) fn plain(key: &str, text: &str) -> Result<String> {
     match Unit::of(key) {
         Some(unit) if text.parse::<f64>().is_err() => {
-            let number = unit.read(text).map(|number| number.to_string());
+            let number = unit.parse(text).map(|number| number.to_string());
             let help = || format!("Enter a whole number for {key}, or a value such as {}.", unit.examples());
             number.ok_or_else(|| PageError::invalid(help()))
         }
@@ -24,7 +24,7 @@ pub(crate) fn with_unit(key: &str, value: &str) -> Option<String> {
     match value.parse().ok()? {
         i64::MAX => Some("no limit".into()),
         -1 if key.contains("retention.") => Some("no limit".into()),
-        number => Some(unit.show(number.try_into().ok()?)),
+        number => Some(unit.format(number.try_into().ok()?)),
     }
 }
 

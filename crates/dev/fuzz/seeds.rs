@@ -94,9 +94,9 @@ fn main() -> std::io::Result<()> {
     }
     for mechanism in 0..5u8 {
         // A handshake, then three tokens of our own client.
-        let login = [1, 1, mechanism, 3, 1, mechanism, 4, 0, 4, 0];
-        put("sasl", &format!("login-{mechanism}"), &login)?;
-        put("sasl", &format!("again-{mechanism}"), &[&login[..], &[2, 50], &login].concat())?;
+        let auth = [1, 1, mechanism, 3, 1, mechanism, 4, 0, 4, 0];
+        put("sasl", &format!("login-{mechanism}"), &auth)?;
+        put("sasl", &format!("again-{mechanism}"), &[&auth[..], &[2, 50], &auth].concat())?;
     }
     // Our client derives its nonce from the random bytes, which are all 7 in the fuzz target.
     let nonce = "7".repeat(25);

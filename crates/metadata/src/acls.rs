@@ -54,7 +54,7 @@ filter_from!(DescribeAclsRequest, DeleteAclsFilter);
 impl<'a> AclFilter<'a> {
     /// Returns the resource name, principal and host that every matching ACL must have. An element is `None`
     /// if the filter can match more than one value.
-    pub fn exact_texts(&self) -> [Option<&'a str>; 3] {
+    pub fn exact_fields(&self) -> [Option<&'a str>; 3] {
         let name = if self.pattern_type == MATCH { None } else { self.resource_name };
         [name, self.principal, self.host]
     }

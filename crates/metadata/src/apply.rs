@@ -6,8 +6,8 @@ use ottla_codec::{StrBytes, persisted::metadata::*};
 use ottla_types::{NO_LEADER, TopicId};
 
 use crate::{
-    BrokerRegistration, ConfigResource, ControllerRegistration, Endpoint, Fact, FeatureRange, Image,
-    LeaderRecoveryState, Partition, ResourceType, Topic,
+    BrokerRegistration, ConfigResource, ControllerRegistration, Endpoint, FeatureRange, Image,
+    LeaderRecoveryState, MetadataEntry, Partition, ResourceType, Topic,
 };
 
 /// The `leader` of a `PartitionChangeRecord` that does not change the leader.
@@ -23,22 +23,22 @@ fn text(s: &StrBytes) -> Arc<str> {
 impl Image {
     /// Applies one element of the metadata log. Cannot fail: a record about an unknown topic, partition or
     /// broker changes nothing.
-    pub fn apply(&mut self, fact: &Fact) {
-        match fact {
-            Fact::Batch { epoch, timestamp } => {
+    pub fn apply(&mut self, entry: &MetadataEntry) {
+        match entry {
+            MetadataEntry::Batch { epoch, timestamp } => {
                 self.position.epoch = *epoch;
                 self.position.timestamp = *timestamp;
             }
-            Fact::Control => self.position.offset += 1,
-            Fact::Record(record, _) => {
+            MetadataEntry::Control => self.position.offset += 1,
+            MetadataEntry::Record(record, _) => {
                 self.position.offset += 1;
-                self.apply_or_hold(record);
+                self.apply_or_buffer(record);
             }
         }
     }
 
     /// Applies a record, or buffers it until the open metadata transaction ends (KIP-868).
-    fn apply_or_hold(&mut self, record: &MetadataRecord) {
+    fn apply_or_buffer(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::BeginTransaction(begin) => {
                 let name = begin.name.as_ref().map(text).unwrap_or_default();
@@ -125,7 +125,7 @@ impl Image {
         self.topics.update(TopicId(record.topic_id), |topic| {
             if at >= topic.partitions.len() {
                 // A snapshot may list partitions in any order, so lower indexes get placeholders for now.
-                topic.partitions.resize(at + 1, Arc::new(absent()));
+                topic.partitions.resize(at + 1, Arc::new(placeholder_partition()));
             }
             topic.partitions[at] = partition;
         });
@@ -218,7 +218,7 @@ impl Partition {
 }
 
 /// Returns a placeholder for a partition whose record has not been applied yet.
-fn absent() -> Partition {
+fn placeholder_partition() -> Partition {
     let leader = NO_LEADER;
     let leader_epoch = 0;
     let partition_epoch = 0;

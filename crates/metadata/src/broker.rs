@@ -63,7 +63,7 @@ impl BrokerRegistration {
     pub const MIRRORS: &str = "ottla.mirror.version";
 
     /// True if the broker supports [`MIRRORS`](Self::MIRRORS).
-    pub fn knows_mirrors(&self) -> bool {
+    pub fn supports_mirrors(&self) -> bool {
         self.features.iter().any(|feature| &*feature.name == Self::MIRRORS)
     }
 

@@ -128,7 +128,7 @@ impl Configs {
     ///
     /// # Errors
     /// If the batch is corrupt.
-    pub fn apply_brokers(&mut self, batch: &Batch) -> Result<(), String> {
+    pub fn apply_broker_configs(&mut self, batch: &Batch) -> Result<(), String> {
         if batch.header.is_control() {
             return Ok(());
         }
@@ -159,9 +159,9 @@ mod tests {
     use ottla_types::Millis;
 
     use super::*;
-    use crate::{Fact, records::encode};
+    use crate::{MetadataEntry, records::encode};
 
-    fn fact(kind: ResourceType, resource: &str, name: &str, value: Option<&str>) -> Fact {
+    fn entry(kind: ResourceType, resource: &str, name: &str, value: Option<&str>) -> MetadataEntry {
         let text = |text: &str| ottla_codec::StrBytes::from_string(text.to_owned());
         let record = ConfigRecord {
             resource_type: kind.0,
@@ -170,22 +170,24 @@ mod tests {
             value: value.map(text),
             ..Default::default()
         };
-        Fact::at_level(record, i16::MAX)
+        MetadataEntry::at_level(record, i16::MAX)
     }
 
     #[test]
     fn reads_only_the_values_of_brokers() {
-        let facts = [
-            fact(ResourceType::BROKER, "1", "listeners", Some("A://:1")),
-            Fact::at_level(TopicRecord::default(), i16::MAX),
-            fact(ResourceType::TOPIC, "t", "retention.ms", Some("1")),
-            fact(ResourceType::BROKER, "", "log.retention.ms", Some("2")),
-            fact(ResourceType::BROKER, "", "log.roll.ms", Some("3")),
-            fact(ResourceType::BROKER, "", "log.roll.ms", None),
+        let entries = [
+            entry(ResourceType::BROKER, "1", "listeners", Some("A://:1")),
+            MetadataEntry::at_level(TopicRecord::default(), i16::MAX),
+            entry(ResourceType::TOPIC, "t", "retention.ms", Some("1")),
+            entry(ResourceType::BROKER, "", "log.retention.ms", Some("2")),
+            entry(ResourceType::BROKER, "", "log.roll.ms", Some("3")),
+            entry(ResourceType::BROKER, "", "log.roll.ms", None),
         ];
         let mut configs = Configs::default();
         configs
-            .apply_brokers(&Batch::parse(&encode(&facts, Millis(0)).expect("encodes"), 0).expect("valid"))
+            .apply_broker_configs(
+                &Batch::parse(&encode(&entries, Millis(0)).expect("encodes"), 0).expect("valid"),
+            )
             .expect("valid");
         assert_eq!(configs.iter().count(), 2);
         assert_eq!(configs.broker(1).get("listeners").map(|value| &**value), Some("A://:1"));

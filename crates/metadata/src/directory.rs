@@ -12,7 +12,7 @@ pub const LOST: Uuid = Uuid::from_u128(2);
 /// The replica has temporarily left the ISR and marked itself ineligible for leadership, because its disk
 /// hangs or it is repairing its log. No real log directory has this id, so every controller treats the
 /// replica as offline. Kafka reserves the first hundred ids, but uses only the first three.
-pub const WITHDRAWN: Uuid = Uuid::from_u128(79);
+pub const INELIGIBLE: Uuid = Uuid::from_u128(79);
 /// The replica was created before log directories had ids.
 pub const MIGRATING: Uuid = Uuid::nil();
 /// The first `metadata.version` (3.7-IV2) in which partitions record the log directories of their replicas.

@@ -16,7 +16,7 @@ mod partition;
 pub mod records;
 mod removed;
 mod security;
-mod shards;
+mod sharded_map;
 mod snapshot;
 mod topic;
 
@@ -28,7 +28,7 @@ pub use delta::TopicsDelta;
 pub use features::{Features, feature};
 pub use image::{Image, Position};
 pub use partition::{LeaderRecoveryState, Partition};
-pub use records::Fact;
+pub use records::MetadataEntry;
 pub use removed::RemovedTopics;
 pub use security::{QuotaEntity, Security};
 pub use snapshot::partition_record;

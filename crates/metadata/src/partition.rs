@@ -67,26 +67,26 @@ impl Partition {
     }
 
     /// Returns the replicas that a reassignment adds, and that are neither in sync nor eligible to lead.
-    pub fn newcomers(&self) -> impl Iterator<Item = NodeId> {
+    pub fn adding_replicas_catching_up(&self) -> impl Iterator<Item = NodeId> {
         self.adding_replicas.iter().copied().filter(|node| !self.is_eligible(*node))
     }
 
     /// True if a reassignment was canceled but the replicas that it added have not been removed yet. In this
     /// state, they are listed as both adding and removing, and come first in `replicas`. The order
     /// distinguishes it from a running reassignment, which lists the replicas to be removed last.
-    pub fn is_cancelled(&self) -> bool {
+    pub fn is_reassignment_canceled(&self) -> bool {
         self.removing_replicas.contains(&self.preferred_replica())
             && self.adding_replicas == self.removing_replicas
     }
 
     /// True if a reassignment is only waiting for the leader to sync its log to disk before it removes
     /// replicas (docs/adr/0024).
-    pub fn awaits_sync(&self) -> bool {
+    pub fn reassignment_awaits_fsync(&self) -> bool {
         let is_ready = |node: &NodeId| self.is_in_sync(*node) || self.removing_replicas.contains(node);
         !self.removing_replicas.is_empty()
             && self.has_leader()
             && !self.removing_replicas.contains(&self.leader)
-            && (self.is_cancelled() || self.replicas.iter().all(is_ready))
+            && (self.is_reassignment_canceled() || self.replicas.iter().all(is_ready))
     }
 
     /// True if `node` has a replica.
@@ -107,13 +107,13 @@ impl Partition {
     /// True if compaction may remove committed tombstones and transaction markers. This requires all replicas
     /// to be in sync, because a lagging replica would otherwise never receive them. A partition's only
     /// replica always has them all, even while it is out of the ISR because of a restart.
-    pub fn may_forget_deletions(&self) -> bool {
+    pub fn may_remove_tombstones(&self) -> bool {
         self.replicas.len() == 1 || self.replicas.iter().all(|node| self.is_in_sync(*node))
     }
 
     /// True if another replica is in sync, so that `node` may take its own out of the ISR when its disk
     /// hangs.
-    pub fn can_do_without(&self, node: NodeId) -> bool {
+    pub fn has_other_isr_member(&self, node: NodeId) -> bool {
         self.isr.iter().any(|other| *other != node)
     }
 
@@ -152,19 +152,19 @@ mod tests {
 
     #[test]
     fn needs_a_replica_when_no_other_is_in_sync() {
-        assert_eq!([1, 2].map(|node| partition(&[1, 2], 0).can_do_without(node)), [false, true]);
+        assert_eq!([1, 2].map(|node| partition(&[1, 2], 0).has_other_isr_member(node)), [false, true]);
     }
 
     #[test]
     fn keeps_deletions_when_a_replica_is_only_eligible() {
         let behind = Partition { elr: vec![2], ..partition(&[1, 2], 0) };
         assert_eq!([1, 2, 3].map(|node| behind.is_eligible(node)), [true, true, false]);
-        assert!(!behind.may_forget_deletions());
-        assert!(Partition { isr: vec![2, 1], elr: Vec::new(), ..behind }.may_forget_deletions());
+        assert!(!behind.may_remove_tombstones());
+        assert!(Partition { isr: vec![2, 1], elr: Vec::new(), ..behind }.may_remove_tombstones());
     }
 
     #[test]
     fn forgets_deletions_when_the_only_replica_restarts() {
-        assert!(Partition { isr: Vec::new(), elr: vec![1], ..partition(&[1], 0) }.may_forget_deletions());
+        assert!(Partition { isr: Vec::new(), elr: vec![1], ..partition(&[1], 0) }.may_remove_tombstones());
     }
 }

@@ -8,7 +8,7 @@ use ottla_types::{LeaderEpoch, Millis};
 /// One element of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "nearly all elements are records")]
-pub enum Fact {
+pub enum MetadataEntry {
     /// The leader epoch and timestamp of the records that follow. This element represents the batch header,
     /// so it is not a record and does not occupy an offset.
     Batch {
@@ -23,7 +23,7 @@ pub enum Fact {
     Record(MetadataRecord, i16),
 }
 
-impl Fact {
+impl MetadataEntry {
     /// Wraps a record, choosing the record version that this level of `metadata.version` requires.
     pub fn at_level(record: impl Into<MetadataRecord>, level: i16) -> Self {
         let record = record.into();
@@ -54,10 +54,10 @@ const MAX_ENCODED_BYTES: usize = 1 << 30;
 /// # Errors
 /// If a record has a string of over 32,767 bytes or a field that its version lacks, or if the records exceed
 /// 1 GiB.
-pub fn encode(facts: &[Fact], at: Millis) -> Result<Bytes, String> {
-    let mut batch = BatchBuilder::with_capacity(0, facts.len() * 64);
-    for fact in facts {
-        if let Fact::Record(record, version) = fact {
+pub fn encode(entries: &[MetadataEntry], at: Millis) -> Result<Bytes, String> {
+    let mut batch = BatchBuilder::with_capacity(0, entries.len() * 64);
+    for entry in entries {
+        if let MetadataEntry::Record(record, version) = entry {
             let value = record.encode(*version).map_err(|error| format!("{}: {error}", record.name()))?;
             batch.append(at.0, None, Some(&value), &[]);
             if batch.size_in_bytes() > MAX_ENCODED_BYTES {
@@ -68,17 +68,17 @@ pub fn encode(facts: &[Fact], at: Millis) -> Result<Bytes, String> {
     Ok(batch.build())
 }
 
-/// Decodes a batch of the metadata log or of a snapshot. Returns a [`Fact::Batch`], then one element per
+/// Decodes a batch of the metadata log or of a snapshot. Returns a [`MetadataEntry::Batch`], then one element per
 /// record.
 ///
 /// # Errors
 /// If the batch is corrupt, or contains a record from a newer Kafka version.
-pub fn decode(batch: &Batch, epoch: LeaderEpoch) -> Result<Vec<Fact>, String> {
+pub fn decode(batch: &Batch, epoch: LeaderEpoch) -> Result<Vec<MetadataEntry>, String> {
     read(batch, epoch, &mut |error| Err(error.to_string()))
 }
 
 /// Like [`decode`], but tolerates records of an unknown type or version. Such a record becomes a
-/// [`Fact::Control`], and `skipped` is called with the reason. Brokers need this to follow a newer
+/// [`MetadataEntry::Control`], and `skipped` is called with the reason. Brokers need this to follow a newer
 /// controller.
 ///
 /// # Errors
@@ -87,7 +87,7 @@ pub fn decode_known(
     batch: &Batch,
     epoch: LeaderEpoch,
     skipped: &mut dyn FnMut(&DecodeError),
-) -> Result<Vec<Fact>, String> {
+) -> Result<Vec<MetadataEntry>, String> {
     read(batch, epoch, &mut |error| match error {
         DecodeError::UnknownKey(_) | DecodeError::UnsupportedVersion { .. } => {
             skipped(error);
@@ -102,29 +102,29 @@ fn read(
     batch: &Batch,
     epoch: LeaderEpoch,
     unreadable: &mut dyn FnMut(&DecodeError) -> Result<(), String>,
-) -> Result<Vec<Fact>, String> {
+) -> Result<Vec<MetadataEntry>, String> {
     let header = &batch.header;
     let count = usize::try_from(header.records_count).unwrap_or(0);
     // A record takes at least 7 bytes, which bounds the allocation if the record count is wrong.
-    let mut facts = Vec::with_capacity(1 + count.min(batch.payload().len() / 7 + 1));
-    facts.push(Fact::batch(epoch, Millis(header.max_timestamp)));
+    let mut entries = Vec::with_capacity(1 + count.min(batch.payload().len() / 7 + 1));
+    entries.push(MetadataEntry::batch(epoch, Millis(header.max_timestamp)));
     let control = header.is_control();
     let mut records = batch.records().map_err(|error| error.to_string())?;
     while let Some(record) = records.try_next().map_err(|error| error.to_string())? {
         if control {
-            facts.push(Fact::Control);
+            entries.push(MetadataEntry::Control);
             continue;
         }
         let value = record.value.ok_or("a metadata record without a value")?;
-        facts.push(match MetadataRecord::decode(value) {
-            Ok(decoded) => Fact::Record(decoded, version_of(value)),
+        entries.push(match MetadataRecord::decode(value) {
+            Ok(decoded) => MetadataEntry::Record(decoded, version_of(value)),
             Err(error) => {
                 unreadable(&error)?;
-                Fact::Control
+                MetadataEntry::Control
             }
         });
     }
-    Ok(facts)
+    Ok(entries)
 }
 
 /// Returns the version of an encoded record, which is the third varint of its frame. Versions are below 128,

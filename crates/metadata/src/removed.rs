@@ -9,7 +9,7 @@ use ottla_codec::persisted::metadata::NoOpRecord;
 use ottla_types::{LeaderEpoch, TopicId};
 use uuid::Uuid;
 
-use crate::shards::Shards;
+use crate::sharded_map::ShardedMap;
 
 /// Number of deletions that are always remembered. At twice this number, the older half is forgotten.
 const KEPT: usize = 10_000;
@@ -20,9 +20,9 @@ const TAG: i32 = 10_000;
 /// The topics whose `RemoveTopicRecord` was applied. A clone shares all data with the original.
 #[derive(Clone, Debug, Default)]
 pub struct RemovedTopics {
-    by_id: Shards<TopicId, Removal>,
+    by_id: ShardedMap<TopicId, Removal>,
     removals: u64,
-    returns: u64,
+    recreations: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -47,8 +47,8 @@ impl RemovedTopics {
     /// Returns a counter that changes when a deleted topic is recreated with its old id. The node must then
     /// write a snapshot, because Kafka loses the topic if it replays the deletion and the recreation
     /// together.
-    pub fn returns(&self) -> u64 {
-        self.returns
+    pub fn recreations(&self) -> u64 {
+        self.recreations
     }
 
     pub(crate) fn add(&mut self, id: TopicId, epoch: LeaderEpoch) {
@@ -65,7 +65,7 @@ impl RemovedTopics {
 
     /// Forgets the deletion of a topic that exists again.
     pub(crate) fn revoke(&mut self, id: TopicId) {
-        self.returns += u64::from(self.by_id.remove(&id).is_some());
+        self.recreations += u64::from(self.by_id.remove(&id).is_some());
     }
 
     fn oldest_first(&self) -> Vec<Removal> {
@@ -120,6 +120,6 @@ mod tests {
         removed.add(id(1), 0);
         removed.revoke(id(2));
         removed.revoke(id(1));
-        assert_eq!((removed.returns(), removed.record()), (1, None));
+        assert_eq!((removed.recreations(), removed.record()), (1, None));
     }
 }

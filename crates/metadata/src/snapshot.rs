@@ -11,14 +11,14 @@ use ottla_codec::{
 };
 
 use crate::{
-    BrokerRegistration, ControllerRegistration, Fact, Image, Partition, Topic,
+    BrokerRegistration, ControllerRegistration, Image, MetadataEntry, Partition, Topic,
     features::feature::METADATA_VERSION,
 };
 
 impl Image {
     /// Returns the records that rebuild this image from an empty one. The records contain neither the
     /// position nor an open transaction.
-    pub fn snapshot(&self) -> Vec<Fact> {
+    pub fn snapshot(&self) -> Vec<MetadataEntry> {
         let level = self.features.level(METADATA_VERSION);
         let mut records: Vec<MetadataRecord> = Vec::new();
         // `metadata.version` comes first, because readers need it to interpret the other records.
@@ -57,7 +57,7 @@ impl Image {
         }
         records.extend(self.security.records());
         records.extend(self.removed_topics.record().map(MetadataRecord::from));
-        records.into_iter().map(|record| Fact::at_level(record, level)).collect()
+        records.into_iter().map(|record| MetadataEntry::at_level(record, level)).collect()
     }
 }
 

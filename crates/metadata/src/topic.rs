@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_types::{MAX_TOPIC_NAME, TopicId};
 
-use crate::{Partition, shards::Shards};
+use crate::{Partition, sharded_map::ShardedMap};
 
 /// A topic and its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,8 +37,8 @@ impl Topic {
 /// All topics of the cluster. A clone shares all data with the original.
 #[derive(Clone, Debug, Default)]
 pub struct Topics {
-    by_id: Shards<TopicId, Arc<Topic>>,
-    by_name: Shards<Arc<str>, Arc<Topic>>,
+    by_id: ShardedMap<TopicId, Arc<Topic>>,
+    by_name: ShardedMap<Arc<str>, Arc<Topic>>,
     partitions: usize,
 }
 

@@ -32,7 +32,7 @@ pub enum Authorization<R> {
     Refuse(Reply<R>),
     /// Some items were denied and have been removed from the request. The function adds their errors to the
     /// response.
-    Part(Box<dyn FnOnce(R) -> R + Send>),
+    Partial(Box<dyn FnOnce(R) -> R + Send>),
 }
 
 impl<R> Authorization<R> {
@@ -65,7 +65,7 @@ impl<R> Authorization<R> {
 
     /// Lets the request pass, and applies `change` to its response.
     pub(crate) fn then(change: impl FnOnce(&mut R) + Send + 'static) -> Self {
-        Self::Part(Box::new(move |mut response| {
+        Self::Partial(Box::new(move |mut response| {
             change(&mut response);
             response
         }))
@@ -108,14 +108,21 @@ impl RequestContext {
         self.authorizer.as_ref().is_none_or(|authorizer| {
             authorizer
                 .decide(&self.principal, self.peer.ip(), Operation::ClusterAction, Resource::CLUSTER)
-                .is_granted()
+                .is_explicitly_allowed()
         })
     }
 
     fn decide(&self, operation: Operation, resource: Resource<'_>, uses: usize, is_asked_for: bool) -> bool {
         let Some(authorizer) = &self.authorizer else { return true };
         let verdict = authorizer.decide(&self.principal, self.peer.ip(), operation, resource);
-        let line = Line { ctx: self, allowed: verdict.allowed, operation, resource, uses, rule: &verdict };
+        let line = AuthorizerLogLine {
+            ctx: self,
+            allowed: verdict.allowed,
+            operation,
+            resource,
+            uses,
+            rule: &verdict,
+        };
         match (verdict.allowed, is_asked_for) {
             (false, true) => info!(target: LOGGER, "{line}"),
             (true, true) => debug!(target: LOGGER, "{line}"),
@@ -195,7 +202,7 @@ const GROUP: Operations = Operations::of(&[
 ]);
 
 /// A log line as Kafka's authorizer writes it.
-struct Line<'a> {
+struct AuthorizerLogLine<'a> {
     ctx: &'a RequestContext,
     allowed: bool,
     operation: Operation,
@@ -204,7 +211,7 @@ struct Line<'a> {
     rule: &'a dyn fmt::Display,
 }
 
-impl fmt::Display for Line<'_> {
+impl fmt::Display for AuthorizerLogLine<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ctx, allowed, operation, resource, uses, rule } = self;
         write!(
@@ -255,7 +262,7 @@ mod tests {
     fn log_line_names_client_resource_and_rule() {
         let ctx = context(0, 9);
         let operation = Operation::Write;
-        let line = Line {
+        let line = AuthorizerLogLine {
             ctx: &ctx,
             allowed: false,
             operation,

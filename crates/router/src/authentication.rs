@@ -13,10 +13,10 @@ use ottla_codec::{
 use ottla_config::{BrokerConfig, SaslListener, SaslMechanism};
 use ottla_metadata::ImageCell;
 use ottla_net::blocking::block_in_place;
-use ottla_net::{Frame, Outcome};
+use ottla_net::{CallOutcome, Frame};
 use ottla_sasl_providers::kerberos;
 use ottla_security_core::sasl::{
-    Authentication, Failure, Random, Stage, Surroundings, TokenError, scram::TokenCredentials,
+    Authentication, AuthenticationFailure, Random, SaslContext, Stage, TokenError, scram::TokenCredentials,
 };
 use ottla_types::{Clock, ErrorCode, millis};
 use parking_lot::Mutex;
@@ -50,19 +50,19 @@ struct Request {
 }
 
 /// A failed authentication, which closes the connection.
-struct Refused {
+struct RejectedStep {
     message: String,
     /// The response to send before closing, if any.
     response: Option<Bytes>,
 }
 
-impl From<String> for Refused {
+impl From<String> for RejectedStep {
     fn from(message: String) -> Self {
         Self { message, response: None }
     }
 }
 
-type Answer = Result<Bytes, Refused>;
+type StepResult = Result<Bytes, RejectedStep>;
 
 impl Authenticator {
     /// Creates an authenticator. `configs` is this node's configuration, including dynamic values. `random`
@@ -97,20 +97,24 @@ impl Authenticator {
     }
 
     /// Serves a frame from a client that is authenticating or re-authenticating.
-    pub(crate) fn serve(&self, session: &mut Session, frame: Bytes) -> Outcome {
+    pub(crate) fn serve(&self, session: &mut Session, frame: Bytes) -> CallOutcome {
         let rules = self.rules(&session.listener);
-        let Some(sasl) = session.sasl.as_deref_mut() else { return Outcome::Close };
+        let Some(sasl) = session.sasl.as_deref_mut() else { return CallOutcome::Close };
         let again = if sasl.principal().is_some() { "re-" } else { "" };
-        let attempts = if again.is_empty() { &session.logins.first } else { &session.logins.repeated };
+        let attempts = if again.is_empty() {
+            &session.auth_counts.first
+        } else {
+            &session.auth_counts.reauthentications
+        };
         let answer = match sasl.stage() {
             Stage::RawToken => self.raw_token(sasl, &rules, &frame),
-            stage => {
-                Request::parse(frame).map_err(Refused::from).and_then(|request| match (stage, request.key) {
+            stage => Request::parse(frame).map_err(RejectedStep::from).and_then(|request| {
+                match (stage, request.key) {
                     (Stage::Handshake, api::SASL_HANDSHAKE) => handshake(sasl, &rules, request),
                     (Stage::Token, api::SASL_AUTHENTICATE) => self.token(sasl, &rules, request),
                     (_, key) => Err(request.unexpected(key, stage)),
-                })
-            }
+                }
+            }),
         };
         match answer {
             Ok(answer) => {
@@ -119,35 +123,36 @@ impl Authenticator {
                     session.principal = sasl.principal().cloned();
                     debug!("Authenticated {} as {:?}", session.peer, session.principal);
                 }
-                Outcome::Now(answer.into())
+                CallOutcome::Now(answer.into())
             }
-            Err(Refused { message, response }) => {
+            Err(RejectedStep { message, response }) => {
                 attempts.failed.add(1);
                 info!("Failed {again}authentication with {} ({message})", session.peer);
-                self.last(response)
+                self.close_after_delay(response)
             }
         }
     }
 
     /// Sends the final response and closes the connection, after a delay that slows down password guessing.
-    fn last(&self, response: Option<Bytes>) -> Outcome {
+    fn close_after_delay(&self, response: Option<Bytes>) -> CallOutcome {
         let delay = self.configs.borrow().connections.failed_authentication_delay_ms;
         let answer = async move {
             tokio::time::sleep(millis(delay)).await;
             response.map(Frame::from)
         };
-        Outcome::Last(answer.boxed())
+        CallOutcome::Last(answer.boxed())
     }
 
-    fn raw_token(&self, sasl: &mut Authentication, rules: &SaslListener, token: &[u8]) -> Answer {
-        let accepted = self.check(sasl, rules, token).map_err(|failure| Refused::from(logged(&failure)))?;
+    fn raw_token(&self, sasl: &mut Authentication, rules: &SaslListener, token: &[u8]) -> StepResult {
+        let accepted =
+            self.check(sasl, rules, token).map_err(|failure| RejectedStep::from(log_message(&failure)))?;
         let mut frame = BytesMut::with_capacity(4 + accepted.token.len());
         frame.put_u32(u32::try_from(accepted.token.len()).expect("tokens are short"));
         frame.put_slice(&accepted.token);
         Ok(frame.freeze())
     }
 
-    fn token(&self, sasl: &mut Authentication, rules: &SaslListener, request: Request) -> Answer {
+    fn token(&self, sasl: &mut Authentication, rules: &SaslListener, request: Request) -> StepResult {
         let (head, request) = request.decode::<SaslAuthenticate>()?;
         match self.check(sasl, rules, &request.auth_bytes) {
             Ok(accepted) => {
@@ -163,7 +168,7 @@ impl Authenticator {
                 let response = SaslAuthenticateResponse::default()
                     .with_error_code(ErrorCode::SASL_AUTHENTICATION_FAILED.0)
                     .with_error_message(Some(StrBytes::from_string(failure.message.clone())));
-                Err(Refused { message: logged(&failure), response: Some(head.answer(&response)?) })
+                Err(RejectedStep { message: log_message(&failure), response: Some(head.answer(&response)?) })
             }
         }
     }
@@ -173,12 +178,12 @@ impl Authenticator {
         sasl: &mut Authentication,
         rules: &SaslListener,
         token: &[u8],
-    ) -> Result<ottla_security_core::sasl::Accepted, Failure> {
+    ) -> Result<ottla_security_core::sasl::TokenResponse, AuthenticationFailure> {
         let image = self.image.load();
         let config = self.configs.borrow().clone();
         // The Kerberos library is loaded only if the listener has GSSAPI enabled.
         let kerberos = rules.mechanism(SaslMechanism::Gssapi.name()).and_then(|_| kerberos::library().ok());
-        let around = Surroundings {
+        let around = SaslContext {
             token_secret: config.tokens.secret_text(),
             token_credentials: &self.token_credentials,
             image: &image,
@@ -192,14 +197,14 @@ impl Authenticator {
         if let Some(problem) = &accepted.problem {
             info!("Refused an OAuth token: {problem}");
             if matches!(problem, TokenError::NoKey(_)) {
-                self.keys.want();
+                self.keys.request_refresh();
             }
         }
         Ok(accepted)
     }
 }
 
-fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) -> Answer {
+fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) -> StepResult {
     let (head, request) = request.decode::<SaslHandshake>()?;
     let names = rules.mechanisms.iter().map(|own| StrBytes::from_static_str(own.mechanism.name()));
     let response = SaslHandshakeResponse::default().with_mechanisms(names.collect());
@@ -207,13 +212,13 @@ fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) 
         Ok(()) => head.answer(&response),
         Err(failure) => {
             let response = response.with_error_code(ErrorCode::UNSUPPORTED_SASL_MECHANISM.0);
-            Err(Refused { message: logged(&failure), response: Some(head.answer(&response)?) })
+            Err(RejectedStep { message: log_message(&failure), response: Some(head.answer(&response)?) })
         }
     }
 }
 
 /// Returns the message for the log.
-fn logged(failure: &Failure) -> String {
+fn log_message(failure: &AuthenticationFailure) -> String {
     match &failure.details {
         Some(details) => format!("{}: {details}", failure.message),
         None => failure.message.clone(),
@@ -238,13 +243,13 @@ impl Request {
         Ok((self, body))
     }
 
-    fn answer<R: Encodable>(&self, response: &R) -> Answer {
+    fn answer<R: Encodable>(&self, response: &R) -> StepResult {
         let frame = ottla_codec::encode_response(self.key, self.version, self.correlation_id, response);
         frame.map_err(|e| e.to_string().into())
     }
 
     /// Rejects a request that is not allowed at this stage of authentication.
-    fn unexpected(&self, key: i16, stage: Stage) -> Refused {
+    fn unexpected(&self, key: i16, stage: Stage) -> RejectedStep {
         let code = ErrorCode::ILLEGAL_SASL_STATE.0;
         let response = match (stage, key) {
             (Stage::Token, api::SASL_HANDSHAKE) => {
@@ -256,7 +261,7 @@ impl Request {
             _ => None,
         };
         let message = format!("Unexpected Kafka request with API key {key} during SASL authentication");
-        Refused { message, response }
+        RejectedStep { message, response }
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicI64, Ordering},
 };
 
-use ottla_metrics::{CountedSoftware, Software, SoftwareCounts};
+use ottla_metrics::{ClientSoftware, ClientSoftwareGuard, SoftwareCounts};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
@@ -17,17 +17,17 @@ type AtClose = Box<dyn FnOnce() + Send>;
 
 /// Identifies the feature that has registered a callback for when the connection closes.
 #[derive(Clone, Copy)]
-pub(crate) enum Purpose {
+pub(crate) enum CloseCallbackKind {
     Telemetry,
     ShareSessions,
 }
 
 /// The client of one connection. All requests of the connection share this value.
 #[derive(Default)]
-pub struct ClientFacts {
+pub struct ClientState {
     counts: Arc<SoftwareCounts>,
     listener: Arc<str>,
-    software: OnceLock<CountedSoftware>,
+    software: OnceLock<ClientSoftwareGuard>,
     /// The user and browser on whose behalf a console sends requests (ADR 0034).
     pub(crate) user: OnceLock<Box<ConsoleUser>>,
     at_close: Mutex<[Option<AtClose>; 2]>,
@@ -42,7 +42,7 @@ pub struct ClientFacts {
     pub(crate) unknown_refusals_until: AtomicI64,
 }
 
-impl ClientFacts {
+impl ClientState {
     /// Creates the state for a new connection. The connection is added to `counts` as soon as its client
     /// software is known.
     #[must_use]
@@ -63,8 +63,8 @@ impl ClientFacts {
 
     /// Returns the client's software, if its ApiVersions request had one.
     #[must_use]
-    pub fn software(&self) -> Option<&Software> {
-        self.software.get().map(CountedSoftware::software)
+    pub fn software(&self) -> Option<&ClientSoftware> {
+        self.software.get().map(ClientSoftwareGuard::software)
     }
 
     /// Sets the client's software. Only the first call has an effect.
@@ -114,23 +114,23 @@ impl ClientFacts {
     }
 
     /// True if a close callback is registered for this purpose.
-    pub(crate) fn has_at_close(&self, purpose: Purpose) -> bool {
+    pub(crate) fn has_at_close(&self, purpose: CloseCallbackKind) -> bool {
         self.at_close.lock()[purpose as usize].is_some()
     }
 
     /// Calls `run` when the connection has closed. Replaces an earlier callback with the same purpose.
-    pub(crate) fn at_close(&self, purpose: Purpose, run: impl FnOnce() + Send + 'static) {
+    pub(crate) fn at_close(&self, purpose: CloseCallbackKind, run: impl FnOnce() + Send + 'static) {
         self.at_close.lock()[purpose as usize] = Some(Box::new(run));
     }
 }
 
-impl Drop for ClientFacts {
+impl Drop for ClientState {
     fn drop(&mut self) {
         self.at_close.get_mut().iter_mut().filter_map(Option::take).for_each(|run| run());
     }
 }
 
-impl std::fmt::Debug for ClientFacts {
+impl std::fmt::Debug for ClientState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("ClientFacts").field(&self.software()).finish()
     }
@@ -145,10 +145,10 @@ mod tests {
     #[test]
     fn runs_only_latest_function_when_connection_closes() {
         let ran = Arc::new(AtomicUsize::new(0));
-        let client = ClientFacts::new(Arc::default(), "PLAINTEXT".into());
+        let client = ClientState::new(Arc::default(), "PLAINTEXT".into());
         for number in [1, 2] {
             let ran = ran.clone();
-            client.at_close(Purpose::Telemetry, move || {
+            client.at_close(CloseCallbackKind::Telemetry, move || {
                 ran.fetch_add(number, Ordering::Relaxed);
             });
         }

@@ -11,7 +11,7 @@ use ottla_codec::{StrBytes, api, header};
 use ottla_types::{Clock, WarningLimit};
 use tracing::{debug, warn};
 
-use crate::{RequestContext, table::Served, text::cut};
+use crate::{RequestContext, table::SupportedApi, text::truncate};
 
 /// Number of warnings after which further ones are suppressed for [`QUIET_MS`].
 const MAX_WARNINGS: usize = 1000;
@@ -24,14 +24,14 @@ const MAX_CLIENT_ID: usize = 100;
 const MAX_REASON: usize = 300;
 
 /// The sender and header of a request that causes its connection to be closed.
-pub(crate) struct LastRequest {
+pub(crate) struct ClosingRequest {
     peer: SocketAddr,
     client_id: Option<StrBytes>,
     key: i16,
     version: i16,
 }
 
-impl LastRequest {
+impl ClosingRequest {
     /// Describes a request that has reached its handler.
     pub(crate) fn of(ctx: &RequestContext) -> Self {
         Self { peer: ctx.peer, client_id: ctx.client_id.clone(), key: ctx.api_key, version: ctx.api_version }
@@ -60,7 +60,7 @@ impl ClosingLog {
     /// port scan, cause no warning.
     #[cold]
     pub(crate) fn report_frame(&self, frame: &Bytes, peer: SocketAddr, reason: &str) {
-        match LastRequest::read(frame, peer) {
+        match ClosingRequest::read(frame, peer) {
             Some(request) => self.report(&request, reason),
             None => debug!("Closing the connection of {peer}: {reason}"),
         }
@@ -68,10 +68,10 @@ impl ClosingLog {
 
     /// Reports a request.
     #[cold]
-    pub(crate) fn report(&self, request: &LastRequest, reason: &str) {
-        let LastRequest { peer, key, version, .. } = *request;
-        let client_id = cut(request.client_id.as_deref().unwrap_or_default(), MAX_CLIENT_ID);
-        let reason = cut(reason, MAX_REASON);
+    pub(crate) fn report(&self, request: &ClosingRequest, reason: &str) {
+        let ClosingRequest { peer, key, version, .. } = *request;
+        let client_id = truncate(request.client_id.as_deref().unwrap_or_default(), MAX_CLIENT_ID);
+        let reason = truncate(reason, MAX_REASON);
         // The reason is part of the deduplication key, because otherwise a harmless warning would hide a
         // later, serious one about the same client. Digits are removed from it, because sizes and positions
         // differ between repeats of the same mistake.
@@ -92,7 +92,7 @@ impl ClosingLog {
 }
 
 /// Returns the reason and the remedy for a request with a version that this node does not serve.
-pub(crate) fn unsupported_version(api: &Served, version: i16) -> String {
+pub(crate) fn unsupported_version(api: &SupportedApi, version: i16) -> String {
     let oldest = *api.versions.start();
     let newest = *api.versions.end();
     let remedy = if version < oldest { "Upgrade the client" } else { "Let the client use an older version" };

@@ -3,22 +3,22 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use ottla_codec::StrBytes;
-use ottla_config::Creator;
-use ottla_metrics::{LoginCounts, SoftwareCounts};
+use ottla_config::StateCreator;
+use ottla_metrics::{AuthCounts, SoftwareCounts};
 use ottla_net::{ConnectionInfo, SecurityProtocol};
 use ottla_security_core::{
     Principal,
     acl::Authorizer,
-    relay::Relay,
+    relay::RelaySender,
     sasl::{Authentication, Stage},
 };
 use ottla_types::Millis;
 
 use crate::{
-    ClientFacts,
+    ClientState,
     loopback::RemoteClient,
     quotas::{Charge, MeteredClient},
-    wrong_broker::Refusals,
+    wrong_broker::WrongBrokerDetector,
 };
 
 /// The router's state for one connection.
@@ -35,20 +35,20 @@ pub struct Session {
     /// Identity of the client. `None` until the client of a SASL listener has authenticated.
     pub principal: Option<Principal>,
     /// What is known about the client from its requests.
-    pub client: Arc<ClientFacts>,
+    pub client: Arc<ClientState>,
     /// Exists while it is unknown whether the client can use the advertised address.
     pub(crate) remote_client: Option<Box<RemoteClient>>,
     /// Authentication of the client. `None` on a listener without SASL.
     pub(crate) sasl: Option<Box<Authentication>>,
     /// The listener's authentication counters.
-    pub(crate) logins: Arc<LoginCounts>,
+    pub(crate) auth_counts: Arc<AuthCounts>,
     /// Quotas of the client's last request. `None` if there were none.
     pub(crate) quotas: Option<Arc<MeteredClient>>,
     /// Tracks errors that redirect the client to another broker. `None` on controller listeners.
-    pub(crate) refusals: Option<Arc<Refusals>>,
+    pub(crate) refusals: Option<Arc<WrongBrokerDetector>>,
     /// True if the latest request is a read-only query that may take long. Such a request is canceled as soon
     /// as the client disconnects.
-    pub(crate) is_querying: bool,
+    pub(crate) cancels_on_disconnect: bool,
 }
 
 impl Session {
@@ -56,11 +56,11 @@ impl Session {
     #[must_use]
     pub fn new(connection: ConnectionInfo, anonymous: &Principal, software: &Arc<SoftwareCounts>) -> Self {
         let uses_sasl = connection.protocol.sasl();
-        connection.logins.first.successful.add(u64::from(!uses_sasl));
-        let certified = connection.certified.unwrap_or_else(|| anonymous.clone());
+        connection.auth_counts.first.successful.add(u64::from(!uses_sasl));
+        let certified = connection.certificate_principal.unwrap_or_else(|| anonymous.clone());
         let principal = (!uses_sasl).then_some(certified);
         Self {
-            client: ClientFacts::new(software.clone(), connection.listener.clone()),
+            client: ClientState::new(software.clone(), connection.listener.clone()),
             connection: connection.id,
             listener: connection.listener,
             protocol: connection.protocol,
@@ -68,16 +68,17 @@ impl Session {
             principal,
             remote_client: None,
             sasl: uses_sasl.then(Box::default),
-            logins: connection.logins,
+            auth_counts: connection.auth_counts,
             quotas: None,
             refusals: None,
-            is_querying: false,
+            cancels_on_disconnect: false,
         }
     }
 
     /// True if the client seems to have mistaken this broker for another one.
     pub(crate) fn is_at_wrong_broker(&self) -> bool {
-        self.refusals.as_deref().is_some_and(Refusals::are_lasting) && !self.client.has_verified_node()
+        self.refusals.as_deref().is_some_and(WrongBrokerDetector::is_persistent)
+            && !self.client.has_verified_node()
     }
 
     /// Returns the kind of frame that the client must send next.
@@ -110,9 +111,9 @@ pub struct RequestContext {
     /// Identity of the client. Before a client has authenticated, it is anonymous.
     pub principal: Principal,
     /// The actual senders, if others have relayed the request on the client's behalf (ADR 0065).
-    pub relays: Vec<Relay>,
+    pub relays: Vec<RelaySender>,
     /// What is known about the client from its requests.
-    pub client: Arc<ClientFacts>,
+    pub client: Arc<ClientState>,
     /// Decides what the client may do. `None` if everybody may do everything.
     pub authorizer: Option<Arc<Authorizer>>,
     /// Charges the request to the client's quotas. `None` if there are no quotas.
@@ -129,13 +130,13 @@ impl RequestContext {
     }
 
     /// Identifies the client as the creator of new state, such as a producer id or a group.
-    pub(crate) fn creator(&self) -> Creator<'_> {
-        Creator::Client { principal: self.principal.as_str(), id: self.client_id(), address: self.peer }
+    pub(crate) fn creator(&self) -> StateCreator<'_> {
+        StateCreator::Client { principal: self.principal.as_str(), id: self.client_id(), address: self.peer }
     }
 
     /// Returns the sender of this request as a relay, for a request that is made on behalf of another user.
-    pub(crate) fn as_relay(&self) -> Relay {
-        Relay { principal: self.principal.clone(), address: self.peer.ip().to_canonical() }
+    pub(crate) fn as_relay(&self) -> RelaySender {
+        RelaySender { principal: self.principal.clone(), address: self.peer.ip().to_canonical() }
     }
 
     /// Returns the client's host as Kafka shows it in descriptions of groups.

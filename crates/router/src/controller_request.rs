@@ -15,10 +15,10 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{ErrorCodes, Request};
-use ottla_controller_core::{Asker, Controller, Metered, Requested};
+use ottla_controller_core::{Controller, Metered, RequestSender, WithSender};
 use ottla_membership::quorum;
 use ottla_security_core::acl::{Operation, Resource};
-use ottla_state_machine::Ask;
+use ottla_state_machine::CoreRequest;
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{Authorization, Handler, Quorum, Reply, RequestContext, Throttled, access::denied::denied};
@@ -31,12 +31,12 @@ pub trait ControllerRequest:
     /// only after its own image has the change.
     const CHANGES_METADATA: bool = true;
     /// The operation on the cluster resource that the client must be authorized for.
-    const NEEDS: Operation = Operation::Alter;
+    const REQUIRED_OPERATION: Operation = Operation::Alter;
 
     /// Authorizes the request against the cluster. Requests about individual resources override this to
     /// authorize those instead.
     fn authorize(&mut self, ctx: &RequestContext) -> Authorization<Self::Response> {
-        Authorization::require(ctx, Self::NEEDS, Resource::CLUSTER, |code| {
+        Authorization::require(ctx, Self::REQUIRED_OPERATION, Resource::CLUSTER, |code| {
             self.refuse(ctx.api_version, &denied(code))
         })
     }
@@ -58,7 +58,9 @@ pub trait ControllerRequest:
 }
 
 /// A [`ControllerRequest`] that maps to a single controller command.
-pub trait CommandRequest: ControllerRequest + Ask<Controller, Answer = <Self as Request>::Response> {
+pub trait CommandRequest:
+    ControllerRequest + CoreRequest<Controller, Answer = <Self as Request>::Response>
+{
     /// The supported versions.
     const SUPPORTED: RangeInclusive<i16>;
     /// First version whose clients know THROTTLING_QUOTA_EXCEEDED. `None` if the request neither creates nor
@@ -66,7 +68,7 @@ pub trait CommandRequest: ControllerRequest + Ask<Controller, Answer = <Self as 
     const QUOTA_ERRORS_FROM: Option<i16> = None;
 
     /// Returns an error if the request must be rejected before it reaches the controller.
-    fn problem(&self, _: &RequestContext) -> Option<ApiError> {
+    fn precheck(&self, _: &RequestContext) -> Option<ApiError> {
         // Kafka's controller does not start a request whose timeout has already expired.
         (self.time_limit() == Some(Duration::ZERO)).then(|| ErrorCode::REQUEST_TIMED_OUT.into())
     }
@@ -125,19 +127,24 @@ fn timer(limit: Option<Duration>) -> BoxFuture<'static, ApiError> {
 }
 
 /// Returns the sender of a request, for the audit log.
-pub(crate) fn asker(ctx: &RequestContext) -> Arc<Asker> {
+pub(crate) fn asker(ctx: &RequestContext) -> Arc<RequestSender> {
     let address = ctx.peer.ip().to_canonical();
     let client_id = ctx.client_id().to_owned();
-    Arc::new(Asker { principal: ctx.principal.clone(), address, client_id, relays: ctx.relays.clone() })
+    Arc::new(RequestSender {
+        principal: ctx.principal.clone(),
+        address,
+        client_id,
+        relays: ctx.relays.clone(),
+    })
 }
 
 /// Submits a client's request to this node's controller. See [`quorum::submit`].
-pub(crate) fn submit<Q: Ask<Controller>>(
+pub(crate) fn submit<Q: CoreRequest<Controller>>(
     quorum: &dyn Quorum,
     ctx: &RequestContext,
     question: Q,
 ) -> PendingChange<Q::Answer> {
-    PendingChange::new(quorum::submit(quorum, Requested { question, asker: asker(ctx) }))
+    PendingChange::new(quorum::submit(quorum, WithSender { request: question, sender: asker(ctx) }))
 }
 
 /// Serves an API by submitting its request to this node's controller as a single command.
@@ -156,7 +163,7 @@ impl<R: CommandRequest> Handler for OnController<R> {
     type Request = R;
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
-    const HAS_QUOTAS: bool = !matches!(R::NEEDS, Operation::ClusterAction);
+    const HAS_QUOTAS: bool = !matches!(R::REQUIRED_OPERATION, Operation::ClusterAction);
 
     fn authorize(&self, ctx: &RequestContext, request: &mut R) -> Authorization<R::Response> {
         request.authorize(ctx)
@@ -166,12 +173,12 @@ impl<R: CommandRequest> Handler for OnController<R> {
         if let Some(reason) = request.malformed() {
             return Reply::Close(reason.into());
         }
-        if let Some(error) = request.problem(ctx) {
+        if let Some(error) = request.precheck(ctx) {
             return Reply::Now(request.refuse(ctx.api_version, &error));
         }
         let knows_refusals = R::QUOTA_ERRORS_FROM.map(|version| ctx.api_version >= version);
         let client = knows_refusals.and_then(|knows| ctx.requester(knows));
-        submit(&*self.quorum, ctx, Metered { question: request.clone(), client })
+        submit(&*self.quorum, ctx, Metered { request: request.clone(), client })
             .reply_to(request, ctx.api_version)
     }
 }

@@ -12,15 +12,15 @@ use ottla_security_core::quotas::Quotas;
 use ottla_types::{Clock, NodeId};
 
 use crate::{
-    BrokerConnections, Handler, Loggers, MetadataLogView, Quorum, Served, Table,
+    BrokerConnections, DispatchTable, Handler, Loggers, MetadataLogView, Quorum, SupportedApi,
     api::*,
     configs::direct::ControllerConfigs,
     controller_request::OnController,
     quorum::quorum_leader::QuorumLeader,
     quorum::voters::Voters,
-    quotas::Meter,
-    revocations::{BackedUp, ConfirmBackup},
-    table::{Line, all_served},
+    quotas::QuotaMeter,
+    revocations::{AwaitBackup, ConfirmBackup},
+    table::{ApiRegistration, all_served},
     text::wire,
     tokens::TokensOnController,
 };
@@ -61,19 +61,19 @@ pub struct ControllerServices {
 
 /// Returns the APIs of a controller's listeners.
 #[must_use]
-pub fn controller_table(services: &ControllerServices) -> Table {
+pub fn controller_table(services: &ControllerServices) -> DispatchTable {
     let mut inner = lines();
     inner.extend(private_lines());
     inner.retain(|line| envelope::is_forwarded(line.served.key));
-    let inner = Arc::new(Table::of(inner, services));
+    let inner = Arc::new(DispatchTable::of(inner, services));
     let mut lines = lines();
     lines.push(envelope(inner));
     lines.extend(private_lines());
-    Table::of(lines, services)
+    DispatchTable::of(lines, services)
 }
 
 /// Ottla's private APIs, which ApiVersions advertises only to Ottla's own clients.
-fn private_lines() -> Vec<Line<ControllerServices>> {
+fn private_lines() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|s| ottla_report::OttlaReport::new(s.reporter.clone())),
         line(|s| ottla_network::OttlaNetwork(s.network_watch.clone())),
@@ -88,27 +88,29 @@ fn private_lines() -> Vec<Line<ControllerServices>> {
 
 /// Returns the APIs and versions of [`controller_table`], sorted by key. Needs no running controller.
 #[must_use]
-pub fn controller_served() -> Vec<Served> {
+pub fn controller_served() -> Vec<SupportedApi> {
     let mut lines = lines();
     lines.push(envelope(Arc::default()));
     all_served(lines)
 }
 
-fn line<H: Handler>(handler: impl Fn(&ControllerServices) -> H + 'static) -> Line<ControllerServices> {
-    Line::new(handler)
+fn line<H: Handler>(
+    handler: impl Fn(&ControllerServices) -> H + 'static,
+) -> ApiRegistration<ControllerServices> {
+    ApiRegistration::new(handler)
 }
 
 /// Returns the table line for Envelope. `inner` has the APIs that brokers forward.
-fn envelope(inner: Arc<Table>) -> Line<ControllerServices> {
+fn envelope(inner: Arc<DispatchTable>) -> ApiRegistration<ControllerServices> {
     line(move |s| envelope::Envelope {
         inner: inner.clone(),
         image: s.image.clone(),
-        meter: Meter::new(s.quotas.clone(), s.clock.clone()),
+        meter: QuotaMeter::new(s.quotas.clone(), s.clock.clone()),
     })
 }
 
-fn backed_up<H>(s: &ControllerServices, inner: H) -> BackedUp<H> {
-    BackedUp { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
+fn backed_up<H>(s: &ControllerServices, inner: H) -> AwaitBackup<H> {
+    AwaitBackup { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
 }
 
 fn voters(s: &ControllerServices) -> Voters {
@@ -116,7 +118,7 @@ fn voters(s: &ControllerServices) -> Voters {
 }
 
 /// All lines except Envelope, which needs the others.
-fn lines() -> Vec<Line<ControllerServices>> {
+fn lines() -> Vec<ApiRegistration<ControllerServices>> {
     let mut lines = about_the_quorum();
     lines.extend(from_brokers());
     lines.extend(from_operators());
@@ -124,7 +126,7 @@ fn lines() -> Vec<Line<ControllerServices>> {
 }
 
 /// APIs of the quorum and its log.
-fn about_the_quorum() -> Vec<Line<ControllerServices>> {
+fn about_the_quorum() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|s| {
             let log = s.metadata_log.clone();
@@ -142,7 +144,7 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
             let status = s.quorum.status();
             let kraft_version = Arc::new(move || status.borrow().kraft_version);
             api_versions::ApiVersions::new(&served, s.image.clone(), &s.cluster_id, s.node_id, kraft_version)
-                .of_controller(supported_features())
+                .for_controller(supported_features())
         }),
         line(|s| controller::describe_cluster::DescribeCluster {
             image: s.image.clone(),
@@ -162,7 +164,7 @@ fn about_the_quorum() -> Vec<Line<ControllerServices>> {
 }
 
 /// APIs that brokers call on their own behalf.
-fn from_brokers() -> Vec<Line<ControllerServices>> {
+fn from_brokers() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|_| sasl_handshake::SaslHandshake),
         line(|_| sasl_authenticate::SaslAuthenticate),
@@ -179,7 +181,7 @@ fn from_brokers() -> Vec<Line<ControllerServices>> {
 }
 
 /// APIs of operators and clients, who use them directly or through a broker.
-fn from_operators() -> Vec<Line<ControllerServices>> {
+fn from_operators() -> Vec<ApiRegistration<ControllerServices>> {
     vec![
         line(|s| describe_acls::DescribeAcls { image: s.image.clone() }),
         line(|s| backed_up(s, create_acls::CreateAcls::new(s.quorum.clone()))),
@@ -192,7 +194,7 @@ fn from_operators() -> Vec<Line<ControllerServices>> {
         line(|s| create_partitions::CreatePartitions::new(s.quorum.clone())),
         line(|s| describe_configs::DescribeConfigs {
             image: s.image.clone(),
-            started_with: s.settings.clone(),
+            static_settings: s.settings.clone(),
             node_id: s.node_id,
             loggers: s.loggers.clone(),
         }),

@@ -21,7 +21,7 @@ pub(crate) use forward::Forwarded;
 pub(crate) use streams_topics::StreamsTopics;
 
 /// Sends requests of clients to the active controller.
-pub struct Controllers {
+pub struct ControllerForwarder {
     pub(crate) active: ActiveController,
     /// `socket.request.max.bytes` of this node. Requests whose Envelope is longer are not forwarded.
     request_max_bytes: usize,
@@ -38,7 +38,7 @@ pub struct Controllers {
     warnings: WarnOnce,
 }
 
-impl Controllers {
+impl ControllerForwarder {
     /// Creates the sender. `internal_topics` has the settings of internal topics that it creates.
     #[must_use]
     pub fn new(active: ActiveController, config: &BrokerConfig, internal_topics: Vec<InternalTopic>) -> Self {

@@ -7,7 +7,7 @@ use std::any::Any;
 
 use bytes::Bytes;
 use ottla_codec::{DecodeError, EncodeError, ErrorCodes};
-use ottla_net::{Frame, Work};
+use ottla_net::{Frame, WorkClass};
 
 use crate::{Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled, handler::serve};
 
@@ -20,7 +20,7 @@ pub(crate) trait AnyHandler: Send + Sync {
     fn has_quotas(&self) -> bool;
 
     /// Calls [`Handler::work`].
-    fn work_of(&self, request: RawRequest<'_>) -> Work;
+    fn work_of(&self, request: RawRequest<'_>) -> WorkClass;
 
     /// Decodes, authorizes and handles a request.
     fn serve_body(
@@ -38,7 +38,7 @@ impl<H: Handler> AnyHandler for H {
         H::HAS_QUOTAS
     }
 
-    fn work_of(&self, request: RawRequest<'_>) -> Work {
+    fn work_of(&self, request: RawRequest<'_>) -> WorkClass {
         self.work(request)
     }
 

@@ -26,10 +26,13 @@ use ottla_metrics::FetchSessionCounts;
 use ottla_types::ErrorCode;
 use parking_lot::{Mutex, RwLock};
 
-use self::{admission::Admission, entry::Entry};
+use self::{admission::Admission, entry::SessionEntry};
 pub(crate) use self::{
     entry::SessionRef,
-    request::{Acls, Begun, Conditions, Mode, News, Owner, PartitionKey, SessionRequest, Wanted, Watched},
+    request::{
+        AuthorizerIdentity, ChangeWatch, FetchPlan, Mode, PartitionKey, PartitionRequest, ReadConditions,
+        ReadSummary, SessionOwner, SessionRequest,
+    },
 };
 use crate::repeats::merge_repeats;
 
@@ -58,7 +61,7 @@ pub(crate) struct SessionLimits {
 pub(crate) struct FetchSessions {
     limits: SessionLimits,
     /// No other lock is taken while this one is held.
-    table: RwLock<HashMap<i32, Arc<Entry>>>,
+    table: RwLock<HashMap<i32, Arc<SessionEntry>>>,
     /// Held while a slot and memory are found for a new session. Requests in existing sessions never take it.
     admission: Mutex<Admission>,
     /// Approximate memory of all sessions.
@@ -79,7 +82,7 @@ impl FetchSessions {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    fn find(&self, request: &SessionRequest) -> Option<Arc<Entry>> {
+    fn find(&self, request: &SessionRequest) -> Option<Arc<SessionEntry>> {
         if request.id == 0 {
             return None;
         }
@@ -104,17 +107,17 @@ impl FetchSessions {
     pub(crate) fn begin(
         &self,
         request: &SessionRequest,
-        wanted: Vec<Wanted>,
+        wanted: Vec<PartitionRequest>,
         forgotten: &[PartitionKey],
         image: &Image,
-    ) -> Result<Begun, ErrorCode> {
+    ) -> Result<FetchPlan, ErrorCode> {
         let entry = self.find(request);
         if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
             if let Some(entry) = entry {
                 self.remove(&entry);
             }
             let mode = if request.epoch == FINAL_EPOCH { Mode::Sessionless } else { Mode::Full };
-            return Ok(Begun { mode, wanted: last_of_each(wanted), watched: None });
+            return Ok(FetchPlan { mode, wanted: last_of_each(wanted), watched: None });
         }
         let entry = entry.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         let mut locked = entry.lock();
@@ -130,13 +133,13 @@ impl FetchSessions {
         if session.size() == 0 {
             drop(locked);
             self.remove(&entry);
-            return Ok(Begun { mode: Mode::Sessionless, wanted: Vec::new(), watched: None });
+            return Ok(FetchPlan { mode: Mode::Sessionless, wanted: Vec::new(), watched: None });
         }
         entry.used_at(request.now);
         let epoch = session.advance(request, self.limits.full_check_interval_ms);
-        let (wanted, watched) = session.wanted_now();
+        let (wanted, watched) = session.partitions_to_read();
         drop(locked);
-        Ok(Begun { mode: Mode::Incremental(SessionRef { entry, epoch }), wanted, watched: Some(watched) })
+        Ok(FetchPlan { mode: Mode::Incremental(SessionRef { entry, epoch }), wanted, watched: Some(watched) })
     }
 
     /// Ends the session of a request.
@@ -145,7 +148,7 @@ impl FetchSessions {
     }
 
     /// Removes a session. Returns false if it was already removed.
-    fn remove(&self, entry: &Entry) -> bool {
+    fn remove(&self, entry: &SessionEntry) -> bool {
         let mut locked = entry.lock();
         let Some(session) = locked.take() else { return false };
         self.table.write().remove(&entry.id);
@@ -158,7 +161,7 @@ impl FetchSessions {
 
     /// Sets the memory reserved for a session. Returns false if that would exceed a limit. The caller must
     /// hold the session's lock, unless the session is new.
-    fn reserve(&self, entry: &Entry, bytes: usize) -> bool {
+    fn reserve(&self, entry: &SessionEntry, bytes: usize) -> bool {
         let before = entry.bytes();
         if bytes == before {
             return true;
@@ -173,7 +176,7 @@ impl FetchSessions {
     }
 
     /// Records the number of partitions in a session, and releases its reserved memory beyond `bytes`.
-    fn count(&self, entry: &Entry, partitions: usize, bytes: usize) {
+    fn count(&self, entry: &SessionEntry, partitions: usize, bytes: usize) {
         self.reserve(entry, bytes);
         let before = entry.replace_size(partitions);
         if partitions != before {
@@ -183,7 +186,7 @@ impl FetchSessions {
 }
 
 /// Removes duplicate partitions, keeping the position of the first occurrence and the values of the last.
-fn last_of_each(wanted: Vec<Wanted>) -> Vec<Wanted> {
+fn last_of_each(wanted: Vec<PartitionRequest>) -> Vec<PartitionRequest> {
     merge_repeats(wanted, |one| one.key.clone(), |first, last| *first = last)
 }
 

@@ -3,19 +3,19 @@
 
 use bytes::{BufMut, BytesMut};
 use ottla_codec::{EncodeError, put_varint};
-use ottla_net::{Frame, Part};
+use ottla_net::{Frame, FramePart};
 
 use crate::topics::leader_hint::LeaderEndpoint;
 
 /// A response being encoded. The buffer holds everything except the records, which are inserted by position.
-pub(crate) struct Gather {
+pub(crate) struct GatherEncoder {
     pub(crate) out: BytesMut,
     is_flexible: bool,
     /// Parts of records, each with its position in `out`.
-    records: Vec<(usize, Part)>,
+    records: Vec<(usize, FramePart)>,
 }
 
-impl Gather {
+impl GatherEncoder {
     /// Begins a response with its header. `capacity` is the expected size without records, in bytes.
     pub(crate) fn new(correlation_id: i32, is_flexible: bool, capacity: usize) -> Self {
         let mut gather = Self { out: BytesMut::with_capacity(capacity), is_flexible, records: Vec::new() };
@@ -58,8 +58,8 @@ impl Gather {
         }
     }
 
-    pub(crate) fn records(&mut self, parts: impl AsRef<[Part]> + IntoIterator<Item = Part>) {
-        self.count(parts.as_ref().iter().map(Part::len).sum());
+    pub(crate) fn records(&mut self, parts: impl AsRef<[FramePart]> + IntoIterator<Item = FramePart>) {
+        self.count(parts.as_ref().iter().map(FramePart::len).sum());
         let at = self.out.len();
         self.records.extend(parts.into_iter().map(|part| (at, part)));
     }
@@ -73,7 +73,7 @@ impl Gather {
         let mut split = 0;
         for (at, part) in self.records {
             if at > split {
-                frame.0.push(Part::Bytes(rest.split_to(at - split)));
+                frame.0.push(FramePart::Bytes(rest.split_to(at - split)));
                 split = at;
             }
             frame.0.push(part);
@@ -81,9 +81,9 @@ impl Gather {
         if frame.0.is_empty() {
             // Two parts make the memory accounting treat this as a response with records, which other
             // responses cannot displace.
-            frame.0.push(Part::Bytes(rest.split_to(4)));
+            frame.0.push(FramePart::Bytes(rest.split_to(4)));
         }
-        frame.0.push(Part::Bytes(rest));
+        frame.0.push(FramePart::Bytes(rest));
         Ok(frame)
     }
 }

@@ -6,15 +6,15 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{Encodable, EncodeError, ErrorCodes, Request};
 use ottla_membership::controller::has_not_controller;
-use ottla_net::{Frame, Next, Work, blocking::Computations};
+use ottla_net::{Frame, NextRequest, WorkClass, blocking::ComputationLimiter};
 
-use crate::{Authorization, RawRequest, RequestContext, Throttled, work::FEW_ENTRIES};
+use crate::{Authorization, RawRequest, RequestContext, Throttled, work::MAX_INLINE_ENTRIES};
 
 /// Size in bytes from which a response is encoded off the Tokio worker threads.
 const LARGE_RESPONSE: usize = 1 << 20;
 
 /// Limits how many large responses are encoded concurrently.
-static LARGE_RESPONSES: Computations = Computations::new();
+static LARGE_RESPONSES: ComputationLimiter = ComputationLimiter::new();
 
 /// The reply to a request.
 ///
@@ -33,7 +33,7 @@ pub enum Reply<R> {
         /// Memory in bytes that the reply holds meanwhile. `None` if it keeps slices of the request's frame.
         holds: Option<usize>,
         /// Time at which the next request of the connection is served.
-        next: Next,
+        next: NextRequest,
     },
     /// No response (acks=0).
     None,
@@ -47,7 +47,7 @@ pub enum Reply<R> {
 impl<R: 'static> Reply<R> {
     /// Returns a reply with a future response. The future may keep slices of the request's frame.
     pub fn later(answer: impl Future<Output = R> + Send + 'static) -> Self {
-        Self::Later { answer: answer.boxed(), holds: None, next: Next::AtOnce }
+        Self::Later { answer: answer.boxed(), holds: None, next: NextRequest::AtOnce }
     }
 
     /// Declares that the reply keeps no slice of the request's frame, so that the frame can be freed, and
@@ -64,11 +64,11 @@ impl<R: 'static> Reply<R> {
     /// this request. Earlier requests are not affected.
     #[must_use]
     pub fn before_next_request(self) -> Self {
-        self.with_next(Next::WhenAnswered)
+        self.with_next(NextRequest::WhenAnswered)
     }
 
     /// Sets when the next request of the connection is served. Has no effect on a ready response.
-    pub(crate) fn with_next(self, next: Next) -> Self {
+    pub(crate) fn with_next(self, next: NextRequest) -> Self {
         match self {
             Self::Later { answer, holds, .. } => Self::Later { answer, holds, next },
             now => now,
@@ -110,8 +110,8 @@ pub trait Handler: Send + Sync + 'static {
     const IS_LINEAR: bool = !Self::HAS_QUOTAS;
 
     /// Returns the work that a request may cause.
-    fn work(&self, request: RawRequest<'_>) -> Work {
-        if Self::IS_LINEAR { request.work_by_entries(FEW_ENTRIES) } else { Work::Long }
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
+        if Self::IS_LINEAR { request.work_by_entries(MAX_INLINE_ENTRIES) } else { WorkClass::Long }
     }
 
     /// Checks what the client may do, before [`handle`](Self::handle) gets the request. Only called if there
@@ -147,7 +147,7 @@ pub(crate) fn serve<H: Handler>(
     match handler.authorize(ctx, &mut request) {
         Authorization::Open | Authorization::InHandler | Authorization::Pass => handler.handle(ctx, request),
         Authorization::Refuse(reply) => reply,
-        Authorization::Part(add) => match handler.handle(ctx, request) {
+        Authorization::Partial(add) => match handler.handle(ctx, request) {
             // There is no other way to report an error to a client that expects no response (acks=0).
             Reply::None => Reply::Close(PARTLY_REFUSED.into()),
             Reply::NoneLater(done) => Reply::NoneLater(done.map(|_| Err(PARTLY_REFUSED.into())).boxed()),
@@ -168,13 +168,13 @@ pub trait IntoFrame: ErrorCodes {
 impl<T: Encodable + ErrorCodes> IntoFrame for T {
     fn into_frame(self, key: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
         let is_large = self.compute_size(version).is_ok_and(|size| size >= LARGE_RESPONSE);
-        encode_aside_if(is_large, &|| ottla_codec::encode_response(key, version, correlation_id, &self))
+        encode_off_worker_if(is_large, &|| ottla_codec::encode_response(key, version, correlation_id, &self))
     }
 }
 
 /// Encodes a response. A large one is encoded off the Tokio worker thread, so that it does not delay other
 /// connections.
-fn encode_aside_if(
+fn encode_off_worker_if(
     is_large: bool,
     encode: &dyn Fn() -> Result<Bytes, EncodeError>,
 ) -> Result<Frame, EncodeError> {

@@ -28,7 +28,6 @@
 
 mod access;
 pub mod api;
-mod aside;
 mod authentication;
 mod client;
 mod closing;
@@ -51,6 +50,7 @@ mod quotas;
 mod repeats;
 mod request_log;
 mod revocations;
+mod self_fenced;
 mod service;
 mod share;
 mod signing_keys;
@@ -69,11 +69,11 @@ pub use api::{
     ottla_mirror::MirrorQueries, ottla_report::Reporter, ottla_schemas::OttlaSchemas, produce::SchemaChecks,
 };
 pub use authentication::{Authenticator, passwords::AcceptedPassword};
-pub use client::ClientFacts;
+pub use client::ClientState;
 pub use context::{RequestContext, Session};
 pub use controller_request::{CommandRequest, ControllerRequest};
 pub use controller_table::{ControllerServices, controller_served, controller_table};
-pub use controllers::Controllers;
+pub use controllers::ControllerForwarder;
 pub use deleted_topics::DeletedTopics;
 pub use handler::{Handler, IntoFrame, Reply};
 pub use metadata_log::{MetadataLogView, SnapshotPiece};
@@ -84,7 +84,7 @@ pub use quotas::Charge;
 pub use revocations::ConfirmBackup;
 pub use service::Router;
 pub use signing_keys::SigningKeys;
-pub use table::{Entry, Served, Services, Table, served, table};
+pub use table::{ApiEntry, DispatchTable, Services, SupportedApi, served, table};
 pub use throttled::Throttled;
 pub use work::RawRequest;
-pub use {configs::loggers::Loggers, configs::own_config::CheckFiles};
+pub use {configs::broker_config::CheckFiles, configs::loggers::Loggers};

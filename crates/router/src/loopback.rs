@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 /// Time from the first Metadata request to the warning. Clients that can use the address connect within a
 /// second.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WARNING_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of addresses per listener whose clients are known to reach this broker. The oldest is
 /// forgotten first.
 const MAX_KNOWN: usize = 64;
@@ -31,7 +31,7 @@ pub(crate) struct LoopbackListeners(Vec<Arc<Listener>>);
 struct Listener {
     name: String,
     /// The advertised host and port.
-    told: String,
+    advertised: String,
     /// Advice for the operator.
     remedy: String,
     clients: Mutex<Clients>,
@@ -60,7 +60,7 @@ impl LoopbackListeners {
                 ),
             };
             let name = endpoint.name.clone();
-            Arc::new(Listener { name, told: address(endpoint), remedy, clients: Mutex::default() })
+            Arc::new(Listener { name, advertised: address(endpoint), remedy, clients: Mutex::default() })
         };
         Self(advertised.iter().filter(is_loopback).map(listener).collect())
     }
@@ -111,13 +111,14 @@ impl RemoteClient {
         let listener = self.listener.clone();
         let peer = self.peer;
         Some(async move {
-            tokio::time::sleep(PATIENCE).await;
-            let is_lost = open.strong_count() > 0 && !is_own(peer) && listener.clients.lock().miss(peer);
+            tokio::time::sleep(WARNING_DELAY).await;
+            let is_lost =
+                open.strong_count() > 0 && !is_own(peer) && listener.clients.lock().take_warning(peer);
             is_lost.then(|| {
                 format!(
                     "Client {peer} was told to connect to {}, but has not done so. On another machine or in another \
                      container, this address does not lead to this broker: {}",
-                    listener.told, listener.remedy
+                    listener.advertised, listener.remedy
                 )
             })
         })
@@ -142,7 +143,7 @@ impl Clients {
 
     /// Returns true if the warning is due because no client at the address has reached this broker. This
     /// happens at most once per listener.
-    fn miss(&mut self, peer: IpAddr) -> bool {
+    fn take_warning(&mut self, peer: IpAddr) -> bool {
         let is_missed = !self.is_settled(peer);
         self.is_warned |= is_missed;
         is_missed

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use ottla_net::Part;
+use ottla_net::FramePart;
 use ottla_raft::SnapshotId;
 use ottla_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
@@ -33,7 +33,7 @@ pub trait MetadataLogView: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the disk fails, or `from` lies outside the log.
-    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[Part; 2]>>;
+    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[FramePart; 2]>>;
 
     /// Returns the newest snapshot, except the bootstrap snapshot.
     fn latest_snapshot(&self) -> Option<SnapshotId>;

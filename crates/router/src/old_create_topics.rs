@@ -7,7 +7,7 @@
 use bytes::{BufMut, Bytes};
 use futures::FutureExt;
 use ottla_codec::{api, decode_response, messages::CreateTopicsResponse};
-use ottla_net::{Frame, Outcome, Part};
+use ottla_net::{CallOutcome, Frame, FramePart};
 
 /// The oldest version that Kafka 4 has.
 const CURRENT: i16 = 2;
@@ -26,12 +26,12 @@ pub(crate) fn upgrade(version: i16, frame: &[u8]) -> Bytes {
 }
 
 /// Converts the response to an old request.
-pub(crate) fn downgrade(version: i16, outcome: Outcome) -> Outcome {
+pub(crate) fn downgrade(version: i16, outcome: CallOutcome) -> CallOutcome {
     match outcome {
-        Outcome::Now(frame) => old_frame(version, &frame).map_or(Outcome::Close, Outcome::Now),
-        Outcome::Later { answer, holds, next } => Outcome::Later {
+        CallOutcome::Now(frame) => old_frame(version, &frame).map_or(CallOutcome::Close, CallOutcome::Now),
+        CallOutcome::Later { answer, retained_bytes: holds, next } => CallOutcome::Later {
             answer: answer.map(move |frame| old_frame(version, &frame?)).boxed(),
-            holds,
+            retained_bytes: holds,
             next,
         },
         other => other,
@@ -41,7 +41,7 @@ pub(crate) fn downgrade(version: i16, outcome: Outcome) -> Outcome {
 /// Re-encodes a version 2 response. Both old versions lack the throttle time, and version 0 also lacks the
 /// error messages.
 fn old_frame(version: i16, frame: &Frame) -> Option<Frame> {
-    let [Part::Bytes(bytes)] = &frame.0[..] else { return None };
+    let [FramePart::Bytes(bytes)] = &frame.0[..] else { return None };
     let response: CreateTopicsResponse =
         decode_response(api::CREATE_TOPICS, CURRENT, &mut bytes.slice(HEAD..)).ok()?;
     let mut old = bytes[..HEAD].to_vec();

@@ -21,13 +21,13 @@ use ottla_security_core::{
 };
 use ottla_types::{Clock, Millis};
 
-use crate::{ClientFacts, RequestContext, throttled::Throttled};
+use crate::{ClientState, RequestContext, throttled::Throttled};
 
 /// Converts seconds of thread time into the unit of the request quota, which is percent of one thread.
 const PERCENT: f64 = 100.0;
 
 /// Finds the quotas of clients.
-pub(crate) struct Meter {
+pub(crate) struct QuotaMeter {
     quotas: Arc<Quotas>,
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -36,12 +36,12 @@ pub(crate) struct Meter {
 #[derive(Debug)]
 pub(crate) struct MeteredClient {
     quotas: ClientQuotas,
-    meter: Arc<Meter>,
+    meter: Arc<QuotaMeter>,
     user: Principal,
     client_id: Box<str>,
     /// The connection to pause when the client is throttled. `None` for a request in an Envelope, because
     /// that connection belongs to a broker.
-    connection: Option<Arc<ClientFacts>>,
+    connection: Option<Arc<ClientState>>,
     /// True if the client is a follower that fetches from this broker. Followers are exempt from the request
     /// quota.
     is_follower: AtomicBool,
@@ -55,13 +55,13 @@ pub struct Charge {
     owed_ms: i32,
 }
 
-impl std::fmt::Debug for Meter {
+impl std::fmt::Debug for QuotaMeter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Meter").field(&self.quotas).finish()
     }
 }
 
-impl Meter {
+impl QuotaMeter {
     pub(crate) fn new(quotas: Arc<Quotas>, clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(Self { quotas, clock })
     }
@@ -73,7 +73,7 @@ impl Meter {
         known: &mut Option<Arc<MeteredClient>>,
         user: &Principal,
         client_id: &str,
-        connection: &Arc<ClientFacts>,
+        connection: &Arc<ClientState>,
     ) -> Option<Arc<MeteredClient>> {
         let generation = self.quotas.generation();
         if generation == 0 {
@@ -115,7 +115,7 @@ impl Meter {
         self: &Arc<Self>,
         user: &Principal,
         client_id: &str,
-        connection: Option<Arc<ClientFacts>>,
+        connection: Option<Arc<ClientState>>,
     ) -> Arc<MeteredClient> {
         let quotas = self.quotas.client(user.name(), client_id, self.clock.ticks());
         Arc::new(MeteredClient {
@@ -247,12 +247,12 @@ impl Charge {
 
 impl RequestContext {
     /// Identifies the client for the controller mutation quota, or returns `None` if there are no quotas.
-    /// `knows_refusals` is true if the client understands THROTTLING_QUOTA_EXCEEDED.
+    /// `supports_quota_error` is true if the client understands THROTTLING_QUOTA_EXCEEDED.
     pub(crate) fn requester(&self, knows_refusals: bool) -> Option<Requester> {
         self.charge.as_ref().map(|_| Requester {
             user: self.principal.name().to_owned(),
             client_id: self.client_id().to_owned(),
-            knows_refusals,
+            supports_quota_error: knows_refusals,
         })
     }
 }
@@ -266,15 +266,15 @@ mod tests {
     use super::*;
     use crate::{
         api::fetch::FetchReply,
-        testing::{Stopped, quota_of_all_users},
+        testing::{FrozenClock, quota_of_all_users},
     };
 
     /// Returns a meter with one quota for all users, and the connection of a client.
-    fn limited(kind: QuotaType, limit: f64) -> (Arc<Meter>, Arc<ClientFacts>) {
-        (Meter::new(Arc::new(quota_of_all_users(kind, limit)), Arc::new(Stopped)), Arc::default())
+    fn limited(kind: QuotaType, limit: f64) -> (Arc<QuotaMeter>, Arc<ClientState>) {
+        (QuotaMeter::new(Arc::new(quota_of_all_users(kind, limit)), Arc::new(FrozenClock)), Arc::default())
     }
 
-    fn client(meter: &Arc<Meter>, connection: &Arc<ClientFacts>) -> Arc<MeteredClient> {
+    fn client(meter: &Arc<QuotaMeter>, connection: &Arc<ClientState>) -> Arc<MeteredClient> {
         meter.client(&mut None, &Principal::anonymous(), "c", connection).expect("there are quotas")
     }
 
@@ -297,7 +297,7 @@ mod tests {
     fn large_request_delays_the_next_one_at_once() {
         let (meter, connection) = limited(QuotaType::Produce, 10.0);
         let charge = client(&meter, &connection).begin_charge(api::PRODUCE, 200);
-        assert_eq!(connection.paused_until(), Some(Stopped.ticks().plus(10_000)));
+        assert_eq!(connection.paused_until(), Some(FrozenClock.ticks().plus(10_000)));
         let mut response = ProduceResponse::default();
         charge.throttle(&mut response);
         assert_eq!(response.throttle_time_ms, 10_000);
@@ -357,7 +357,7 @@ mod tests {
         // Another consumer shares the quota.
         assert_eq!(charge.add_fetch(50), (0, false));
         assert_eq!(charge.add_fetch(200), (15_000, false));
-        assert_eq!(connection.paused_until(), Some(Stopped.ticks().plus(15_000)));
+        assert_eq!(connection.paused_until(), Some(FrozenClock.ticks().plus(15_000)));
         assert_eq!(charge.add_fetch(200), (35_000, true));
     }
 
@@ -371,7 +371,7 @@ mod tests {
         assert_eq!(connection.paused_until(), None, "the connection belongs to a broker");
         charge.throttle(&mut response);
         assert_eq!(response.throttle_time_ms, 700);
-        assert_eq!(connection.paused_until(), Some(Stopped.ticks().plus(700)));
+        assert_eq!(connection.paused_until(), Some(FrozenClock.ticks().plus(700)));
         charge.throttle(&mut SaslHandshakeResponse::default());
     }
 }

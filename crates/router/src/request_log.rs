@@ -11,9 +11,9 @@ use crate::{RequestContext, Session};
 const LOGGER: &str = "kafka.request.logger";
 
 /// A request whose response is not ready yet.
-pub(crate) struct Logged(serde_json::Value);
+pub(crate) struct RequestLogEntry(serde_json::Value);
 
-impl Logged {
+impl RequestLogEntry {
     /// Describes a request. `None` if requests are not logged. `name` is the name of the API.
     pub(crate) fn new(ctx: &RequestContext, session: &Session, name: &str) -> Option<Self> {
         tracing::enabled!(target: LOGGER, Level::DEBUG).then(|| {

@@ -10,12 +10,12 @@ use futures::{FutureExt as _, future::BoxFuture};
 use ottla_codec::{Request, StrBytes};
 use ottla_config::BrokerConfig;
 use ottla_metadata::{Image, ImageCell};
-use ottla_net::Work;
+use ottla_net::WorkClass;
 use ottla_types::ErrorCode;
 use tracing::warn;
 
 use crate::{
-    Authorization, Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled, text::wire_cut,
+    Authorization, Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled, text::wire_truncated,
 };
 
 /// Waits until the backup contains the committed ACLs and users, or returns the reason why that could not be
@@ -40,7 +40,7 @@ pub(crate) trait Revocation:
 }
 
 /// Serves an API with `inner`, and then waits for the backup.
-pub(crate) struct BackedUp<H> {
+pub(crate) struct AwaitBackup<H> {
     pub(crate) inner: H,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) image: Arc<ImageCell>,
@@ -48,12 +48,12 @@ pub(crate) struct BackedUp<H> {
     pub(crate) confirm: Option<ConfirmBackup>,
 }
 
-impl<H: Handler<Request = R, Response = R::Response>, R: Revocation> Handler for BackedUp<H> {
+impl<H: Handler<Request = R, Response = R::Response>, R: Revocation> Handler for AwaitBackup<H> {
     type Request = R;
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
 
-    fn work(&self, request: RawRequest<'_>) -> Work {
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
         self.inner.work(request)
     }
 
@@ -98,7 +98,7 @@ async fn hold_back(mut results: Results<'_>, backup: BoxFuture<'static, Result<(
          request until it succeeds. Reason: {why}"
     );
     warn!("{text}");
-    let text = wire_cut(&text);
+    let text = wire_truncated(&text);
     for (code, message) in results {
         *code = ErrorCode::REQUEST_TIMED_OUT.0;
         *message = Some(text.clone());

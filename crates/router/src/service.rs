@@ -9,11 +9,11 @@ use bytes::Bytes;
 use futures::FutureExt;
 use ottla_codec::{
     api,
-    header::{self, RequestHead},
+    header::{self, ParsedRequestHeader},
 };
 use ottla_config::Endpoint;
 use ottla_metrics::{Counter, Metrics, SoftwareCounts};
-use ottla_net::{ConnectionInfo, Frame, FrameService, Next, Outcome, SendMeter, Work};
+use ottla_net::{CallOutcome, ConnectionInfo, Frame, FrameService, NextRequest, SendMeter, WorkClass};
 use ottla_replica_manager::ReplicaManager;
 use ottla_security_core::{
     Principal,
@@ -26,31 +26,31 @@ use ottla_types::Clock;
 use tracing::{debug, error, warn};
 
 use crate::{
-    Authenticator, AuthorizerCell, RequestContext, Session, Table,
+    Authenticator, AuthorizerCell, DispatchTable, RequestContext, Session,
     api::api_versions,
-    aside,
-    client::Purpose,
-    closing::{ClosingLog, LastRequest, unsupported_version},
+    client::CloseCallbackKind,
+    closing::{ClosingLog, ClosingRequest, unsupported_version},
     erased::Encoded,
     handler::Reply,
     loopback::LoopbackListeners,
     old_create_topics,
-    quotas::Meter,
-    request_log::Logged,
-    table::Entry,
-    wrong_broker::Refusals,
+    quotas::QuotaMeter,
+    request_log::RequestLogEntry,
+    self_fenced,
+    table::ApiEntry,
+    wrong_broker::WrongBrokerDetector,
 };
 
 /// Reads request headers and calls the handlers.
 pub struct Router {
-    table: Table,
+    table: DispatchTable,
     clock: Arc<dyn Clock>,
     anonymous: Principal,
     software: Arc<SoftwareCounts>,
     loopback: LoopbackListeners,
     authorizer: Option<Arc<AuthorizerCell>>,
     authenticator: Authenticator,
-    meter: Arc<Meter>,
+    meter: Arc<QuotaMeter>,
     unsupported_versions: Arc<Counter>,
     closing: Arc<ClosingLog>,
     /// Provides the partition leaders, and whether the broker has fenced itself. `None` on controller
@@ -63,7 +63,7 @@ impl Router {
     /// `quotas` limit the clients of its connections.
     #[must_use]
     pub fn new(
-        mut table: Table,
+        mut table: DispatchTable,
         authenticator: Authenticator,
         clock: Arc<dyn Clock>,
         metrics: &Metrics,
@@ -73,7 +73,7 @@ impl Router {
         table.count_in(&metrics.requests);
         Self {
             table,
-            meter: Meter::new(quotas, clock.clone()),
+            meter: QuotaMeter::new(quotas, clock.clone()),
             closing: Arc::new(ClosingLog::new(clock.clone())),
             clock,
             anonymous: Principal::anonymous(),
@@ -97,21 +97,21 @@ impl Router {
     /// Makes the router close client connections while the broker of these replicas is self-fenced (ADR
     /// 0048), and the connections of clients that mistake it for another broker (ADR 0046).
     #[must_use]
-    pub fn stepping_aside_with(self, replicas: Arc<ReplicaManager>) -> Self {
+    pub fn self_fencing_with(self, replicas: Arc<ReplicaManager>) -> Self {
         Self { replicas: Some(replicas), ..self }
     }
 
     /// Routes a request, unless the broker is self-fenced and does not serve it in that state.
-    fn route_unless_aside(&self, session: &mut Session, frame: Bytes) -> Outcome {
-        if !self.replicas.as_ref().is_some_and(|replicas| replicas.is_aside()) {
+    fn route_unless_self_fenced(&self, session: &mut Session, frame: Bytes) -> CallOutcome {
+        if !self.replicas.as_ref().is_some_and(|replicas| replicas.is_self_fenced()) {
             return self.route(session, frame);
         }
         let key = header::peek(&frame).map_or(-1, |(key, ..)| key);
         // ApiVersions is always handled, because it reveals the client's software, which decides whether the
         // client is served.
-        if key == api::API_VERSIONS || aside::is_served(key, &session.client) {
+        if key == api::API_VERSIONS || self_fenced::is_served(key, &session.client) {
             let outcome = self.route(session, frame);
-            if aside::is_served(key, &session.client) {
+            if self_fenced::is_served(key, &session.client) {
                 return outcome;
             }
         }
@@ -119,19 +119,19 @@ impl Router {
         // cause.
         debug!("Closing the connection of {}: this broker is isolated from the cluster", session.peer);
         ottla_net::reset_own_connection();
-        Outcome::Close
+        CallOutcome::Close
     }
 
     /// Closes the connection because of a frame that reaches no handler.
-    fn refuse(&self, session: &Session, frame: &Bytes, reason: &str) -> Outcome {
+    fn refuse(&self, session: &Session, frame: &Bytes, reason: &str) -> CallOutcome {
         self.closing.report_frame(frame, session.peer, reason);
-        Outcome::Close
+        CallOutcome::Close
     }
 
     /// Closes the connection because of a request that cannot be decoded, or that its handler refuses.
-    fn refuse_request(&self, ctx: &RequestContext, reason: &str) -> Outcome {
-        self.closing.report(&LastRequest::of(ctx), reason);
-        Outcome::Close
+    fn refuse_request(&self, ctx: &RequestContext, reason: &str) -> CallOutcome {
+        self.closing.report(&ClosingRequest::of(ctx), reason);
+        CallOutcome::Close
     }
 
     /// True if the frame is part of a SASL authentication.
@@ -147,9 +147,9 @@ impl Router {
             Stage::Token | Stage::RawToken => Ok(true),
             Stage::Requests => {
                 let now = self.clock.ticks();
-                let restarts = key() == api::SASL_HANDSHAKE && sasl.restart(now);
+                let restarts = key() == api::SASL_HANDSHAKE && sasl.begin_reauthentication(now);
                 if !restarts && sasl.is_expired(now) {
-                    session.logins.expired.add(1);
+                    session.auth_counts.expired.add(1);
                     return Err("the session has expired, and the client has not re-authenticated".into());
                 }
                 Ok(restarts)
@@ -167,7 +167,7 @@ impl Router {
     }
 
     /// Checks the header of a request, and passes the request on to its handler.
-    fn route(&self, session: &mut Session, frame: Bytes) -> Outcome {
+    fn route(&self, session: &mut Session, frame: Bytes) -> CallOutcome {
         let (key, version, correlation_id) = match header::peek(&frame) {
             Ok(head) => head,
             Err(error) => return self.refuse(session, &frame, &error.to_string()),
@@ -186,7 +186,7 @@ impl Router {
                 // needed.
                 let answer = api_versions::unsupported(&entry.served.versions);
                 let encoded = ottla_codec::encode_response(key, 0, correlation_id, &answer).map(Frame::from);
-                return sendable(encoded, entry.served.name).map_or(Outcome::Close, Outcome::Now);
+                return sendable(encoded, entry.served.name).map_or(CallOutcome::Close, CallOutcome::Now);
             }
             self.unsupported_versions.add(1);
             return self.refuse(session, &frame, &unsupported_version(&entry.served, version));
@@ -206,14 +206,14 @@ impl Router {
     fn serve(
         &self,
         session: &mut Session,
-        entry: &Entry,
-        head: RequestHead,
+        entry: &ApiEntry,
+        head: ParsedRequestHeader,
         body: Bytes,
         frame_bytes: usize,
-    ) -> Outcome {
-        let RequestHead { key, version, correlation_id, .. } = head;
+    ) -> CallOutcome {
+        let ParsedRequestHeader { key, version, correlation_id, .. } = head;
         let arrived = self.clock.monotonic();
-        session.is_querying = key == api::LIST_OFFSETS;
+        session.cancels_on_disconnect = key == api::LIST_OFFSETS;
         let mut relays = Vec::new();
         if let Some(user) = session.client.user.get() {
             session.principal = Some(user.principal.clone());
@@ -257,13 +257,13 @@ impl Router {
             Some(charge) => charge.add_time(local),
             None => self.meter.add_exempt_time(local),
         }
-        let mut logged = Logged::new(&ctx, session, name);
+        let mut logged = RequestLogEntry::new(&ctx, session, name);
         if !matches!(reply, Reply::Later { .. }) {
             entry.metrics.answered(version, local, Duration::ZERO);
             logged.take().into_iter().for_each(|logged| logged.answered(local, Duration::ZERO));
         }
         match reply {
-            Reply::Now(encoded) => sendable(encoded, name).map_or(Outcome::Close, Outcome::Now),
+            Reply::Now(encoded) => sendable(encoded, name).map_or(CallOutcome::Close, CallOutcome::Now),
             Reply::Later { answer, holds, next } => {
                 let clock = self.clock.clone();
                 let metrics = entry.metrics.wait();
@@ -273,18 +273,22 @@ impl Router {
                     logged.into_iter().for_each(|logged| logged.answered(local, remote));
                     sendable(encoded, name)
                 });
-                Outcome::Later { answer: answer.boxed(), holds, next }
+                CallOutcome::Later { answer: answer.boxed(), retained_bytes: holds, next }
             }
-            Reply::None => Outcome::Silent,
+            Reply::None => CallOutcome::Silent,
             Reply::NoneLater(done) => {
                 let closing = self.closing.clone();
-                let request = LastRequest::of(&ctx);
+                let request = ClosingRequest::of(&ctx);
                 let answer = done.map(move |result| {
                     let stays_open = result.inspect_err(|reason| closing.report(&request, reason)).is_ok();
                     // An empty frame sends nothing.
                     stays_open.then(Frame::default)
                 });
-                Outcome::Later { answer: answer.boxed(), holds: None, next: Next::WhenAnswered }
+                CallOutcome::Later {
+                    answer: answer.boxed(),
+                    retained_bytes: None,
+                    next: NextRequest::WhenAnswered,
+                }
             }
             Reply::Close(reason) => self.refuse_request(&ctx, &reason),
         }
@@ -302,7 +306,8 @@ impl FrameService for Router {
 
     fn open(&self, connection: ConnectionInfo) -> Session {
         let remote_client = self.loopback.observe(&connection).map(Box::new);
-        let refusals = self.replicas.clone().map(|replicas| Refusals::new(replicas, self.clock.clone()));
+        let refusals =
+            self.replicas.clone().map(|replicas| WrongBrokerDetector::new(replicas, self.clock.clone()));
         Session { remote_client, refusals, ..Session::new(connection, &self.anonymous, &self.software) }
     }
 
@@ -330,32 +335,34 @@ impl FrameService for Router {
 
     // A pending ShareFetch of a dead consumer would otherwise acquire records and use up their delivery
     // attempts.
-    fn ends_with_peer(&self, session: &Session) -> bool {
-        session.is_querying || session.client.has_at_close(Purpose::ShareSessions)
+    fn cancels_on_disconnect(&self, session: &Session) -> bool {
+        session.cancels_on_disconnect || session.client.has_at_close(CloseCallbackKind::ShareSessions)
     }
 
-    fn work(&self, session: &Session, frame: &Bytes) -> Work {
+    fn work(&self, session: &Session, frame: &Bytes) -> WorkClass {
         if session.sasl.as_ref().is_some_and(|sasl| sasl.reads_files()) {
-            return Work::Login;
+            return WorkClass::Authentication;
         }
         // Authentication frames are small, and invalid frames are rejected without decoding their bodies, so
         // both are quick.
         let head = if session.stage() == Stage::Requests { header::peek(frame).ok() } else { None };
         if head.is_some_and(|(key, version, _)| old_create_topics::is_old(key, version)) {
-            return Work::Large;
+            return WorkClass::Large;
         }
         let served =
             |(key, version, _)| self.table.get(key).filter(|api| api.served.versions.contains(&version));
-        let Some(entry) = head.and_then(served) else { return Work::Quick };
+        let Some(entry) = head.and_then(served) else { return WorkClass::Quick };
         match entry.work(frame) {
             // Without an authorizer, every client counts as a node. Produce is excluded because nodes never
             // produce.
-            Work::Large if entry.served.key != api::PRODUCE && self.is_node(session) => Work::Cluster,
+            WorkClass::Large if entry.served.key != api::PRODUCE && self.is_node(session) => {
+                WorkClass::Cluster
+            }
             work => work,
         }
     }
 
-    fn call(&self, session: &mut Session, frame: Bytes) -> Outcome {
+    fn call(&self, session: &mut Session, frame: Bytes) -> CallOutcome {
         if session.is_at_wrong_broker() {
             let reason = "the client mistakes this broker for another one. Check advertised.listeners, the \
                           client's DNS, and proxies";
@@ -373,7 +380,7 @@ impl FrameService for Router {
         }
         match self.authenticates(session, &frame) {
             Ok(true) => self.authenticator.serve(session, frame),
-            Ok(false) => self.route_unless_aside(session, frame),
+            Ok(false) => self.route_unless_self_fenced(session, frame),
             Err(reason) => self.refuse(session, &frame, &reason),
         }
     }

@@ -11,7 +11,7 @@ use ottla_codec::{StrBytes, messages::GroupId};
 use ottla_metadata::{Image, ImageCell};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_share_core::{MAX_GROUP_ID_BYTES, delivery::Acknowledgement, sessions::Member};
-use ottla_share_manager::{Deliveries, Stored};
+use ottla_share_manager::{Deliveries, PendingStateWrite};
 use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 
 pub(crate) use reply::ShareReply;
@@ -25,16 +25,18 @@ use crate::{
 pub(crate) type Acknowledgements = BTreeMap<TopicPartitionId, Result<Vec<Acknowledgement>, ErrorCode>>;
 
 /// The results of applying acknowledgements, some of which may not be persisted yet.
-pub(crate) struct Applied(Vec<(TopicPartitionId, Result<Option<Stored>, ApiError>)>);
+pub(crate) struct PendingAcknowledgements(
+    Vec<(TopicPartitionId, Result<Option<PendingStateWrite>, ApiError>)>,
+);
 
 /// The broker components that both APIs use.
 #[derive(Clone)]
-pub(crate) struct ShareParts {
+pub(crate) struct ShareServices {
     pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) image: Arc<ImageCell>,
 }
 
-impl ShareParts {
+impl ShareServices {
     pub(crate) fn of(services: &Services) -> Self {
         Self { deliveries: services.deliveries.clone(), image: services.image.clone() }
     }
@@ -68,8 +70,8 @@ impl ShareParts {
         &self,
         member: &Member,
         all: Acknowledgements,
-        readable: &mut Readable<'_>,
-    ) -> Applied {
+        readable: &mut ReadAccessCache<'_>,
+    ) -> PendingAcknowledgements {
         let applied = all.into_iter().map(|(partition, parsed)| {
             let checked = match (readable.check(partition), parsed) {
                 (Err(code @ ErrorCode::UNKNOWN_TOPIC_ID), _) | (_, Err(code)) | (Err(code), _) => {
@@ -80,7 +82,7 @@ impl ShareParts {
             };
             (partition, checked)
         });
-        Applied(applied.collect())
+        PendingAcknowledgements(applied.collect())
     }
 
     /// Returns how long a live member of the group keeps its acquisition locks, in milliseconds.
@@ -90,7 +92,7 @@ impl ShareParts {
     }
 }
 
-impl Applied {
+impl PendingAcknowledgements {
     /// Waits until all acknowledgements are stored, and puts their results into the response.
     pub(crate) async fn add_to<const FETCH: bool>(self, reply: &mut ShareReply<FETCH>) {
         for (partition, applied) in self.0 {
@@ -141,13 +143,13 @@ pub(crate) fn add_entry(
 }
 
 /// Checks which partitions a client may read, calling the authorizer once per topic.
-pub(crate) struct Readable<'a> {
+pub(crate) struct ReadAccessCache<'a> {
     ctx: &'a RequestContext,
     image: Arc<Image>,
     allowed: HashMap<TopicId, bool>,
 }
 
-impl<'a> Readable<'a> {
+impl<'a> ReadAccessCache<'a> {
     pub(crate) fn new(ctx: &'a RequestContext, image: Arc<Image>) -> Self {
         Self { ctx, image, allowed: HashMap::new() }
     }

@@ -27,12 +27,12 @@ impl SigningKeys {
 
     /// Waits until a client has sent a token with an unknown signing key, which suggests that the provider
     /// has new keys.
-    pub async fn wanted(&self) {
+    pub async fn refresh_requested(&self) {
         self.wanted.notified().await;
     }
 
     /// Reports a token with an unknown signing key.
-    pub(crate) fn want(&self) {
+    pub(crate) fn request_refresh(&self) {
         self.wanted.notify_one();
     }
 }

@@ -12,21 +12,22 @@ use ottla_codec::{
 };
 use ottla_config::{BrokerConfig, Settings};
 use ottla_coordinator_manager::{
-    Coordinators, MarkerWriter, StateStore,
+    Coordinators, MarkerWriter, ShareStateClient,
     transactions::{ProducerIds, Transactions},
 };
 use ottla_metadata::ImageCell;
 use ottla_metrics::{ApiMetrics, Metrics, RequestMetrics};
-use ottla_net::{Work, peer::PeerOptions};
+use ottla_net::{WorkClass, peer::PeerOptions};
 use ottla_replica_manager::ReplicaManager;
 use ottla_share_manager::Deliveries;
 use ottla_share_state::state::ShareStates;
 use ottla_types::{Clock, ErrorCode, NodeId};
 
 use crate::{
-    Controllers, DeletedTopics, Handler, Loggers, PeerHealth, Quorum, RawRequest, Reply, RequestContext,
+    ControllerForwarder, DeletedTopics, Handler, Loggers, PeerHealth, Quorum, RawRequest, Reply,
+    RequestContext,
     api::{fetch::FetchOptions, *},
-    configs::own_config::{CheckFiles, OwnConfig},
+    configs::broker_config::{BrokerConfigValidator, CheckFiles},
     controller_request::OnController,
     controllers::{Forwarded, StreamsTopics},
     coordinators::{
@@ -36,12 +37,12 @@ use crate::{
     },
     erased::{AnyHandler, AnyResponse, Encoded},
     quorum::voters::Voters,
-    revocations::{BackedUp, ConfirmBackup},
-    share::ShareParts,
+    revocations::{AwaitBackup, ConfirmBackup},
+    share::ShareServices,
     text::wire,
     tokens::{TokenRequest, TokensOnBroker, TokensOnController},
-    topics::log_ends::LogEnds,
-    wrong_broker::{Refusals, is_refusal},
+    topics::log_ends::OffsetLookup,
+    wrong_broker::{WrongBrokerDetector, is_redirect},
 };
 
 /// A request may have one entry, such as a topic or a partition, for this many bytes of the memory budget. A
@@ -78,11 +79,11 @@ pub struct Services {
     /// This broker's share coordinators.
     pub share_states: Arc<Coordinators<ShareStates>>,
     /// The client of the share coordinators of all brokers.
-    pub state_store: Arc<StateStore>,
+    pub state_store: Arc<ShareStateClient>,
     /// Producer ids that the controller allocated to this broker.
     pub producer_ids: Arc<ProducerIds>,
     /// Sends requests to the active controller.
-    pub controllers: Arc<Controllers>,
+    pub controllers: Arc<ControllerForwarder>,
     /// Settings for connections to other brokers.
     pub peers: PeerOptions,
     /// Brokers that were lost recently.
@@ -110,7 +111,7 @@ pub struct Services {
 
 /// An API with its supported versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Served {
+pub struct SupportedApi {
     /// API key.
     pub key: i16,
     /// Kafka's name of the API.
@@ -121,7 +122,7 @@ pub struct Served {
     pub advertised: RangeInclusive<i16>,
 }
 
-impl Served {
+impl SupportedApi {
     /// Returns the API of a handler.
     ///
     /// # Panics
@@ -149,9 +150,9 @@ impl Served {
 }
 
 /// An API with its handler.
-pub struct Entry {
+pub struct ApiEntry {
     /// The API and its versions.
-    pub served: Served,
+    pub served: SupportedApi,
     handler: Box<dyn AnyHandler>,
     pub(crate) metrics: Arc<ApiMetrics>,
     /// True if quotas apply to the API.
@@ -160,14 +161,14 @@ pub struct Entry {
     max_entries: u32,
 }
 
-impl Entry {
-    fn new(served: Served, handler: Box<dyn AnyHandler>) -> Self {
+impl ApiEntry {
+    fn new(served: SupportedApi, handler: Box<dyn AnyHandler>) -> Self {
         let has_quotas = handler.has_quotas();
         Self { served, handler, metrics: Arc::default(), has_quotas, max_entries: u32::MAX }
     }
 
     /// Returns the work that a request of a served version may cause.
-    pub(crate) fn work(&self, frame: &Bytes) -> Work {
+    pub(crate) fn work(&self, frame: &Bytes) -> WorkClass {
         self.handler.work_of(RawRequest(frame))
     }
 
@@ -176,7 +177,7 @@ impl Entry {
         &self,
         ctx: &RequestContext,
         body: Bytes,
-        refusals: Option<Arc<Refusals>>,
+        refusals: Option<Arc<WrongBrokerDetector>>,
     ) -> Result<Reply<Encoded>, DecodeError> {
         let RequestContext { api_key, api_version, correlation_id, .. } = *ctx;
         let metrics = Arc::clone(&self.metrics);
@@ -185,7 +186,7 @@ impl Entry {
             let mut refusal = None;
             metrics.count_errors(|each| {
                 response.error_codes(api_version, &mut |code| {
-                    if is_refusal(code) {
+                    if is_redirect(code) {
                         refusal = Some(ErrorCode(code));
                     }
                     each(code);
@@ -237,16 +238,16 @@ impl Entry {
 
 /// APIs by key.
 #[derive(Default)]
-pub struct Table {
-    entries: BTreeMap<i16, Entry>,
+pub struct DispatchTable {
+    entries: BTreeMap<i16, ApiEntry>,
 }
 
-impl Table {
+impl DispatchTable {
     /// Creates the handlers of all lines.
-    pub(crate) fn of<S>(lines: Vec<Line<S>>, services: &S) -> Self {
+    pub(crate) fn of<S>(lines: Vec<ApiRegistration<S>>, services: &S) -> Self {
         let entries = lines.into_iter().map(|line| {
             let handler = (line.handler)(services);
-            (line.served.key, Entry::new(line.served, handler))
+            (line.served.key, ApiEntry::new(line.served, handler))
         });
         Self { entries: entries.collect() }
     }
@@ -254,8 +255,8 @@ impl Table {
     /// Adds a private API, which ApiVersions does not list.
     #[must_use]
     pub fn with<H: Handler>(mut self, handler: H) -> Self {
-        let served = Served::by::<H>();
-        self.entries.insert(served.key, Entry::new(served, Box::new(handler)));
+        let served = SupportedApi::by::<H>();
+        self.entries.insert(served.key, ApiEntry::new(served, Box::new(handler)));
         self
     }
 
@@ -268,23 +269,23 @@ impl Table {
 
     /// Returns the API with a key.
     #[must_use]
-    pub fn get(&self, key: i16) -> Option<&Entry> {
+    pub fn get(&self, key: i16) -> Option<&ApiEntry> {
         self.entries.get(&key)
     }
 
     /// Returns all APIs, sorted by key.
-    pub fn iter(&self) -> impl Iterator<Item = &Entry> {
+    pub fn iter(&self) -> impl Iterator<Item = &ApiEntry> {
         self.entries.values()
     }
 }
 
 /// Returns the APIs of a broker's listeners.
 #[must_use]
-pub fn table(services: &Services) -> Table {
+pub fn table(services: &Services) -> DispatchTable {
     let mut lines = lines();
     lines.retain(|line| is_on(services, line.served.key));
     lines.extend(private_lines());
-    let mut table = Table::of(lines, services);
+    let mut table = DispatchTable::of(lines, services);
     let max_entries =
         u32::try_from(services.config.memory.total.bytes / BUDGET_PER_ENTRY).unwrap_or(u32::MAX);
     table.entries.values_mut().for_each(|entry| entry.max_entries = max_entries);
@@ -292,7 +293,7 @@ pub fn table(services: &Services) -> Table {
 }
 
 /// Ottla's private APIs, which ApiVersions advertises only to Ottla's own clients.
-fn private_lines() -> Vec<Line<Services>> {
+fn private_lines() -> Vec<ApiRegistration<Services>> {
     vec![
         line(|s| ottla_act_as::OttlaActAs {
             listener: s.config.listeners.to_brokers.clone(),
@@ -318,33 +319,36 @@ fn is_on(services: &Services, key: i16) -> bool {
 
 /// Returns all APIs and their versions, sorted by key. Needs no running broker.
 #[must_use]
-pub fn served() -> Vec<Served> {
+pub fn served() -> Vec<SupportedApi> {
     all_served(lines())
 }
 
 /// Returns the APIs and versions of the lines, sorted by key.
-pub(crate) fn all_served<S>(lines: Vec<Line<S>>) -> Vec<Served> {
+pub(crate) fn all_served<S>(lines: Vec<ApiRegistration<S>>) -> Vec<SupportedApi> {
     let mut served: Vec<_> = lines.into_iter().map(|line| line.served).collect();
     served.sort_by_key(|api| api.key);
     served
 }
 
 /// A line of a table: an API, and the constructor of its handler.
-pub(crate) struct Line<S> {
-    pub(crate) served: Served,
+pub(crate) struct ApiRegistration<S> {
+    pub(crate) served: SupportedApi,
     handler: MakeHandler<S>,
 }
 
 type MakeHandler<S> = Box<dyn Fn(&S) -> Box<dyn AnyHandler>>;
 
-impl<S: 'static> Line<S> {
+impl<S: 'static> ApiRegistration<S> {
     pub(crate) fn new<H: Handler>(handler: impl Fn(&S) -> H + 'static) -> Self {
-        Self { served: Served::by::<H>(), handler: Box::new(move |services| Box::new(handler(services))) }
+        Self {
+            served: SupportedApi::by::<H>(),
+            handler: Box::new(move |services| Box::new(handler(services))),
+        }
     }
 }
 
-fn line<H: Handler>(handler: impl Fn(&Services) -> H + 'static) -> Line<Services> {
-    Line::new(handler)
+fn line<H: Handler>(handler: impl Fn(&Services) -> H + 'static) -> ApiRegistration<Services> {
+    ApiRegistration::new(handler)
 }
 
 /// Returns a handler that uses this node's controller while it is active, and forwards requests otherwise.
@@ -352,8 +356,8 @@ fn forwarded<H>(s: &Services, here: impl FnOnce(Arc<dyn Quorum>) -> H) -> Forwar
     Forwarded::new(s.controllers.clone(), here)
 }
 
-fn backed_up<H>(s: &Services, inner: H) -> BackedUp<H> {
-    BackedUp { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
+fn backed_up<H>(s: &Services, inner: H) -> AwaitBackup<H> {
+    AwaitBackup { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
 }
 
 fn tokens<R: TokenRequest>(s: &Services) -> TokensOnBroker<R> {
@@ -364,8 +368,8 @@ fn share_state<A: StateApi>(s: &Services) -> OnShareCoordinator<A> {
     OnShareCoordinator::new(s.share_states.clone())
 }
 
-fn own_config(s: &Services) -> OwnConfig {
-    OwnConfig {
+fn own_config(s: &Services) -> BrokerConfigValidator {
+    BrokerConfigValidator {
         image: s.image.clone(),
         started_with: s.settings.clone(),
         node_id: s.node_id,
@@ -374,7 +378,7 @@ fn own_config(s: &Services) -> OwnConfig {
 }
 
 /// One line per API. Each line creates a handler, which declares request type and versions.
-fn lines() -> Vec<Line<Services>> {
+fn lines() -> Vec<ApiRegistration<Services>> {
     vec![
         line(|s| produce::Produce::new(s.replicas.clone(), s.transactions.clone(), s.schemas.clone())),
         line(|s| fetch::Fetch::new(s.replicas.clone(), &fetch_options(s))),
@@ -397,7 +401,7 @@ fn lines() -> Vec<Line<Services>> {
         }),
         line(|s| offset_fetch::OffsetFetch {
             image: s.image.clone(),
-            log_ends: Arc::new(LogEnds::new(s)),
+            log_ends: Arc::new(OffsetLookup::new(s)),
             clock: s.clock.clone(),
             coordinators: s.coordinators.clone(),
         }),
@@ -431,14 +435,14 @@ fn lines() -> Vec<Line<Services>> {
         line(|s| share_group_heartbeat::ShareGroupHeartbeat(ModernGroups::share(s))),
         line(|s| share_group_describe::ShareGroupDescribe(ModernGroups::share(s))),
         line(|s| share_fetch::ShareFetch {
-            parts: ShareParts::of(s),
+            parts: ShareServices::of(s),
             max_bytes: usize::try_from(s.config.fetch_max_bytes).unwrap_or(0),
         }),
-        line(|s| share_acknowledge::ShareAcknowledge(ShareParts::of(s))),
+        line(|s| share_acknowledge::ShareAcknowledge(ShareServices::of(s))),
         line(|s| describe_share_group_offsets::DescribeShareGroupOffsets {
             groups: ModernGroups::share(s),
             store: s.state_store.clone(),
-            log_ends: Arc::new(LogEnds::new(s)),
+            log_ends: Arc::new(OffsetLookup::new(s)),
         }),
         line(|s| alter_share_group_offsets::AlterShareGroupOffsets(ModernGroups::share(s))),
         line(|s| delete_share_group_offsets::DeleteShareGroupOffsets(ModernGroups::share(s))),
@@ -493,7 +497,7 @@ fn lines() -> Vec<Line<Services>> {
         }),
         line(|s| describe_configs::DescribeConfigs {
             image: s.image.clone(),
-            started_with: s.settings.clone(),
+            static_settings: s.settings.clone(),
             node_id: s.node_id,
             loggers: s.loggers.clone(),
         }),
@@ -577,7 +581,7 @@ fn fetch_options(s: &Services) -> FetchOptions {
     FetchOptions {
         max_bytes: usize::try_from(s.config.fetch_max_bytes).unwrap_or(0),
         session_slots: usize::try_from(slots).unwrap_or(0),
-        session_bytes: s.config.memory.of(ottla_config::MemoryPart::FetchSessions),
+        session_bytes: s.config.memory.of(ottla_config::MemoryPool::FetchSessions),
         seed: s.seed,
         metrics: s.metrics.clone(),
         by_rack: s.settings.text("replica.selector.class") == Some(fetch::RACK_AWARE),

@@ -13,9 +13,9 @@ use ottla_codec::{
         client_quota_record::EntityData,
     },
 };
-use ottla_controller_core::{Answer, Asker, Command};
-use ottla_metadata::{ControllerRegistration, Endpoint, Fact, Image, ImageCell};
-use ottla_net::{Frame, Part};
+use ottla_controller_core::{Command, CommandResponse, RequestSender};
+use ottla_metadata::{ControllerRegistration, Endpoint, Image, ImageCell, MetadataEntry};
+use ottla_net::{Frame, FramePart};
 use ottla_raft::{
     Message, PeerInfo, QuorumView, RejectedSender, SnapshotId, Status, SubmitError, VoterChange,
 };
@@ -35,10 +35,10 @@ use crate::{Handler, IntoFrame, MetadataLogView, Quorum, Reply, RequestContext, 
 /// A member of a quorum with prepared answers.
 pub(crate) struct FakeQuorum {
     pub(crate) status: watch::Sender<Status>,
-    pub(crate) answers: Mutex<VecDeque<Result<Answer, SubmitError>>>,
+    pub(crate) answers: Mutex<VecDeque<Result<CommandResponse, SubmitError>>>,
     /// The commands, without their senders.
     pub(crate) asked: Mutex<Vec<Command>>,
-    pub(crate) askers: Mutex<Vec<Arc<Asker>>>,
+    pub(crate) askers: Mutex<Vec<Arc<RequestSender>>>,
     pub(crate) observers: Mutex<Vec<(NodeId, Uuid, Offset)>>,
     pub(crate) view: Mutex<QuorumView>,
     pub(crate) changes: Mutex<Vec<VoterChange>>,
@@ -66,9 +66,9 @@ impl FakeQuorum {
 impl Quorum for FakeQuorum {
     fn request_snapshot(&self) {}
 
-    fn submit(&self, command: Command) -> BoxFuture<'static, Result<Answer, SubmitError>> {
+    fn submit(&self, command: Command) -> BoxFuture<'static, Result<CommandResponse, SubmitError>> {
         let command = match command {
-            Command::Requested(asker, command) => {
+            Command::WithSender(asker, command) => {
                 self.askers.lock().push(asker);
                 *command
             }
@@ -159,15 +159,15 @@ impl MetadataLogView for FakeLog {
         epochs
     }
 
-    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[Part; 2]>> {
-        let mut parts: SmallVec<[Part; 2]> = SmallVec::new();
+    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[FramePart; 2]>> {
+        let mut parts: SmallVec<[FramePart; 2]> = SmallVec::new();
         let mut left = max_bytes;
         for batch in self.batches.lock().iter().filter(|batch| batch.header.next_offset() > from) {
             if !parts.is_empty() && batch.bytes.len() > left {
                 break;
             }
             left = left.saturating_sub(batch.bytes.len());
-            parts.push(Part::Bytes(batch.bytes.clone()));
+            parts.push(FramePart::Bytes(batch.bytes.clone()));
         }
         Ok(parts)
     }
@@ -212,11 +212,11 @@ pub(crate) fn image_with_topics(names: &[&str], partitions: i32) -> Image {
     let mut image = Image::new();
     for (id, name) in (1..).map(Uuid::from_u128).zip(names) {
         let name = StrBytes::from_string((*name).to_owned());
-        image.apply(&Fact::at_level(TopicRecord::default().with_name(name).with_topic_id(id), 33));
+        image.apply(&MetadataEntry::at_level(TopicRecord::default().with_name(name).with_topic_id(id), 33));
         for index in 0..partitions {
             let record = PartitionRecord::default().with_topic_id(id).with_partition_id(index);
             let record = record.with_replicas(vec![1]).with_isr(vec![1]).with_leader(1);
-            image.apply(&Fact::at_level(record, 33));
+            image.apply(&MetadataEntry::at_level(record, 33));
         }
     }
     image
@@ -301,8 +301,8 @@ pub(crate) fn body(key: i16, version: i16, answer: impl IntoFrame) -> String {
     let mut bytes = Vec::new();
     for part in frame.0 {
         match part {
-            Part::Bytes(part) => bytes.extend_from_slice(&part),
-            Part::File { .. } => panic!("a part in a file"),
+            FramePart::Bytes(part) => bytes.extend_from_slice(&part),
+            FramePart::File { .. } => panic!("a part in a file"),
         }
     }
     let head = 8 + usize::from(ottla_codec::api::response_header_version(key, version) == Some(1));
@@ -311,9 +311,9 @@ pub(crate) fn body(key: i16, version: i16, answer: impl IntoFrame) -> String {
 
 /// A clock that does not advance.
 #[derive(Debug)]
-pub(crate) struct Stopped;
+pub(crate) struct FrozenClock;
 
-impl Clock for Stopped {
+impl Clock for FrozenClock {
     fn wall(&self) -> Millis {
         Millis(1000)
     }

@@ -32,7 +32,7 @@ pub(crate) fn wire_option(text: Option<&Arc<str>>) -> Option<StrBytes> {
 
 /// Returns an error's message for a response.
 pub(crate) fn message(error: &ApiError) -> Option<StrBytes> {
-    error.message.as_deref().map(wire_cut)
+    error.message.as_deref().map(wire_truncated)
 }
 
 /// Returns an error's message, or else Kafka's default text for its code. The share group offset APIs always
@@ -59,11 +59,11 @@ pub(crate) fn explanation(error: &ApiError) -> Option<StrBytes> {
 }
 
 /// Truncates a text to the maximum length of a protocol string. Messages that quote a request can exceed it.
-pub(crate) fn wire_cut(text: &str) -> StrBytes {
-    wire(cut(text, i16::MAX as usize))
+pub(crate) fn wire_truncated(text: &str) -> StrBytes {
+    wire(truncate(text, i16::MAX as usize))
 }
 
 /// Truncates a text to at most `max_bytes`, at a character boundary.
-pub(crate) fn cut(text: &str, max_bytes: usize) -> &str {
+pub(crate) fn truncate(text: &str, max_bytes: usize) -> &str {
     &text[..text.floor_char_boundary(max_bytes)]
 }

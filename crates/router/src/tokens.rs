@@ -3,11 +3,11 @@
 use std::{marker::PhantomData, ops::RangeInclusive, sync::Arc};
 
 use futures::TryFutureExt;
-use ottla_controller_core::{ByClient, Controller, Requested};
+use ottla_controller_core::{Controller, WithPrincipal, WithSender};
 use ottla_membership::quorum::submit;
 use ottla_net::SecurityProtocol;
 use ottla_security_core::Principal;
-use ottla_state_machine::Ask;
+use ottla_state_machine::CoreRequest;
 use ottla_types::ErrorCode;
 
 use crate::{
@@ -28,12 +28,12 @@ pub(crate) trait TokenRequest: ControllerRequest<Response: IntoFrame> {
     fn refuse_client(&self, client: &Principal, code: ErrorCode) -> Self::Response;
 
     /// Returns an error if the request must be rejected before it reaches the controller.
-    fn problem(&self, _: &RequestContext) -> Option<ErrorCode> {
+    fn precheck(&self, _: &RequestContext) -> Option<ErrorCode> {
         None
     }
 
     /// Removes the fields that the version does not have.
-    fn fit(response: Self::Response, _version: i16) -> Self::Response {
+    fn strip_for_version(response: Self::Response, _version: i16) -> Self::Response {
         response
     }
 }
@@ -41,10 +41,10 @@ pub(crate) trait TokenRequest: ControllerRequest<Response: IntoFrame> {
 /// Returns an error response if the client is not allowed to send the request.
 fn check<R: TokenRequest>(ctx: &RequestContext, request: &R) -> Option<Reply<R::Response>> {
     let code = match may_use_tokens(ctx) {
-        true => request.problem(ctx)?,
+        true => request.precheck(ctx)?,
         false => ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED,
     };
-    Some(Reply::Now(R::fit(request.refuse_client(&ctx.principal, code), ctx.api_version)))
+    Some(Reply::Now(R::strip_for_version(request.refuse_client(&ctx.principal, code), ctx.api_version)))
 }
 
 /// Serves a [`TokenRequest`] on this node's controller.
@@ -61,7 +61,7 @@ impl<R> TokensOnController<R> {
 
 impl<R: TokenRequest> Handler for TokensOnController<R>
 where
-    ByClient<R>: Ask<Controller, Answer = R::Response>,
+    WithPrincipal<R>: CoreRequest<Controller, Answer = R::Response>,
 {
     type Request = R;
     type Response = R::Response;
@@ -75,11 +75,11 @@ where
         if let Some(refused) = check(ctx, &request) {
             return refused;
         }
-        let question = ByClient { request: request.clone(), client: ctx.principal.clone() };
-        let question = Requested { question, asker: asker(ctx) };
+        let question = WithPrincipal { request: request.clone(), client: ctx.principal.clone() };
+        let question = WithSender { request: question, sender: asker(ctx) };
         let answer = submit(&*self.quorum, question);
         let version = ctx.api_version;
-        PendingChange::new(answer.map_ok(move |response| R::fit(response, version)))
+        PendingChange::new(answer.map_ok(move |response| R::strip_for_version(response, version)))
             .reply_to(request, version)
     }
 }
@@ -89,15 +89,15 @@ pub(crate) struct TokensOnBroker<R>(pub(crate) Forwarded<TokensOnController<R>>)
 
 impl<R: TokenRequest> Handler for TokensOnBroker<R>
 where
-    ByClient<R>: Ask<Controller, Answer = R::Response>,
+    WithPrincipal<R>: CoreRequest<Controller, Answer = R::Response>,
 {
     type Request = R;
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = R::SUPPORTED;
 
     /// The request may be forwarded, see `Forwarded`.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
-        ottla_net::Work::Large
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
+        ottla_net::WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -127,7 +127,7 @@ mod tests {
         CreateDelegationTokenRequest, CreateDelegationTokenResponse, RenewDelegationTokenRequest,
         create_delegation_token_request::CreatableRenewers,
     };
-    use ottla_controller_core::{Answer, Command};
+    use ottla_controller_core::{Command, CommandResponse};
 
     use super::*;
     use crate::testing::{FakeQuorum, answer, context, only};
@@ -159,7 +159,7 @@ mod tests {
         let created = CreateDelegationTokenResponse::default()
             .with_token_id("t".into())
             .with_token_requester_principal_name("ann".into());
-        quorum.answers.lock().extend([1, 2].map(|_| Ok(Answer::CreateToken(created.clone()))));
+        quorum.answers.lock().extend([1, 2].map(|_| Ok(CommandResponse::CreateToken(created.clone()))));
         let node = TokensOnController::<CreateDelegationTokenRequest>::new(quorum.clone());
         let request = CreateDelegationTokenRequest::default().with_max_lifetime_ms(5);
         assert_eq!(answer(node.handle(&sasl("ann"), request.clone())).await, created);

@@ -21,19 +21,19 @@ use crate::erased::AnyResponse;
 use streak::Streak;
 
 /// True if this error code redirects a client to another broker.
-pub(crate) fn is_refusal(code: i16) -> bool {
+pub(crate) fn is_redirect(code: i16) -> bool {
     matches!(ErrorCode(code), ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::NOT_COORDINATOR)
 }
 
 /// Tracks the errors on one connection that redirect the client to another broker.
-pub(crate) struct Refusals {
+pub(crate) struct WrongBrokerDetector {
     replicas: Arc<ReplicaManager>,
     clock: Arc<dyn Clock>,
     streak: Mutex<Streak>,
     are_lasting: AtomicBool,
 }
 
-impl Refusals {
+impl WrongBrokerDetector {
     pub(crate) fn new(replicas: Arc<ReplicaManager>, clock: Arc<dyn Clock>) -> Arc<Self> {
         Arc::new(Self { replicas, clock, streak: Mutex::default(), are_lasting: AtomicBool::new(false) })
     }
@@ -52,12 +52,12 @@ impl Refusals {
     }
 
     /// True if the errors have persisted for so long that the client needs a new connection.
-    pub(crate) fn are_lasting(&self) -> bool {
+    pub(crate) fn is_persistent(&self) -> bool {
         self.are_lasting.load(Ordering::Relaxed)
     }
 }
 
-impl std::fmt::Debug for Refusals {
+impl std::fmt::Debug for WrongBrokerDetector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Refusals").field(&self.streak).finish()
     }

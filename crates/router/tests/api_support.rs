@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_codec::api::{self, Api};
-use ottla_router::{Served, controller_served, served};
+use ottla_router::{SupportedApi, controller_served, served};
 
 const HEAD: &str = "\
 # APIs
@@ -34,7 +34,7 @@ fn kafka(api: &Api) -> String {
     if api.has(api.max_stable()) { range(&(api.min..=api.max_stable())) } else { "none".to_owned() }
 }
 
-fn ours(api: &Api, served: &[Served]) -> String {
+fn ours(api: &Api, served: &[SupportedApi]) -> String {
     let Some(served) = served.iter().find(|served| served.key == api.key) else {
         return "not yet".to_owned();
     };
@@ -45,7 +45,7 @@ fn ours(api: &Api, served: &[Served]) -> String {
     text
 }
 
-fn section(page: &mut String, title: &str, about: &str, apis: &[&Api], served: &[Served]) {
+fn section(page: &mut String, title: &str, about: &str, apis: &[&Api], served: &[SupportedApi]) {
     let done = apis.iter().filter(|api| served.iter().any(|served| served.key == api.key)).count();
     write!(page, "\n## {title}\n\n{about} Ottla supports {done} of {}.\n\n", apis.len())
         .expect("strings take everything");

@@ -17,29 +17,30 @@ use ottla_metrics::Metrics;
 use ottla_replica_manager::ReplicaManager;
 use ottla_router::{AuthorizerCell, DeletedTopics};
 use ottla_security_core::{
-    acl::{Authorizer, AuthorizerOptions, Completeness},
+    acl::{AclReadiness, Authorizer, AuthorizerOptions},
     quotas::Quotas,
 };
-use ottla_service::{Worker, halt};
+use ottla_service::{BackgroundThread, halt};
 use ottla_types::{Clock, NodeId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::{
-    coordinators::BrokerCoordinators, dynamic_values, random::incarnation_id, settings, storage_tool::joining,
+    coordinators::BrokerCoordinators, dynamic_configs, random::incarnation_id, settings,
+    storage_tool::join_check,
 };
 
 /// Longest sleep of the apply thread. Each new image wakes it early.
 const SLEEP: Duration = Duration::from_secs(3_600);
 
 /// The components of a broker to which images are applied.
-pub(crate) type Followers = (Arc<ReplicaManager>, BrokerCoordinators);
+pub(crate) type ImageConsumers = (Arc<ReplicaManager>, BrokerCoordinators);
 
 /// Applies metadata images in order.
 pub(crate) struct Applier {
     /// `None` on a node without the broker role.
-    followers: Option<Followers>,
+    consumers: Option<ImageConsumers>,
     cell: Arc<ImageCell>,
     /// This node's configuration according to the latest applied image.
     config: watch::Sender<Arc<BrokerConfig>>,
@@ -50,9 +51,9 @@ pub(crate) struct Applier {
     pub(crate) authorizer: Option<Arc<AuthorizerCell>>,
     pub(crate) quotas: Arc<Quotas>,
     /// The quorum waits for this lock, so its holder must not wait for a disk.
-    gate: Mutex<Gate>,
+    gate: Mutex<PublishState>,
     /// Applies the images of a broker.
-    thread: Worker,
+    thread: BackgroundThread,
     /// The latest image, whether or not it has been applied. The controller uses this one, because it must
     /// not wait for a broker in the same process.
     pub(crate) newest: Arc<ImageCell>,
@@ -61,13 +62,13 @@ pub(crate) struct Applier {
 }
 
 #[derive(Default)]
-struct Gate {
+struct PublishState {
     /// True once images may be applied.
     open: bool,
     /// True once this node's settings have passed the check against those of the restored cluster.
-    is_compared: bool,
+    restore_settings_checked: bool,
     /// Tells whether the authorizer may use the ACLs of the images.
-    completeness: Completeness,
+    completeness: AclReadiness,
     /// The ACLs that the authorizer has.
     acls: Option<Arc<BTreeMap<Uuid, AccessControlEntryRecord>>>,
     /// The records from which the current quotas were built.
@@ -76,18 +77,18 @@ struct Gate {
 
 impl Applier {
     pub(crate) fn new(
-        followers: Option<Followers>,
+        followers: Option<ImageConsumers>,
         cell: Arc<ImageCell>,
         config: Arc<BrokerConfig>,
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> Arc<Self> {
         // A node without replicas can apply images at once.
-        let gate = Gate { open: followers.is_none(), ..Gate::default() };
+        let gate = PublishState { open: followers.is_none(), ..PublishState::default() };
         let authorizer = authorizer(&config);
         let quotas = Arc::new(settings::quotas(&config));
         Arc::new(Self {
-            followers,
+            consumers: followers,
             cell,
             config: watch::Sender::new(config),
             deleted_topics: Arc::default(),
@@ -96,7 +97,7 @@ impl Applier {
             authorizer,
             quotas,
             gate: Mutex::new(gate),
-            thread: Worker::default(),
+            thread: BackgroundThread::default(),
             newest: Arc::default(),
             incarnation: incarnation_id(),
         })
@@ -111,10 +112,10 @@ impl Applier {
     /// a controller needs them before the broker in this process is registered.
     pub(crate) fn publish(&self, image: Arc<Image>) {
         let mut gate = self.gate.lock();
-        if !gate.is_compared && restored::AT.is_set(image.configs.broker_default()) {
+        if !gate.restore_settings_checked && restored::AT.is_set(image.configs.broker_default()) {
             let config = self.config.borrow().clone();
-            joining::check_start(&config, &image).unwrap_or_else(|why| halt(&why));
-            gate.is_compared = true;
+            join_check::check_start(&config, &image).unwrap_or_else(|why| halt(&why));
+            gate.restore_settings_checked = true;
         }
         gate.completeness.observe(&image, self.is_registered_controller(&image));
         self.update_acls(&mut gate, &image);
@@ -131,7 +132,7 @@ impl Applier {
                 .unclean_elections
                 .add(changed.iter().map(|(old, new)| unclean_elections(old, new)).sum());
         }
-        if self.followers.is_none() {
+        if self.consumers.is_none() {
             self.apply(&image);
         }
         self.newest.publish(image);
@@ -139,18 +140,18 @@ impl Applier {
     }
 
     /// Waits until the latest image contains the registration of `broker` with this epoch.
-    pub(crate) async fn registers(&self, broker: NodeId, epoch: i64) {
+    pub(crate) async fn wait_for_registration(&self, broker: NodeId, epoch: i64) {
         self.newest.watch().until(|image| has_registration(image, broker, epoch)).await;
     }
 
-    /// Applies the latest image and all later ones. Call this only after [`registers`](Self::registers) has
+    /// Applies the latest image and all later ones. Call this only after [`wait_for_registration`](Self::wait_for_registration) has
     /// returned, because an older image shows the cluster before this broker's restart. With such an image,
     /// the broker would delete the logs of newer topics, and lead partitions that now have another leader.
     ///
     /// # Errors
     /// The thread that applies later images cannot be spawned.
-    pub(crate) fn open(self: &Arc<Self>) -> io::Result<()> {
-        self.caught_up();
+    pub(crate) fn start_applying(self: &Arc<Self>) -> io::Result<()> {
+        self.mark_caught_up();
         self.gate.lock().open = true;
         self.apply(&self.newest.get());
         let applier = Arc::clone(self);
@@ -171,7 +172,7 @@ impl Applier {
 
     /// Records that the latest image contains everything that was committed before this process started, so
     /// that the authorizer can begin to use its ACLs.
-    pub(crate) fn caught_up(&self) {
+    pub(crate) fn mark_caught_up(&self) {
         let mut gate = self.gate.lock();
         gate.completeness.caught_up();
         self.update_acls(&mut gate, &self.newest.get());
@@ -183,7 +184,7 @@ impl Applier {
         own.is_some_and(|own| own.incarnation_id == self.incarnation)
     }
 
-    fn update_acls(&self, gate: &mut Gate, image: &Image) {
+    fn update_acls(&self, gate: &mut PublishState, image: &Image) {
         let acls = &image.security.acls;
         if let Some(cell) = &self.authorizer
             && gate.completeness.is_complete(image)
@@ -198,7 +199,7 @@ impl Applier {
     fn apply(&self, image: &Arc<Image>) {
         let before = self.config.borrow().clone();
         let config = before.reconfigure(image.configs.broker_default(), image.configs.broker(before.node_id));
-        if let Some((replicas, coordinators)) = &self.followers {
+        if let Some((replicas, coordinators)) = &self.consumers {
             replicas.apply_image(image, &config);
             if !Arc::ptr_eq(&before, &config) {
                 coordinators.reconfigure(&config);
@@ -209,7 +210,7 @@ impl Applier {
         // does not find a topic id in the image looks for the name in `deleted_topics`.
         let delta = TopicsDelta::between(&self.cell.load(), image);
         // Log nothing for the first image after startup, whose replicas the broker already had.
-        if self.followers.is_some()
+        if self.consumers.is_some()
             && self.cell.load().position.offset >= 0
             && let Some(line) = replicas::describe(config.node_id, &delta)
         {
@@ -219,12 +220,12 @@ impl Applier {
         if !deleted.is_empty() {
             self.deleted_topics.add(deleted.iter().map(|topic| &topic.name), self.clock.ticks());
         }
-        dynamic_values::report_outdated(&self.cell.load(), image);
-        dynamic_values::report_missing_store(&config, &self.cell.load(), image);
+        dynamic_configs::report_outdated(&self.cell.load(), image);
+        dynamic_configs::report_missing_store(&config, &self.cell.load(), image);
         if !Arc::ptr_eq(&before, &config) {
-            dynamic_values::report(&config, &before);
-            if dynamic_values::has_elr(image) && !dynamic_values::has_elr(&self.cell.load()) {
-                dynamic_values::report_lower_minimum(&config, &before);
+            dynamic_configs::report(&config, &before);
+            if dynamic_configs::has_elr(image) && !dynamic_configs::has_elr(&self.cell.load()) {
+                dynamic_configs::report_lower_minimum(&config, &before);
             }
             self.config.send_replace(config);
         }
@@ -266,7 +267,7 @@ mod tests {
     use ottla_codec::persisted::metadata::{
         FeatureLevelRecord, PartitionRecord, RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
     };
-    use ottla_metadata::{Fact, feature::METADATA_VERSION};
+    use ottla_metadata::{MetadataEntry, feature::METADATA_VERSION};
     use ottla_replica_manager::ReplicaOptions;
     use ottla_security_core::{
         Principal,
@@ -290,12 +291,12 @@ mod tests {
             .with_leader(1);
         let mut image = Image::new();
         let register = RegisterBrokerRecord::default().with_broker_id(1).with_broker_epoch(10);
-        image.apply(&Fact::at_level(register, i16::MAX));
-        image.apply(&Fact::at_level(
+        image.apply(&MetadataEntry::at_level(register, i16::MAX));
+        image.apply(&MetadataEntry::at_level(
             TopicRecord::default().with_name("t".into()).with_topic_id(topic),
             i16::MAX,
         ));
-        image.apply(&Fact::at_level(partition, i16::MAX));
+        image.apply(&MetadataEntry::at_level(partition, i16::MAX));
         at(image, 30)
     }
 
@@ -306,7 +307,7 @@ mod tests {
 
     fn registered(mut image: Image, epoch: i64) -> Image {
         let register = RegisterBrokerRecord::default().with_broker_id(1).with_broker_epoch(epoch);
-        image.apply(&Fact::at_level(register, i16::MAX));
+        image.apply(&MetadataEntry::at_level(register, i16::MAX));
         at(image, epoch)
     }
 
@@ -317,7 +318,7 @@ mod tests {
             let record = PartitionRecord::default().with_topic_id(Uuid::from_u128(7)).with_partition_id(0);
             let record = record.with_replicas(replicas.to_vec()).with_isr(vec![3]).with_leader(3);
             let mut after = before.clone();
-            after.apply(&Fact::at_level(record.with_leader_recovery_state(recovery), i16::MAX));
+            after.apply(&MetadataEntry::at_level(record.with_leader_recovery_state(recovery), i16::MAX));
             unclean_elections(before.topic("t").expect("exists"), after.topic("t").expect("exists"))
         };
         assert_eq!([counted(&[3], 0), counted(&[3], 1)], [0, 1]);
@@ -343,7 +344,7 @@ mod tests {
         let mut image = Image::new();
         let version =
             FeatureLevelRecord::default().with_name(METADATA_VERSION.into()).with_feature_level(level);
-        image.apply(&Fact::at_level(version, i16::MAX));
+        image.apply(&MetadataEntry::at_level(version, i16::MAX));
         image
     }
 
@@ -359,7 +360,7 @@ mod tests {
             let register = RegisterControllerRecord::default()
                 .with_controller_id(BrokerConfig::default().node_id)
                 .with_incarnation_id(incarnation);
-            image.apply(&Fact::at_level(register, i16::MAX));
+            image.apply(&MetadataEntry::at_level(register, i16::MAX));
             applier.publish(Arc::new(image.clone()));
             assert_eq!(allows(&applier), is_this_start);
         }
@@ -375,7 +376,7 @@ mod tests {
             applier.publish(Arc::new(Image::new()));
             applier.publish(Arc::new(of_version(level)));
         }
-        broker.caught_up();
+        broker.mark_caught_up();
         assert_eq!([restarted, broker, old].map(|applier| allows(&applier)), [true; 3]);
     }
 
@@ -413,7 +414,7 @@ mod tests {
         applier.publish(Arc::new(before_restart()));
         let waiting = tokio::spawn({
             let applier = applier.clone();
-            async move { applier.registers(1, 40).await }
+            async move { applier.wait_for_registration(1, 40).await }
         });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
@@ -428,11 +429,11 @@ mod tests {
             .with_isr(vec![2])
             .with_leader(2)
             .with_leader_epoch(1);
-        image.apply(&Fact::at_level(partition, i16::MAX));
+        image.apply(&MetadataEntry::at_level(partition, i16::MAX));
         image.position.timestamp = Millis(0);
         applier.publish(Arc::new(image));
         waiting.await.expect("registered");
-        applier.open().expect("a thread");
+        applier.start_applying().expect("a thread");
         let replica = replicas.topic("t").and_then(|topic| topic.partition(0).cloned()).expect("hosted");
         assert!(!replica.view().is_leader && cell.load().topic("t").is_some());
 

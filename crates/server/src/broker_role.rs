@@ -1,60 +1,60 @@
 //! The broker role of a node: replicas, coordinators, and the listeners for clients and other brokers.
 //!
-//! Startup has three stages: [`BrokerParts::load`] recovers the logs, [`BrokerRole::join`] registers the
+//! Startup has three stages: [`LoadedBroker::load`] recovers the logs, [`BrokerRole::join`] registers the
 //! broker and waits until it is unfenced, and [`BrokerRole::serve`] accepts clients.
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
-use ottla_backup::{BackupParts, CompactedParts, IdCeilings};
-use ottla_balancer_manager::BalancerParts;
+use ottla_backup::{BackupDependencies, CompactedDependencies, IdCeilings};
+use ottla_balancer_manager::BalancerContext;
 use ottla_client_metrics::Telemetry;
-use ottla_config::{BrokerConfig, MemoryPart};
-use ottla_exporter::{Broker, Leaders};
+use ottla_config::{BrokerConfig, MemoryPool};
+use ottla_exporter::{Broker, LeaderOffsetClient};
 use ottla_membership::{
+    connectivity::{self, ConnectivityContext},
     controller::ActiveController,
     endpoints,
     failed_dirs::DirWatch,
-    health::neighbours,
-    registration::{self, Links, Registration},
-    standing::{self, StandingParts},
+    health::neighbors,
+    registration::{self, Registration, RegistrationContext},
 };
 use ottla_metadata::Endpoint;
 use ottla_metrics::Metrics;
-use ottla_mirror_manager::{MirrorParts, Mirrors};
-use ottla_net::{Bound, peer::PeerOptions};
+use ottla_mirror_manager::{MirrorContext, Mirrors};
+use ottla_net::{BoundListener, peer::PeerOptions};
 use ottla_replica_manager::{ReplicaManager, ReplicaOptions};
-use ottla_router::{Controllers, Router, Services, table};
+use ottla_router::{ControllerForwarder, Router, Services, table};
 use ottla_schemas_manager::SchemaRegistry;
 use ottla_service::Task;
 use ottla_share_manager::Deliveries;
-use ottla_tiered_manager::{Tiering, TieringParts};
+use ottla_tiered_manager::{Tiering, TieringDependencies};
 use ottla_types::{Clock, OFFSETS_TOPIC, millis};
 use tokio::net::TcpListener;
 
 use crate::{
     coordinators::BrokerCoordinators,
-    dynamic_values,
-    listeners::{self, Connections, OpenListeners},
+    dynamic_configs,
+    listeners::{self, ConnectionLimiter, OpenListeners},
     log_dirs::{OpenDirs, absolute},
     logging,
-    memory::{self, Pool},
-    node::NodeParts,
+    memory::{self, BufferPoolOwner},
+    node::NodeContext,
     random::{incarnation_id, random},
     replication, schema_registry, settings,
 };
 
 /// Longest wait until the controller knows the log directories of all replicas. After this time, the broker
 /// asks to be unfenced anyway.
-const DIRS_ASSIGNED: Duration = Duration::from_secs(2);
+const DIR_ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Replicas and coordinators, before the broker is registered.
-pub(crate) struct BrokerParts {
+pub(crate) struct LoadedBroker {
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) coordinators: BrokerCoordinators,
 }
 
-impl BrokerParts {
+impl LoadedBroker {
     /// Loads and recovers all logs.
     pub(crate) fn load(
         config: &Arc<BrokerConfig>,
@@ -78,9 +78,9 @@ impl BrokerParts {
 
 /// A registered and unfenced broker.
 pub(crate) struct BrokerRole {
-    parts: BrokerParts,
+    parts: LoadedBroker,
     registration: Registration,
-    bound: Vec<Bound>,
+    bound: Vec<BoundListener>,
     /// The endpoints that are registered with the controller.
     advertised: Vec<Endpoint>,
     /// `None` unless tiered storage is on.
@@ -88,7 +88,7 @@ pub(crate) struct BrokerRole {
 }
 
 /// A broker that serves clients.
-pub(crate) struct Serving {
+pub(crate) struct ServingBroker {
     role: BrokerRole,
     listeners: OpenListeners,
     /// Services that stop before the controlled shutdown.
@@ -97,24 +97,27 @@ pub(crate) struct Serving {
     neighbours: Task,
     /// Also keeps running during the controlled shutdown.
     pub(crate) registry: SchemaRegistry,
-    _connections: Connections,
+    _connections: ConnectionLimiter,
 }
 
 impl BrokerRole {
     /// Registers the broker, applies the metadata up to this registration, and waits until the broker is
     /// unfenced.
     pub(crate) async fn join(
-        parts: BrokerParts,
-        node: &NodeParts,
+        parts: LoadedBroker,
+        node: &NodeContext,
         dirs: &OpenDirs,
-        bound: Vec<Bound>,
+        bound: Vec<BoundListener>,
         controller: &ActiveController,
     ) -> Result<Self> {
-        let NodeParts { config, cluster_id, applier, image, security, .. } = node;
+        let NodeContext { config, cluster_id, applier, image, security, .. } = node;
         let tiering = start_tiering(node, &parts.replicas, controller)?;
         replication::start(node, &parts.replicas, controller.clone());
-        let links =
-            Links { controller: controller.clone(), image: image.clone(), replicas: parts.replicas.clone() };
+        let links = RegistrationContext {
+            controller: controller.clone(),
+            image: image.clone(),
+            replicas: parts.replicas.clone(),
+        };
         let advertised = endpoints::of_broker(config, &endpoints::ports(&bound));
         let listeners = advertised.clone();
         let incarnation = incarnation_id();
@@ -122,20 +125,20 @@ impl BrokerRole {
             registration::request(config, &dirs.all, &parts.replicas, listeners, cluster_id, incarnation);
         let registration = registration::register(config, request, links).await?;
         parts.replicas.set_broker_epoch(registration.epoch());
-        applier.registers(config.node_id, registration.epoch()).await;
-        dynamic_values::check(config, &applier.newest.get()).map_err(anyhow::Error::msg)?;
+        applier.wait_for_registration(config.node_id, registration.epoch()).await;
+        dynamic_configs::check(config, &applier.newest.get()).map_err(anyhow::Error::msg)?;
         node.network_watch.check_clock(controller).await;
         if let Some(tiering) = &tiering {
             tiering.doubt_untiered(&applier.newest.get()).await;
         }
-        applier.open().context("Starting the thread that applies the metadata")?;
+        applier.start_applying().context("Starting the thread that applies the metadata")?;
         // Update TLS before serving, because clients must not see the certificates of the configuration file
         // if dynamic configs override them.
         let current = applier.config().borrow().clone();
         security.update(current).await;
         // The controller must know the replicas' log directories before the broker is unfenced. Otherwise it
         // could not re-elect a replica that was offline.
-        let _ = tokio::time::timeout(DIRS_ASSIGNED, parts.replicas.dirs_assigned()).await;
+        let _ = tokio::time::timeout(DIR_ASSIGNMENT_TIMEOUT, parts.replicas.dirs_assigned()).await;
         registration.unfence().await;
         Ok(Self { parts, registration, bound, advertised, tiering })
     }
@@ -143,24 +146,25 @@ impl BrokerRole {
     /// Accepts connections and sends heartbeats. With a `registry_port`, it also starts the schema registry.
     pub(crate) async fn serve(
         mut self,
-        node: &NodeParts,
+        node: &NodeContext,
         controller: &ActiveController,
         registry_port: Option<TcpListener>,
-    ) -> Serving {
-        let NodeParts { config, settings, cluster_id, image, applier, clock, exporter, security, .. } =
+    ) -> ServingBroker {
+        let NodeContext { config, settings, cluster_id, image, applier, clock, exporter, security, .. } =
             node.clone();
-        let BrokerParts { replicas, coordinators } = &self.parts;
+        let LoadedBroker { replicas, coordinators } = &self.parts;
         let dirs =
             DirWatch::new(replicas.clone(), &config, &settings, absolute(&config.dirs.metadata_log_dir));
         let between = config.listeners.to_brokers.as_str();
-        let neighbours = neighbours::start(config.node_id, between, node.peers(), &node.health);
+        let neighbours = neighbors::start(config.node_id, between, node.peers(), &node.health);
         // Client metrics are only exposed over HTTP, so they are not collected without the HTTP server.
         let telemetry = config.http_address.as_ref().filter(|address| !address.is_empty()).map(|_| {
             let max_bytes = usize::try_from(config.telemetry_max_bytes).unwrap_or(0);
             Telemetry::new(max_bytes, random())
         });
         coordinators.dead_letters.create_topics_with(controller.clone());
-        let controllers = Controllers::new(controller.clone(), &config, settings::internal_topics(&config));
+        let controllers =
+            ControllerForwarder::new(controller.clone(), &config, settings::internal_topics(&config));
         let controllers = Arc::new(controllers);
         controllers.create_topic_for(&coordinators.all.state_store);
         let ceilings = IdCeilings::new(&config, self.tiering.clone(), image.clone()).map(Arc::new);
@@ -200,31 +204,31 @@ impl BrokerRole {
         let metrics = exporter.metrics();
         let quotas = applier.quotas.clone();
         let router = Router::new(table(&services), authenticator, clock, metrics, authorizer, quotas);
-        let router = router.advertising(&config.listeners.advertised).stepping_aside_with(replicas.clone());
+        let router = router.advertising(&config.listeners.advertised).self_fencing_with(replicas.clone());
         drop(services);
-        let connections = Connections::follow(applier.config(), &image, false).await;
+        let connections = ConnectionLimiter::follow(applier.config(), &image, false).await;
         let admission = connections.admission.clone();
         metrics.memory.add(
-            MemoryPart::ShareSessions.name(),
+            MemoryPool::ShareSessions.name(),
             &coordinators.deliveries,
             Deliveries::session_bytes,
         );
-        metrics.memory.add(MemoryPart::Queues.name(), &coordinators.deliveries, Deliveries::queue_bytes);
-        exporter.show_broker(Broker {
+        metrics.memory.add(MemoryPool::Queues.name(), &coordinators.deliveries, Deliveries::queue_bytes);
+        exporter.register_broker(Broker {
             epoch: self.registration.epoch(),
             replicas: replicas.clone(),
             groups: coordinators.all.groups.clone(),
             transactions: coordinators.all.transactions.clone(),
             share_states: coordinators.all.share_states.clone(),
             deliveries: coordinators.deliveries.clone(),
-            leaders: Leaders::new(replicas.clone(), node.peers(), between),
+            leaders: LeaderOffsetClient::new(replicas.clone(), node.peers(), between),
             connections: admission.clone(),
             quotas: applier.quotas.clone(),
             telemetry,
             tiering: self.tiering.clone(),
         });
-        let server = node.server(router, admission, listeners::limits(&config), Pool::Broker);
-        let links = listeners::Links {
+        let server = node.server(router, admission, listeners::limits(&config), BufferPoolOwner::Broker);
+        let links = listeners::ListenerContext {
             configs: applier.config(),
             security,
             registration: self.registration.clone(),
@@ -233,27 +237,27 @@ impl BrokerRole {
         let listeners = OpenListeners::serve(server, std::mem::take(&mut self.bound), links);
         let interval = millis(config.broker_heartbeat_interval_ms);
         let heartbeats = self.registration.clone().start_heartbeats(interval, dirs);
-        let standing = standing::start(StandingParts {
+        let connectivity = connectivity::start(ConnectivityContext {
             replicas: replicas.clone(),
             image,
             health: node.health.clone(),
             peers: node.peers(),
             quorum: controller.access().quorum.clone(),
-            end_requests: listeners.request_ender(),
+            end_requests: listeners.waiting_connection_closer(),
         });
         let mut services =
-            vec![heartbeats, standing, mirroring, self.start_balancer(node, controller, between)];
+            vec![heartbeats, connectivity, mirroring, self.start_balancer(node, controller, between)];
         services.extend(self.start_backups(node, controller));
         services.extend(self.start_compacted_backups(node));
         services.extend(ceilings.and_then(|it| it.start(millis(config.remote.task_interval_ms))));
-        Serving { role: self, listeners, services, neighbours, registry, _connections: connections }
+        ServingBroker { role: self, listeners, services, neighbours, registry, _connections: connections }
     }
 
     /// Starts the balancer, which connects to brokers through `listener`. It is idle until
     /// `ottla.balance.enable` is set.
-    fn start_balancer(&self, node: &NodeParts, controller: &ActiveController, listener: &str) -> Task {
+    fn start_balancer(&self, node: &NodeContext, controller: &ActiveController, listener: &str) -> Task {
         let replicas = self.parts.replicas.clone();
-        ottla_balancer_manager::start(BalancerParts {
+        ottla_balancer_manager::start(BalancerContext {
             node_id: node.config.node_id,
             has_session: Arc::new(move || replicas.has_session()),
             configs: node.applier.config(),
@@ -269,11 +273,11 @@ impl BrokerRole {
     /// Starts cluster mirroring, which is idle until the first mirror is created.
     fn start_mirrors(
         &self,
-        node: &NodeParts,
+        node: &NodeContext,
         controller: &ActiveController,
-        controllers: Arc<Controllers>,
+        controllers: Arc<ControllerForwarder>,
     ) -> (Arc<Mirrors>, Task) {
-        let (mirrors, task) = Mirrors::start(MirrorParts {
+        let (mirrors, task) = Mirrors::start(MirrorContext {
             cluster_id: node.cluster_id.clone(),
             image: node.image.clone(),
             replicas: self.parts.replicas.clone(),
@@ -287,14 +291,14 @@ impl BrokerRole {
             clock: node.clock.clone(),
             random,
         });
-        node.exporter.show(mirrors.clone());
+        node.exporter.register_source(mirrors.clone());
         (mirrors, task)
     }
 
     /// Starts the backups of compacted topics, if tiered storage is on.
-    fn start_compacted_backups(&self, node: &NodeParts) -> Option<Task> {
-        let tiering = self.tiering.clone().filter(|tiering| !tiering.owner().is_drill())?;
-        Some(ottla_backup::start_compacted(CompactedParts {
+    fn start_compacted_backups(&self, node: &NodeContext) -> Option<Task> {
+        let tiering = self.tiering.clone().filter(|tiering| !tiering.owner().is_restore_test())?;
+        Some(ottla_backup::start_compacted(CompactedDependencies {
             tiering,
             replicas: self.parts.replicas.clone(),
             counts: node.exporter.add_source(),
@@ -303,10 +307,10 @@ impl BrokerRole {
     }
 
     /// Starts the backups of the cluster's state, if tiered storage is on.
-    fn start_backups(&self, node: &NodeParts, controller: &ActiveController) -> Option<Task> {
-        let tiering = self.tiering.as_ref().filter(|tiering| !tiering.owner().is_drill())?;
+    fn start_backups(&self, node: &NodeContext, controller: &ActiveController) -> Option<Task> {
+        let tiering = self.tiering.as_ref().filter(|tiering| !tiering.owner().is_restore_test())?;
         let counts = node.exporter.add_source();
-        Some(ottla_backup::start(BackupParts {
+        Some(ottla_backup::start(BackupDependencies {
             bucket: tiering.bucket().clone(),
             owner: tiering.owner().clone(),
             cluster_id: node.cluster_id.clone(),
@@ -323,11 +327,11 @@ impl BrokerRole {
 
 /// Starts tiered storage if it is enabled. Must be called before the replicas get their first image.
 fn start_tiering(
-    node: &NodeParts,
+    node: &NodeContext,
     replicas: &Arc<ReplicaManager>,
     controller: &ActiveController,
 ) -> Result<Option<Arc<Tiering>>> {
-    let NodeParts { config, image, clock, .. } = node;
+    let NodeContext { config, image, clock, .. } = node;
     let Some(store) = &config.remote.store else { return Ok(None) };
     // This broker only has credentials for the inter-broker listener, so it cannot use a listener with a
     // different security protocol.
@@ -340,14 +344,14 @@ fn start_tiering(
              Remove the setting, or name a listener with the security protocol of {between}"
         );
     }
-    let parts = TieringParts {
+    let parts = TieringDependencies {
         cluster_id: node.cluster_id.clone(),
         replicas: replicas.clone(),
         image: image.clone(),
         controller: controller.clone(),
         listener: listener.to_owned(),
         peers: node.peers(),
-        backups: Box::new(ottla_backup::Refills::default()),
+        backups: Box::new(ottla_backup::LeaderRestorer::default()),
         clock: clock.clone(),
         random: random(),
     };
@@ -356,14 +360,14 @@ fn start_tiering(
     Ok(Some(tiering))
 }
 
-impl Serving {
+impl ServingBroker {
     /// Performs a controlled shutdown while clients are served. Then answers the requests in flight, and
     /// closes coordinators and logs.
-    pub(crate) async fn stop(self, node: &NodeParts) -> Result<()> {
+    pub(crate) async fn stop(self, node: &NodeContext) -> Result<()> {
         drop(self.services);
         let BrokerRole { parts, registration, tiering, .. } = self.role;
         if node.config.controlled_shutdown_enable {
-            registration.leave().await;
+            registration.controlled_shutdown().await;
         }
         drop(self.neighbours);
         drop(self.registry);

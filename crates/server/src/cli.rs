@@ -25,8 +25,8 @@ pub(crate) use configuration::inspect_config;
 pub use configuration::{check_config, check_store, load_config, print_config, try_bucket};
 pub use remote::{RemoteArgs, RemoteCommand, TopicChoice};
 pub use security::check_security;
-pub use signals::stop;
-pub use storage::{CheckArgs, FormatArgs, Quorum, RestoreArgs, SalvageArgs, Storage, StorageCommand};
+pub use signals::shutdown_signal;
+pub use storage::{CheckArgs, FormatArgs, InitialQuorum, RestoreArgs, SalvageArgs, Storage, StorageCommand};
 
 const ENVIRONMENT: &str = "\
 Environment:

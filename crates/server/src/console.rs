@@ -8,30 +8,30 @@ use std::{
 
 use futures::{FutureExt as _, future::BoxFuture};
 use ottla_codec::messages::OttlaReportRequest;
-use ottla_console::{Console, ConsoleParts};
+use ottla_console::{Console, ConsoleDependencies};
 use ottla_exporter::Exporter;
 use ottla_membership::{
-    controller::{ActiveController, Channel, Question},
+    controller::{ActiveController, ActiveControllerCall, Channel},
     quorum::Quorum,
 };
 use ottla_net::{
-    Bound,
+    BoundListener,
     peer::{Peer, PeerError},
 };
-use ottla_report::{Decision, Report, part};
+use ottla_report::{AuditEntry, Report, part};
 use ottla_router::Reporter;
 use ottla_types::ErrorCode;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::{node::NodeParts, random::random};
+use crate::{node::NodeContext, random::random};
 
 /// Longest wait for the active controller's decisions. After a timeout, the report omits them.
 const DECISIONS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the dependencies of the console, or `None` if it is disabled. `bound` are the broker's listeners.
-pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
-    let NodeParts { config, image, applier, clock, security, exporter, cluster_id, .. } = node;
+pub(crate) fn parts(node: &NodeContext, bound: &[BoundListener]) -> Option<ConsoleDependencies> {
+    let NodeContext { config, image, applier, clock, security, exporter, cluster_id, .. } = node;
     let counts = exporter.add_source();
     if !config.console.is_on {
         return None;
@@ -40,7 +40,7 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
     let own =
         bound.iter().find(|bound| **bound.name() == *listener).and_then(|bound| bound.local_addr().ok());
     let random = Mutex::new(random());
-    Some(ConsoleParts {
+    Some(ConsoleDependencies {
         build: node.build.clone(),
         cluster_id: cluster_id.clone(),
         configs: applier.config(),
@@ -60,7 +60,7 @@ pub(crate) fn parts(node: &NodeParts, bound: &[Bound]) -> Option<ConsoleParts> {
 }
 
 /// Starts the console, and the recording of the metrics history that its charts show.
-pub(crate) async fn start(parts: ConsoleParts, exporter: &Arc<Exporter>) -> Option<Console> {
+pub(crate) async fn start(parts: ConsoleDependencies, exporter: &Arc<Exporter>) -> Option<Console> {
     // The console of another node shows this history, too.
     exporter.start_history();
     Console::start(parts).await
@@ -88,7 +88,8 @@ pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveContro
             if let Some(controller) = controller
                 && request.parts & part::DECISIONS != 0
             {
-                let asked = controller.find_answer(Decisions(std::mem::take(&mut report.decisions)));
+                let asked =
+                    controller.send_with_retries(DecisionsQuery(std::mem::take(&mut report.decisions)));
                 report.decisions =
                     timeout(DECISIONS_TIMEOUT, asked).await.ok().and_then(Result::ok).unwrap_or_default();
             }
@@ -99,10 +100,10 @@ pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveContro
 
 /// A query for the active controller's latest decisions. It carries this node's own decisions, which are the
 /// result if this node is the active controller.
-struct Decisions(Vec<Decision>);
+struct DecisionsQuery(Vec<AuditEntry>);
 
-impl Question for Decisions {
-    type Answer = Vec<Decision>;
+impl ActiveControllerCall for DecisionsQuery {
+    type Answer = Vec<AuditEntry>;
 
     fn channel(&self) -> Channel {
         Channel::Console
@@ -112,13 +113,13 @@ impl Question for Decisions {
         false
     }
 
-    fn ask_here(&self, _: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>> {
+    fn submit_local(&self, _: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>> {
         std::future::ready(Ok(self.0.clone())).boxed()
     }
 
-    async fn ask_peer(&self, peer: &Peer) -> Result<Result<Self::Answer, ErrorCode>, PeerError> {
+    async fn send_remote(&self, peer: &Peer) -> Result<Result<Self::Answer, ErrorCode>, PeerError> {
         let request = |_| OttlaReportRequest { parts: part::DECISIONS, ..Default::default() };
-        let (_, answer) = peer.ask_within(DECISIONS_TIMEOUT, 0..=0, request).await?;
+        let (_, answer) = peer.request_within(DECISIONS_TIMEOUT, 0..=0, request).await?;
         Ok(Ok(serde_json::from_slice::<Report>(&answer.report).unwrap_or_default().decisions))
     }
 }

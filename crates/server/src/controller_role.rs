@@ -5,38 +5,38 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use ottla_controller_core::Controller;
-use ottla_membership::{controller_registration, presence::Presence, quorum::transport::Sender};
-use ottla_net::{Bound, Server};
-use ottla_raft::{Running, Status};
+use ottla_membership::{controller_registration, presence::BrokerLossDetector, quorum::transport::Sender};
+use ottla_net::{BoundListener, Server};
+use ottla_raft::{RunningDriver, Status};
 use ottla_router::{ControllerServices, Router, controller_table};
 use tokio::sync::watch;
 use tracing::info;
 
 use crate::{
-    listeners::{self, Connections},
+    listeners::{self, ConnectionLimiter},
     logging,
-    memory::Pool,
+    memory::BufferPoolOwner,
     metadata_view::MetadataView,
-    node::NodeParts,
+    node::NodeContext,
 };
 
 /// The running controller of a node.
 pub(crate) struct ControllerRole {
-    pub(crate) quorum: Running<Controller>,
+    pub(crate) quorum: RunningDriver<Controller>,
     server: Server,
-    _connections: Connections,
+    _connections: ConnectionLimiter,
 }
 
 impl ControllerRole {
     /// Serves the controller's listeners.
     pub(crate) async fn start(
-        node: &NodeParts,
-        quorum: Running<Controller>,
+        node: &NodeContext,
+        quorum: RunningDriver<Controller>,
         raft_sender: Sender,
-        bound: Vec<Bound>,
+        bound: Vec<BoundListener>,
         log: MetadataView,
     ) -> Self {
-        let NodeParts { config, settings, cluster_id, applier, clock, exporter, .. } = node.clone();
+        let NodeContext { config, settings, cluster_id, applier, clock, exporter, .. } = node.clone();
         let image = applier.newest.clone();
         let quotas = applier.quotas.clone();
         let authorizer = applier.authorizer.clone();
@@ -45,7 +45,7 @@ impl ControllerRole {
                 info!("The controller listens on {address} (listener {})", one.name());
             }
         }
-        let presence = Presence::new(
+        let presence = BrokerLossDetector::new(
             &config,
             quorum.handle.clone(),
             image.clone(),
@@ -73,16 +73,21 @@ impl ControllerRole {
         let authenticator = node.authenticator(&applier.newest);
         let table = controller_table(&services);
         let router = Router::new(table, authenticator, clock, exporter.metrics(), authorizer, quotas);
-        let connections = Connections::follow(applier.config(), &applier.newest, true).await;
+        let connections = ConnectionLimiter::follow(applier.config(), &applier.newest, true).await;
         let admission = connections.admission.clone();
         let handle = quorum.handle.clone();
-        exporter.show_controller(ottla_exporter::Controller {
+        exporter.register_controller(ottla_exporter::Controller {
             quorum: quorum.handle.status(),
             members: Box::new(move || handle.quorum()),
             has_caught_up: has_caught_up(node, quorum.handle.status()),
             connections: admission.clone(),
         });
-        let server = node.server(router, admission, listeners::controller_limits(&config), Pool::Controller);
+        let server = node.server(
+            router,
+            admission,
+            listeners::controller_limits(&config),
+            BufferPoolOwner::Controller,
+        );
         let server = server.on_close(Arc::new(move |connection| presence.closed(connection)));
         bound.into_iter().for_each(|bound| server.open(bound));
         Self { quorum, server, _connections: connections }
@@ -98,7 +103,7 @@ impl ControllerRole {
 }
 
 /// Returns a function that tells whether this controller's metadata has caught up since startup.
-fn has_caught_up(node: &NodeParts, status: watch::Receiver<Status>) -> Box<dyn Fn() -> bool + Send + Sync> {
+fn has_caught_up(node: &NodeContext, status: watch::Receiver<Status>) -> Box<dyn Fn() -> bool + Send + Sync> {
     let id = node.config.node_id;
     let incarnation = node.applier.incarnation;
     let image = node.applier.newest.clone();

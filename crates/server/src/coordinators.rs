@@ -7,7 +7,7 @@ use ottla_coordinator_manager::AllCoordinators;
 use ottla_metadata::Image;
 use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::ReplicaManager;
-use ottla_share_manager::{DeadLetters, Deliveries, DeliveryParts};
+use ottla_share_manager::{DeadLetterWriter, Deliveries, DeliveryDependencies};
 use ottla_types::Clock;
 
 use crate::{random::random, settings};
@@ -17,7 +17,7 @@ use crate::{random::random, settings};
 pub(crate) struct BrokerCoordinators {
     pub(crate) all: AllCoordinators,
     pub(crate) deliveries: Arc<Deliveries>,
-    pub(crate) dead_letters: Arc<DeadLetters>,
+    pub(crate) dead_letters: Arc<DeadLetterWriter>,
 }
 
 impl BrokerCoordinators {
@@ -30,8 +30,8 @@ impl BrokerCoordinators {
     ) -> Self {
         let all =
             AllCoordinators::start(config, replicas, clock, settings::groups(config), peers.clone(), random);
-        let dead_letters = Arc::new(DeadLetters::new(replicas.clone(), peers.clone(), clock.clone()));
-        let deliveries = Deliveries::new(DeliveryParts {
+        let dead_letters = Arc::new(DeadLetterWriter::new(replicas.clone(), peers.clone(), clock.clone()));
+        let deliveries = Deliveries::new(DeliveryDependencies {
             replicas: replicas.clone(),
             state_store: all.state_store.clone(),
             groups: all.groups.clone(),

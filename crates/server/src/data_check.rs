@@ -6,21 +6,21 @@
 use std::{path::Path, process::ExitCode, sync::Arc};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use ottla_config::{BrokerConfig, ConfigError, Loaded};
+use ottla_config::{BrokerConfig, ConfigError, LoadedConfig};
 use ottla_storage::{
-    Fault,
-    survey::{self, SegmentFile},
+    StorageError,
+    inspect::{self, SegmentFile},
 };
 use ottla_types::{Clock, METADATA_TOPIC};
 
-use self::damage::Rest;
+use self::corruption::SegmentTail;
 use crate::{
     cli::{self, ServeArgs},
     security::Security,
     storage_tool,
 };
 
-mod damage;
+mod corruption;
 mod metadata;
 
 /// KRaft settings that a ZooKeeper-mode broker lacks. They are not reported as missing for such a broker,
@@ -47,7 +47,7 @@ struct Findings {
 impl Findings {
     /// Returns the value, or records the error. Duplicates are skipped, because two checks may find the same
     /// error.
-    fn note<T>(&mut self, result: Result<T, impl ToString>) -> Option<T> {
+    fn ok_or_record<T>(&mut self, result: Result<T, impl ToString>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
             Err(error) => error.to_string(),
@@ -71,16 +71,16 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
         warnings: loaded.warnings.clone(),
         is_from_kafka_3: false,
     };
-    found.note(fixed.memory.check());
-    found.note(cli::check_store(&loaded));
+    found.ok_or_record(fixed.memory.check());
+    found.ok_or_record(cli::check_store(&loaded));
     let cluster_id = environment.iter().find(|(name, _)| name == "CLUSTER_ID").map(|(_, id)| id.as_str());
-    let special = damage::special_files(fixed);
+    let special = corruption::special_files(fixed);
     let mut logs = 0;
     if special.is_empty() {
-        found.note(cli::check_security(&loaded, environment, clock, true));
+        found.ok_or_record(cli::check_security(&loaded, environment, clock, true));
         found.errors.extend(storage_tool::identity_problems(fixed, args.formats_at_start(), cluster_id));
         let current = metadata::check(fixed, &mut found);
-        found.note(Security::new(&current, fixed, clock));
+        found.ok_or_record(Security::new(&current, fixed, clock));
         logs = check_segments(fixed, &mut found);
     }
     found.errors.extend(special);
@@ -95,7 +95,7 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
 }
 
 /// Returns the configuration errors, beginning with any about ZooKeeper.
-fn config_errors(loaded: &Loaded, mut errors: Vec<ConfigError>) -> Vec<String> {
+fn config_errors(loaded: &LoadedConfig, mut errors: Vec<ConfigError>) -> Vec<String> {
     let filled = |key| loaded.settings.get(key).filter(|setting| !setting.text.trim().is_empty());
     let migration = filled("zookeeper.metadata.migration.enable");
     let mut lines = Vec::new();
@@ -119,11 +119,11 @@ fn config_errors(loaded: &Loaded, mut errors: Vec<ConfigError>) -> Vec<String> {
 fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
     let mut logs = Vec::new();
     for dir in config.dirs.log_dirs.iter().map(Path::new) {
-        let partitions = found.note(survey::list_logs(dir)).unwrap_or_default();
+        let partitions = found.ok_or_record(inspect::list_logs(dir)).unwrap_or_default();
         for partition in partitions.iter().filter(|partition| &*partition.topic != METADATA_TOPIC) {
             let path = dir.join(partition.to_string());
-            found.note(damage::check_topic_id(&path));
-            logs.extend(found.note(survey::list_segments(&path)).map(|segments| (path, segments)));
+            found.ok_or_record(corruption::check_topic_id(&path));
+            logs.extend(found.ok_or_record(inspect::list_segments(&path)).map(|segments| (path, segments)));
         }
     }
     let style = ProgressStyle::with_template("Reading segments {wide_bar} {bytes}/{total_bytes}, {eta} left");
@@ -131,7 +131,7 @@ fn check_segments(config: &BrokerConfig, found: &mut Findings) -> usize {
     let bar = ProgressBar::new(total).with_style(style.expect("the template is valid"));
     for (path, segments) in &logs {
         let read = read_log(segments, &bar, &mut found.errors);
-        let Some(last) = found.note(read).flatten() else { continue };
+        let Some(last) = found.ok_or_record(read).flatten() else { continue };
         let records = match segments.get(last + 1) {
             Some(next) => format!("this partition's records before offset {}", next.base),
             None => "all records of this partition".to_owned(),
@@ -152,14 +152,14 @@ fn read_log(
     segments: &[SegmentFile],
     bar: &ProgressBar,
     errors: &mut Vec<String>,
-) -> Result<Option<usize>, Fault> {
+) -> Result<Option<usize>, StorageError> {
     let mut last = None;
     for (at, segment) in segments.iter().enumerate() {
-        let rest = damage::read(segment, at + 1 == segments.len(), &mut drop)?;
-        if rest != Rest::Nothing && segment.has_old_format()? {
+        let rest = corruption::read(segment, at + 1 == segments.len(), &mut drop)?;
+        if rest != SegmentTail::Clean && segment.has_old_format()? {
             last = Some(at);
-        } else if let Rest::Damaged(position) = rest {
-            errors.push(damage::describe(segment, position));
+        } else if let SegmentTail::Corrupt(position) = rest {
+            errors.push(corruption::describe(segment, position));
         }
         bar.inc(segment.size);
     }

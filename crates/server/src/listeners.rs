@@ -5,13 +5,13 @@ mod changes;
 use std::{collections::HashMap, net::IpAddr, str::FromStr, sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
-pub(crate) use changes::{Links, OpenListeners, check};
+pub(crate) use changes::{ListenerContext, OpenListeners, check};
 use ottla_config::{
-    BrokerConfig, ConnectionLimits as ConfiguredLimits, Layers, Listener as Configured, MemoryPart,
+    BrokerConfig, ConnectionLimits as ConfiguredLimits, Layers, Listener as Configured, MemoryPool,
     SecurityProtocol,
 };
 use ottla_metadata::{Image, ImageCell};
-use ottla_net::{AcceptRates, Admission, Bound, ConnectionLimits, Limits, Listener};
+use ottla_net::{AcceptRates, Admission, BoundListener, ConnectionLimits, Limits, Listener};
 use ottla_security_core::quotas::Window;
 use ottla_service::Task;
 use tokio::sync::watch;
@@ -23,11 +23,11 @@ use crate::{memory, open_files, schema_registry, security::Security};
 const DEFAULT_BUFFER: i32 = 102_400;
 
 /// The bound listeners of this process.
-pub(crate) struct AllBound {
+pub(crate) struct BoundListeners {
     /// Listeners of the broker.
-    pub(crate) broker: Vec<Bound>,
+    pub(crate) broker: Vec<BoundListener>,
     /// Listeners of the controller.
-    pub(crate) controller: Vec<Bound>,
+    pub(crate) controller: Vec<BoundListener>,
 }
 
 /// Binds all listeners. `fixed` is the static configuration, without dynamic configs.
@@ -39,9 +39,9 @@ pub(crate) async fn bind(
     config: &BrokerConfig,
     fixed: &BrokerConfig,
     security: &Security,
-) -> Result<AllBound> {
+) -> Result<BoundListeners> {
     let limits = limits(config);
-    let mut all = AllBound { broker: Vec::new(), controller: Vec::new() };
+    let mut all = BoundListeners { broker: Vec::new(), controller: Vec::new() };
     for configured in fixed.listeners.listeners.iter().filter(|listener| listener.is_controller) {
         all.controller.push(bind_one(configured, security, &limits).await?);
     }
@@ -65,7 +65,7 @@ pub(crate) async fn bind(
 }
 
 /// Binds a listener.
-async fn bind_one(configured: &Configured, security: &Security, limits: &Limits) -> Result<Bound> {
+async fn bind_one(configured: &Configured, security: &Security, limits: &Limits) -> Result<BoundListener> {
     let name = configured.endpoint.name.as_str();
     let protocol = configured.protocol;
     let tls = security.tls(name);
@@ -92,13 +92,13 @@ pub(crate) fn limits(config: &BrokerConfig) -> Limits {
     let idle = u64::try_from(config.connections.connections_max_idle_ms);
     Limits {
         request_max_bytes: usize::try_from(sockets.request_max_bytes).unwrap_or(defaults.request_max_bytes),
-        queued_max_bytes: config.memory.of(MemoryPart::Requests),
-        unsent_max_bytes: config.memory.of(MemoryPart::Responses) / 2,
+        queued_max_bytes: config.memory.of(MemoryPool::Requests),
+        unsent_max_bytes: config.memory.of(MemoryPool::Responses) / 2,
         // A negative value means no limit. A hundred years have the same effect.
         idle: idle.map_or(Duration::from_secs(100 * 365 * 86_400), Duration::from_millis),
         send_buffer,
         receive_buffer,
-        crowding: if is_default { memory::crowding(&config.memory) } else { None },
+        socket_buffer_limits: if is_default { memory::socket_buffer_limits(&config.memory) } else { None },
         backlog: backlog(sockets.listen_backlog_size),
         ..defaults
     }
@@ -108,7 +108,7 @@ pub(crate) fn limits(config: &BrokerConfig) -> Limits {
 /// with a small memory budget.
 pub(crate) fn controller_limits(config: &BrokerConfig) -> Limits {
     let limits = limits(config);
-    let needed = config.sockets.wanted_request_max_bytes.min(2 * ottla_raft::MAX_BATCH_BYTES);
+    let needed = config.sockets.configured_request_max_bytes.min(2 * ottla_raft::MAX_BATCH_BYTES);
     Limits { request_max_bytes: limits.request_max_bytes.max(needed), ..limits }
 }
 
@@ -128,12 +128,12 @@ fn backlog(configured: i32) -> u32 {
 
 /// Limits the connections of this process according to `max.connection*` and the per-IP quotas, and keeps the
 /// limits up to date when those change.
-pub(crate) struct Connections {
+pub(crate) struct ConnectionLimiter {
     pub(crate) admission: Arc<Admission>,
     _following: Task,
 }
 
-impl Connections {
+impl ConnectionLimiter {
     /// Applies the limits of the current configuration and follows its changes. `of_controller` selects the
     /// controller listeners instead of the broker's.
     pub(crate) async fn follow(
@@ -148,20 +148,20 @@ impl Connections {
             let names: Vec<Arc<str>> = own.map(|known| known.endpoint.name.as_str().into()).collect();
             let inter_broker = if names.len() > 1 { config.listeners.inter_broker.as_deref() } else { None };
             let total = Some(config.connections.max_connection_creation_rate);
-            Configurable {
+            DynamicLimits {
                 limits: config.connections.clone(),
                 process_max: process_max(config, of_controller),
-                by_listener: of_listeners(&config.layers, &names, "max.connections"),
+                by_listener: per_listener_values(&config.layers, &names, "max.connections"),
                 rates: AcceptRates {
                     total: total.filter(|rate| *rate != i32::MAX).map(f64::from),
-                    per_listener: of_listeners(&config.layers, &names, "max.connection.creation.rate"),
+                    per_listener: per_listener_values(&config.layers, &names, "max.connection.creation.rate"),
                     window: Window::new(config.quotas.samples, config.quotas.sample_seconds),
-                    ..of_addresses(image)
+                    ..per_ip_rates(image)
                 },
                 exempt: names.into_iter().find(|name| inter_broker == Some(&**name)),
             }
         };
-        let limits = async move |configured: &Configurable| ConnectionLimits {
+        let limits = async move |configured: &DynamicLimits| ConnectionLimits {
             exempt: configured.exempt.clone(),
             per_listener: configured.by_listener.clone(),
             rates: configured.rates.clone(),
@@ -200,7 +200,7 @@ impl Connections {
 
 /// Limits that can change while the process runs.
 #[derive(Debug, PartialEq)]
-struct Configurable {
+struct DynamicLimits {
     limits: ConfiguredLimits,
     /// Number of connections that the memory and the file descriptors allow.
     process_max: usize,
@@ -211,16 +211,20 @@ struct Configurable {
 }
 
 /// Returns the per-listener values of a setting, which have the prefix `listener.name.NAME.`.
-fn of_listeners<T: FromStr>(layers: &Layers, listeners: &[Arc<str>], key: &str) -> HashMap<Arc<str>, T> {
+fn per_listener_values<T: FromStr>(
+    layers: &Layers,
+    listeners: &[Arc<str>],
+    key: &str,
+) -> HashMap<Arc<str>, T> {
     let limit = |name: &Arc<str>| {
-        let text = layers.set_text(&format!("listener.name.{}.{key}", name.to_lowercase()))?;
+        let text = layers.explicit_text(&format!("listener.name.{}.{key}", name.to_lowercase()))?;
         Some((Arc::clone(name), text.trim().parse().ok()?))
     };
     listeners.iter().filter_map(limit).collect()
 }
 
 /// Returns the per-IP connection rate quotas (KIP-612).
-fn of_addresses(image: &Image) -> AcceptRates {
+fn per_ip_rates(image: &Image) -> AcceptRates {
     let mut rates = AcceptRates::default();
     for ((entity, key), quota) in image.security.quotas.iter() {
         match entity.as_slice() {
@@ -287,7 +291,7 @@ mod tests {
     async fn applies_a_quota_that_changes_during_the_start() {
         let image = Arc::new(ImageCell::new(Arc::new(Image::new())));
         let configs = watch::Sender::new(Arc::new(BrokerConfig::default()));
-        let connections = Connections::follow(configs.subscribe(), &image, false).await;
+        let connections = ConnectionLimiter::follow(configs.subscribe(), &image, false).await;
         // The task that follows the images has not run yet.
         let key = (vec![("ip".to_owned(), None)], "connection_creation_rate".to_owned());
         let quotas = Arc::new([(key, ClientQuotaRecord::default().with_value(7.0))].into());

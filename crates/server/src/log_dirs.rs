@@ -3,9 +3,9 @@
 use std::{path::PathBuf, sync::Arc};
 
 use anyhow::{Result, bail};
-use ottla_config::{BrokerConfig, MemoryPart};
+use ottla_config::{BrokerConfig, MemoryPool};
 use ottla_metrics::Metrics;
-use ottla_storage::{DirOptions, Fault, LogDir, ReadAhead};
+use ottla_storage::{DirOptions, LogDir, ReadAheadBudget, StorageError};
 use ottla_types::{Clock, millis};
 use tracing::{error, warn};
 
@@ -28,14 +28,14 @@ impl OpenDirs {
 
     /// Restores the clean-shutdown markers when startup is aborted, so that the next startup needs no
     /// recovery.
-    pub(crate) fn give_back(&self) {
+    pub(crate) fn restore_clean_markers(&self) {
         let metadata =
             Some(&self.metadata).filter(|dir| self.all.iter().all(|other| other.path() != dir.path()));
         for dir in self.all.iter().chain(metadata) {
-            if let Err(fault) = dir.restore_marker() {
+            if let Err(error) = dir.restore_marker() {
                 warn!(
                     "Cannot restore the clean-shutdown marker in {}, so the next startup recovers its logs: \
-                     {fault}",
+                     {error}",
                     dir.path().display()
                 );
             }
@@ -48,16 +48,16 @@ impl OpenDirs {
 /// directory.
 pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metrics) -> Result<OpenDirs> {
     let options = DirOptions { flushes: metrics.log_flushes.clone(), ..options(config) };
-    metrics.memory.add(MemoryPart::ReadAhead.name(), &options.read_ahead, ReadAhead::used);
+    metrics.memory.add(MemoryPool::ReadAhead.name(), &options.read_ahead, ReadAheadBudget::used);
     let mut all = Vec::new();
     let mut offline = Vec::new();
     let metadata_path = absolute(&config.dirs.metadata_log_dir);
     for path in config.dirs.log_dirs.iter().map(|path| absolute(path)) {
         match LogDir::open(&path, options.clone(), clock.clone()) {
             Ok(dir) => all.push(dir),
-            Err(fault) if path == metadata_path || is_fatal(&fault) => return Err(fault.into()),
-            Err(fault) => {
-                error!("Log dir {} is offline: {fault}", path.display());
+            Err(error) if path == metadata_path || is_fatal(&error) => return Err(error.into()),
+            Err(error) => {
+                error!("Log dir {} is offline: {error}", path.display());
                 offline.push(path);
             }
         }
@@ -77,9 +77,11 @@ pub(crate) fn open(config: &BrokerConfig, clock: &Arc<dyn Clock>, metrics: &Metr
 
 /// True if the error must abort startup because it is not a disk failure: the directory is locked or has too
 /// new a format, or this process is out of file descriptors.
-fn is_fatal(fault: &Fault) -> bool {
-    matches!(fault, Fault::Locked { .. } | Fault::OtherFormat { .. } | Fault::UnknownFamily { .. })
-        || fault.is_out_of_descriptors()
+fn is_fatal(error: &StorageError) -> bool {
+    matches!(
+        error,
+        StorageError::Locked { .. } | StorageError::OtherFormat { .. } | StorageError::UnknownFamily { .. }
+    ) || error.is_out_of_descriptors()
 }
 
 /// Returns the absolute path, as Kafka's tools show it.
@@ -92,7 +94,7 @@ fn options(config: &BrokerConfig) -> DirOptions {
         verify_interval: millis(config.dirs.verify_interval_ms),
         tail_bytes: usize::try_from(config.dirs.tail_cache_bytes).unwrap_or(0),
         recovery_threads: config.dirs.recovery_threads.unwrap_or(0),
-        read_ahead: ReadAhead::new(config.memory.of(MemoryPart::ReadAhead)),
+        read_ahead: ReadAheadBudget::new(config.memory.of(MemoryPool::ReadAhead)),
         max_open_files: open_files::for_segments(config.dirs.log_dirs.len()),
         ..DirOptions::default()
     }

@@ -60,12 +60,12 @@ pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<
     let output = Output::start(io::stdout()).map_err(|error| {
         format!("cannot start the output of log lines: {error}. Check the limits on threads and open files")
     })?;
-    let lines = KafkaLines {
+    let lines = LogLineLayer {
         clock,
         offset,
         colours: io::stdout().is_terminal() && !no_colour,
         is_json: is_json == Ok(true),
-        limits: limit::Limits::default(),
+        limits: limit::RateLimiter::default(),
         output: Arc::clone(&output),
     };
     let (filter, current) = reload::Layer::new(targets(&levels));
@@ -168,12 +168,12 @@ fn own_levels(text: &str) -> Option<LogLevels> {
 }
 
 /// Prints events in Kafka's format, or as JSON.
-struct KafkaLines {
+struct LogLineLayer {
     clock: Arc<dyn Clock>,
     offset: UtcOffset,
     colours: bool,
     is_json: bool,
-    limits: limit::Limits,
+    limits: limit::RateLimiter,
     output: Arc<Output>,
 }
 
@@ -181,7 +181,7 @@ thread_local! {
     static LINE: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-impl<S: Subscriber> Layer<S> for KafkaLines {
+impl<S: Subscriber> Layer<S> for LogLineLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let logger = limit::applies(event.metadata()).then(|| event.metadata().target());
         if logger.is_some_and(|logger| !self.limits.admits(logger, self.clock.monotonic())) {
@@ -221,7 +221,7 @@ fn write_line(
         _ => write!(line, " {level} ")?,
     }
     write_message(line, event);
-    limit::cut(line, event.metadata());
+    limit::truncate(line, event.metadata());
     writeln!(line, " ({})", event.metadata().target())
 }
 

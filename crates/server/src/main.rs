@@ -138,7 +138,7 @@ fn serve(args: &cli::ServeArgs, environment: &[(String, String)]) -> ExitCode {
         runtime.enable_all().thread_name("ottla-worker");
         let runtime = ottla_net::blocking::runtime(&mut runtime, memory::max_threads(&config.memory))?;
         let result = runtime.block_on(async {
-            let stop = cli::stop()?;
+            let stop = cli::shutdown_signal()?;
             Server::run(&loaded, build(), clock, std::pin::pin!(stop)).await
         });
         ottla_service::shut_down(runtime);

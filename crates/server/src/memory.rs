@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_config::{BrokerConfig, MemoryBudget, MemoryPart};
-use ottla_metrics::{Labels, MemoryUse, Metrics, Source, Text};
-use ottla_net::Crowding;
+use ottla_config::{BrokerConfig, MemoryBudget, MemoryPool};
+use ottla_metrics::{Labels, MemoryUse, Metrics, MetricsSource, MetricsWriter};
+use ottla_net::SocketBufferLimits;
 use ottla_records::compression;
 use ottla_tiered_manager::Tiering;
 use tokio::{runtime::Builder, sync::watch};
@@ -21,11 +21,11 @@ const PER_FIRST_SOCKET: usize = 256 << 10;
 /// The budget is divided by this number to get the size of those smaller receive buffers.
 const SMALL_SOCKETS: usize = 4096;
 /// Budget in bytes at and above which the kernel chooses the size of all socket buffers.
-const ROOMY: usize = 2 << 30;
+const AUTOTUNE_MIN_BUDGET: usize = 2 << 30;
 
 /// The components that keep a pool of reusable buffers.
 #[derive(Clone, Copy)]
-pub(crate) enum Pool {
+pub(crate) enum BufferPoolOwner {
     Broker,
     Followers,
     Controller,
@@ -35,7 +35,7 @@ pub(crate) enum Pool {
 /// first thread starts.
 pub fn limit_process(budget: &MemoryBudget, runtime: &mut Builder) {
     crate::allocator::limit_arenas(budget.total.bytes);
-    compression::set_memory_limit(budget.of(MemoryPart::Decompression));
+    compression::set_memory_limit(budget.of(MemoryPool::Decompression));
     let workers = budget.total.bytes / PER_WORKER;
     if std::thread::available_parallelism().is_ok_and(|processors| processors.get() > workers) {
         runtime.worker_threads(workers);
@@ -54,30 +54,30 @@ pub(crate) fn max_connections(budget: &MemoryBudget) -> usize {
 
 /// Returns the socket buffer sizes for a small budget. `None` if there is enough memory to leave them to the
 /// kernel.
-pub(crate) fn crowding(budget: &MemoryBudget) -> Option<Crowding> {
-    (budget.total.bytes < ROOMY).then(|| Crowding {
-        connections: budget.of(MemoryPart::Connections) / PER_FIRST_SOCKET,
+pub(crate) fn socket_buffer_limits(budget: &MemoryBudget) -> Option<SocketBufferLimits> {
+    (budget.total.bytes < AUTOTUNE_MIN_BUDGET).then(|| SocketBufferLimits {
+        connections: budget.of(MemoryPool::Connections) / PER_FIRST_SOCKET,
         first_bytes: PER_FIRST_SOCKET,
         further_bytes: (budget.total.bytes / SMALL_SOCKETS).clamp(32 << 10, PER_FIRST_SOCKET),
     })
 }
 
 /// Returns the maximum bytes of free buffers in a pool.
-pub(crate) fn kept_bytes(budget: &MemoryBudget, pool: Pool) -> usize {
-    let share = budget.of(MemoryPart::BufferPools) / 21;
+pub(crate) fn buffer_pool_bytes(budget: &MemoryBudget, pool: BufferPoolOwner) -> usize {
+    let share = budget.of(MemoryPool::BufferPools) / 21;
     match pool {
-        Pool::Broker => 12 * share,
-        Pool::Followers => 8 * share,
-        Pool::Controller => share,
+        BufferPoolOwner::Broker => 12 * share,
+        BufferPoolOwner::Followers => 8 * share,
+        BufferPoolOwner::Controller => share,
     }
 }
 
 /// Reports the memory of tiered storage.
 pub(crate) fn report_tiering(used: &MemoryUse, tiering: &Arc<Tiering>) {
-    used.add(MemoryPart::RemoteCache.name(), tiering, |tiering| {
+    used.add(MemoryPool::RemoteCache.name(), tiering, |tiering| {
         (tiering.counts().cache_bytes.get().unsigned_abs() + tiering.bucket().upload_bytes()) as usize
     });
-    used.add(MemoryPart::RemoteIndexes.name(), tiering, |tiering| {
+    used.add(MemoryPool::RemoteIndexes.name(), tiering, |tiering| {
         tiering.counts().index_bytes.get().unsigned_abs() as usize
     });
 }
@@ -91,34 +91,34 @@ pub(crate) struct BudgetMetrics {
 
 impl BudgetMetrics {
     pub(crate) fn new(configs: watch::Receiver<Arc<BrokerConfig>>, metrics: Arc<Metrics>) -> Self {
-        metrics.memory.add(MemoryPart::Decompression.name(), &metrics, |_| compression::kept_bytes());
-        metrics.memory.add(MemoryPart::Responses.name(), &metrics.responses, |responses| {
+        metrics.memory.add(MemoryPool::Decompression.name(), &metrics, |_| compression::cached_bytes());
+        metrics.memory.add(MemoryPool::Responses.name(), &metrics.responses, |responses| {
             usize::try_from(responses.bytes.get()).unwrap_or(0)
         });
         Self { configs, metrics }
     }
 }
 
-impl Source for BudgetMetrics {
-    fn write(&self, text: &mut Text) {
+impl MetricsSource for BudgetMetrics {
+    fn write(&self, text: &mut MetricsWriter) {
         let budget = self.configs.borrow().memory.clone();
-        let label = |part: MemoryPart| Labels::new(&[("pool", &part.name())]);
+        let label = |pool: MemoryPool| Labels::new(&[("pool", &pool.name())]);
         text.gauge("ottla_memory_budget_bytes", "Memory budget of the process").value(budget.total.bytes);
-        let mut parts: Vec<_> = budget.parts().collect();
+        let mut pools: Vec<_> = budget.pools().collect();
         // A broker without a schema registry has no pool for schemas, but still caches them while it
         // validates records.
-        let schemas = (MemoryPart::Schemas, budget.of(MemoryPart::Schemas));
-        if !parts.contains(&schemas) && self.metrics.memory.of(schemas.0.name()).is_some_and(|it| it > 0) {
-            parts.push(schemas);
+        let schemas = (MemoryPool::Schemas, budget.of(MemoryPool::Schemas));
+        if !pools.contains(&schemas) && self.metrics.memory.of(schemas.0.name()).is_some_and(|it| it > 0) {
+            pools.push(schemas);
         }
         let mut limits = text.gauge("ottla_memory_limit_bytes", "Limit of a pool of the memory budget");
-        for &(part, bytes) in &parts {
-            limits.sample(&label(part), bytes);
+        for &(pool, bytes) in &pools {
+            limits.sample(&label(pool), bytes);
         }
         let mut used = text.gauge("ottla_memory_used_bytes", "Usage of a pool of the memory budget");
-        for (part, _) in parts {
-            if let Some(bytes) = self.metrics.memory.of(part.name()) {
-                used.sample(&label(part), bytes);
+        for (pool, _) in pools {
+            if let Some(bytes) = self.metrics.memory.of(pool.name()) {
+                used.sample(&label(pool), bytes);
             }
         }
     }

@@ -8,10 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_net::Part;
+use ottla_net::FramePart;
 use ottla_raft::{SnapshotId, checkpoint};
 use ottla_router::{MetadataLogView, SnapshotPiece};
-use ottla_storage::{LogReader, Part as Stored, ReadError};
+use ottla_storage::{LogReader, ReadError, SliceChunk as Stored};
 use ottla_types::{LeaderEpoch, Offset};
 use smallvec::SmallVec;
 
@@ -31,7 +31,7 @@ impl MetadataLogView for MetadataView {
         self.0.epochs()
     }
 
-    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[Part; 2]>> {
+    fn read(&self, from: Offset, max_bytes: usize) -> io::Result<SmallVec<[FramePart; 2]>> {
         let end = self.0.log_end();
         if from >= end {
             return Ok(SmallVec::new());
@@ -46,15 +46,15 @@ impl MetadataLogView for MetadataView {
             .parts
             .into_iter()
             .map(|part| match part {
-                Stored::Memory(bytes) => Part::Bytes(bytes),
-                Stored::File { file, offset, len } => Part::File { file, offset, len },
+                Stored::Memory(bytes) => FramePart::Bytes(bytes),
+                Stored::File { file, offset, len } => FramePart::File { file, offset, len },
             })
             .collect())
     }
 
     fn latest_snapshot(&self) -> Option<SnapshotId> {
         checkpoint::newest(&self.0.path())
-            .inspect_err(|fault| tracing::warn!("Cannot list the metadata snapshots: {fault}"))
+            .inspect_err(|error| tracing::warn!("Cannot list the metadata snapshots: {error}"))
             .ok()
             .flatten()
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_backup::AccessBackup;
 use ottla_config::{BrokerConfig, Settings};
 use ottla_exporter::Exporter;
-use ottla_http::{CheckPassword, Gate, Login, Site};
+use ottla_http::{Authenticated, CheckPassword, Site, SiteAuthenticator};
 use ottla_membership::{PeerHealth, controller::ActiveController, network::NetworkWatch};
 use ottla_metadata::ImageCell;
 use ottla_net::{
@@ -18,7 +18,7 @@ use ottla_types::Clock;
 
 use crate::{
     applier::Applier,
-    memory::{self, Pool},
+    memory::{self, BufferPoolOwner},
     random::random,
     security::Security,
     settings,
@@ -26,7 +26,7 @@ use crate::{
 
 /// The components that exist before the node has any metadata.
 #[derive(Clone)]
-pub(crate) struct NodeParts {
+pub(crate) struct NodeContext {
     pub(crate) build: Build,
     /// The configuration at startup. The applier has the current one.
     pub(crate) config: Arc<BrokerConfig>,
@@ -42,7 +42,7 @@ pub(crate) struct NodeParts {
     pub(crate) network_watch: Arc<NetworkWatch>,
 }
 
-impl NodeParts {
+impl NodeContext {
     /// Returns the settings of connections to other brokers.
     pub(crate) fn peers(&self) -> PeerOptions {
         settings::peers(&self.config, &self.security.brokers, &self.network)
@@ -75,7 +75,7 @@ impl NodeParts {
         Box::new(move |listener, name, password| {
             let accepted = authenticator.check_password(listener, name, password)?;
             let authenticator = authenticator.clone();
-            Some(Login {
+            Some(Authenticated {
                 user: accepted.user.clone(),
                 listener: listener.into(),
                 lifetime_ms: accepted.lifetime_ms,
@@ -85,8 +85,8 @@ impl NodeParts {
     }
 
     /// Returns the gate of an HTTP listener, which decides which clients it serves, and as which users.
-    pub(crate) fn gate(&self, site: Site, check: CheckPassword) -> Arc<Gate> {
-        Gate::new(site, self.applier.config(), self.image.clone(), self.clock.clone(), check)
+    pub(crate) fn gate(&self, site: Site, check: CheckPassword) -> Arc<SiteAuthenticator> {
+        SiteAuthenticator::new(site, self.applier.config(), self.image.clone(), self.clock.clone(), check)
     }
 
     /// Returns a server without listeners, with its pool of frame buffers.
@@ -95,10 +95,10 @@ impl NodeParts {
         router: Router,
         admission: Arc<Admission>,
         limits: Limits,
-        pool: Pool,
+        pool: BufferPoolOwner,
     ) -> Server {
         let metrics = self.exporter.metrics();
-        let pool = BufferPool::new(memory::kept_bytes(&self.config.memory, pool));
+        let pool = BufferPool::new(memory::buffer_pool_bytes(&self.config.memory, pool));
         let server = Server::new(Arc::new(router), limits, admission, pool, metrics.responses.clone());
         server.report_to(&metrics.memory);
         server

@@ -12,16 +12,17 @@ use ottla_membership::{
         transport::{Identity, Sender},
     },
 };
-use ottla_metadata::{Endpoint, Fact, records};
+use ottla_metadata::{Endpoint, MetadataEntry, records};
 use ottla_raft::{
-    Codec, Disk, InitialVoters, MetadataLog as _, Options, Parts, Running, SegmentLog, VoterEndpoint,
+    Codec, Disk, DriverContext, InitialVoters, MetadataLog as _, Options, RunningDriver, SegmentLog,
+    VoterEndpoint,
 };
 use ottla_storage::LogConfig;
 use ottla_types::{METADATA_TOPIC, TopicPartition, millis};
 use rand::{SeedableRng, rngs::StdRng};
 use tracing::warn;
 
-use crate::{log_dirs::OpenDirs, node::NodeParts, random::random, storage_tool::scram};
+use crate::{log_dirs::OpenDirs, node::NodeContext, random::random, storage_tool::scram};
 
 pub(crate) mod initial_voters;
 
@@ -35,21 +36,21 @@ pub(crate) fn open_log(config: &BrokerConfig, dirs: &OpenDirs) -> Result<Segment
 
 /// Starts the quorum's driver. Must be called within the Tokio runtime. `config` is the static configuration.
 pub(crate) fn start(
-    node: &NodeParts,
+    node: &NodeContext,
     config: &BrokerConfig,
     dirs: &OpenDirs,
     log: SegmentLog,
-) -> Result<(Running<Controller>, Sender)> {
-    let NodeParts { cluster_id, applier, clock, exporter, security, .. } = node;
+) -> Result<(RunningDriver<Controller>, Sender)> {
+    let NodeContext { cluster_id, applier, clock, exporter, security, .. } = node;
     let applier = applier.clone();
     let metrics = exporter.metrics();
     let stopping = log.stopping();
     let dir = dirs.metadata.path().join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
     if log.end() > 0 {
-        ottla_raft::set_aside_damaged_bootstrap(&dir)?;
+        ottla_raft::set_aside_corrupt_bootstrap(&dir)?;
     }
-    let mut first = initial_voters::first_records(&dir)?;
-    let users = config.layers.fixed.first_users().iter();
+    let mut first = initial_voters::bootstrap_records(&dir)?;
+    let users = config.layers.static_config.initial_scram_users().iter();
     first.add_users(users.map(|user| scram::credential_of(user, &mut StdRng::from_os_rng())));
     let settings = Settings {
         node_id: config.node_id,
@@ -94,7 +95,7 @@ pub(crate) fn start(
         retention_ms: config.quorum.max_retention_ms,
         ..Options::new(config.node_id, directory_id, initial_voters)
     };
-    let parts = Parts {
+    let parts = DriverContext {
         codec: codec(),
         initial: State::new(Arc::new(settings)),
         disk: Disk::new(dirs.metadata.store().clone(), log, dir, stopping),
@@ -107,7 +108,8 @@ pub(crate) fn start(
     let running = start_member(options, parts).context("Starting the metadata quorum")?;
     sender.connect(&running.handle);
     if config.quorum.auto_join {
-        let pace = auto_join::Pace::new(config.quorum.fetch_timeout_ms, config.quorum.request_timeout_ms);
+        let pace =
+            auto_join::JoinTiming::new(config.quorum.fetch_timeout_ms, config.quorum.request_timeout_ms);
         auto_join::start(identity, running.handle.clone(), pace).detach();
     }
     Ok((running, sender))
@@ -117,11 +119,11 @@ fn codec() -> Codec<Controller> {
     Codec {
         encode: records::encode,
         decode: records::decode,
-        stamp: Fact::batch,
+        stamp: MetadataEntry::batch,
         snapshot: State::snapshot,
         forced_snapshots: State::forced_snapshots,
         empty: State::emptied,
-        place: State::place,
+        set_position: State::set_snapshot_position,
     }
 }
 

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use ottla_bucket::Bucket;
 use ottla_client::Client;
 use ottla_config::BrokerConfig;
-use ottla_tiered_core::owner::Identity;
+use ottla_tiered_core::owner::ClusterIdentity;
 use ottla_tiered_manager::owner::read_claims;
 use ottla_tools::print;
 use ottla_types::REMOTE_METADATA_TOPIC;
@@ -67,11 +67,11 @@ async fn require_owner(bucket: &Bucket, client: &Client) -> Result<(), String> {
 }
 
 /// Asks the cluster for the identity with which it claims a bucket.
-async fn identity(client: &Client) -> Result<Identity, String> {
-    let cluster = client.cluster_at_once().await.map_err(|error| error.to_string())?;
+async fn identity(client: &Client) -> Result<ClusterIdentity, String> {
+    let cluster = client.cluster_without_retries().await.map_err(|error| error.to_string())?;
     let topics = client.topics().await.map_err(|error| error.to_string())?;
     let catalog = topics.iter().find(|topic| topic.name == REMOTE_METADATA_TOPIC).ok_or_else(|| {
         format!("the cluster shows no {REMOTE_METADATA_TOPIC}. Allow Describe on it, or create a tiered topic first")
     })?;
-    Ok(Identity { cluster_id: cluster.id, incarnation: catalog.id })
+    Ok(ClusterIdentity { cluster_id: cluster.id, incarnation: catalog.id })
 }

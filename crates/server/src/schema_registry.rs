@@ -5,15 +5,15 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use futures::future::BoxFuture;
 use ottla_backup::IdCeilings;
-use ottla_config::{BrokerConfig, Creator, SchemaRegistryConfig, SchemaValidation};
+use ottla_config::{BrokerConfig, SchemaRegistryConfig, SchemaValidation, StateCreator};
 use ottla_membership::controller::ActiveController;
 use ottla_records::validate::Inspector;
-use ottla_replica_manager::{Appended, ProduceRefusal, Replica};
+use ottla_replica_manager::{AppendResult, ProduceRefusal, Replica};
 use ottla_router::{OttlaSchemas, SchemaChecks};
-use ottla_schemas_manager::{RegistryParts, SchemaRegistry, StoreCeilings, Validator};
+use ottla_schemas_manager::{RegistryDependencies, SchemaRegistry, StoreCeilings, Validator};
 use tokio::net::TcpListener;
 
-use crate::{broker_role::BrokerParts, node::NodeParts, open_files};
+use crate::{broker_role::LoadedBroker, node::NodeContext, open_files};
 
 /// Upper bound on the registry's connections, whatever the budget. At the limit, each new connection closes
 /// an existing one.
@@ -41,8 +41,8 @@ pub(crate) async fn bind(config: &BrokerConfig) -> Result<Option<TcpListener>> {
 
 /// Starts the registry and exports its metrics. Without a listener, it only validates produced batches.
 pub(crate) fn start(
-    node: &NodeParts,
-    broker: &BrokerParts,
+    node: &NodeContext,
+    broker: &LoadedBroker,
     controller: &ActiveController,
     ceilings: Option<Arc<IdCeilings>>,
     listener: Option<TcpListener>,
@@ -53,7 +53,7 @@ pub(crate) fn start(
         groups: broker.coordinators.all.groups.clone(),
         listener: config.listeners.to_brokers.as_str().into(),
     };
-    let parts = RegistryParts {
+    let parts = RegistryDependencies {
         cluster_id: node.cluster_id.clone(),
         version: node.build.version.clone(),
         replicas: broker.replicas.clone(),
@@ -63,7 +63,10 @@ pub(crate) fn start(
         ask_here: Box::new(move |request| here.clone().answer(request)),
         store_ceilings: ceilings
             .map(|it| -> StoreCeilings { Box::new(move |notes| it.clone().store_for(notes)) }),
-        gate: node.gate(ottla_schemas_manager::site(config), ottla_http::remembering(node.password_check())),
+        gate: node.gate(
+            ottla_schemas_manager::site(config),
+            ottla_http::with_password_cache(node.password_check()),
+        ),
         authorizer: node.applier.authorizer.clone(),
         tls: config
             .schema_registry
@@ -75,9 +78,9 @@ pub(crate) fn start(
     };
     let registry = SchemaRegistry::start(parts, listener);
     if config.schema_registry.is_on() {
-        node.exporter.show(registry.metrics());
+        node.exporter.register_source(registry.metrics());
     }
-    node.exporter.show(registry.validator());
+    node.exporter.register_source(registry.validator());
     registry
 }
 
@@ -92,13 +95,13 @@ struct Checks(Arc<Validator>);
 impl SchemaChecks for Checks {
     fn check(
         &self,
-        client: &Creator<'_>,
+        client: &StateCreator<'_>,
         replica: &Replica,
         rules: &SchemaValidation,
         batch_bytes: usize,
         waited: Option<&Result<(), String>>,
-        append: &dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal>,
-    ) -> Result<Appended, ProduceRefusal> {
+        append: &dyn Fn(&mut dyn Inspector) -> Result<AppendResult, ProduceRefusal>,
+    ) -> Result<AppendResult, ProduceRefusal> {
         self.0.check(client, replica, rules, batch_bytes, waited, append)
     }
 

@@ -4,12 +4,12 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_config::{
-    BrokerConfig, ConsoleConfig, Layers, SaslLogin, SchemaRegistryConfig, SecurityProtocol, TlsConfig,
+    BrokerConfig, ConsoleConfig, Layers, SaslCredentials, SchemaRegistryConfig, SecurityProtocol, TlsConfig,
 };
 use ottla_metrics::Metrics;
 use ottla_net::{
     Tls, TlsError,
-    peer::{Login, PeerSecurity},
+    peer::{PeerSecurity, SaslAuthenticator},
 };
 use ottla_router::SigningKeys;
 use ottla_sasl_providers::SystemCredentials;
@@ -34,28 +34,28 @@ pub(crate) struct Security {
     pub(crate) controllers: Arc<PeerSecurity>,
     /// Keys that sign the OAuth tokens of clients.
     pub(crate) keys: Arc<SigningKeys>,
-    listeners: Arc<Listeners>,
+    listeners: Arc<TlsListeners>,
 }
 
 /// The listeners with TLS.
 #[derive(Default)]
-struct Listeners {
-    current: Mutex<Vec<Arc<Secure>>>,
+struct TlsListeners {
+    current: Mutex<Vec<Arc<TlsListener>>>,
     /// Held during an update, which reads files.
     updating: Mutex<()>,
 }
 
 /// A listener with TLS.
-struct Secure {
+struct TlsListener {
     name: String,
     protocol: SecurityProtocol,
     tls: Arc<Tls>,
     /// Why the newest settings were rejected. Kept so that the same problem is logged only once.
-    refused: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 /// A listener that needs TLS settings.
-struct Wanted<'a> {
+struct TlsListenerSpec<'a> {
     name: &'a str,
     protocol: SecurityProtocol,
     /// True if this process has the listener. Otherwise it only connects to the listener on other nodes.
@@ -66,21 +66,21 @@ struct Wanted<'a> {
 }
 
 /// Returns the listeners that use TLS: those of this process, and those of other nodes that it connects to.
-fn wanted(config: &BrokerConfig) -> Vec<Wanted<'_>> {
+fn tls_listener_specs(config: &BrokerConfig) -> Vec<TlsListenerSpec<'_>> {
     let configured = &config.listeners;
     let own = configured.listeners.iter().map(|listener| &listener.endpoint.name);
     let others = configured.inter_broker.iter().chain(configured.controllers.first());
     let for_console =
         (!config.is_broker && config.console.is_on).then_some((&configured.to_brokers, false, true));
     let needed = own.map(|name| (name, true, false)).chain(others.map(|name| (name, false, false)));
-    let mut wanted: Vec<Wanted<'_>> = Vec::new();
+    let mut wanted: Vec<TlsListenerSpec<'_>> = Vec::new();
     for (name, accepts, is_optional) in needed.chain(for_console) {
         // As in Kafka, a listener without a mapping can have the name of its protocol.
         let protocol = configured.protocol(name).or_else(|| SecurityProtocol::parse(name));
         if let Some(protocol @ (SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)) = protocol
             && wanted.iter().all(|known| known.name != name)
         {
-            wanted.push(Wanted { name, protocol, accepts, is_optional });
+            wanted.push(TlsListenerSpec { name, protocol, accepts, is_optional });
         }
     }
     let sites = [
@@ -89,7 +89,7 @@ fn wanted(config: &BrokerConfig) -> Vec<Wanted<'_>> {
     ];
     for (name, is_on, site) in sites {
         if is_on && site.has_tls && wanted.iter().all(|known| known.name != name) {
-            wanted.push(Wanted {
+            wanted.push(TlsListenerSpec {
                 name,
                 protocol: site.tls_protocol(config),
                 accepts: true,
@@ -119,16 +119,16 @@ impl Security {
                 || (name == SchemaRegistryConfig::LISTENER && config.schema_registry.has_tls)
                 || fixed.listeners.listeners.iter().any(|known| known.endpoint.name == *name)
         };
-        let mut listeners: Vec<Arc<Secure>> = Vec::new();
-        let mut login = config.sasl.to_brokers.clone();
-        for wanted in wanted(config) {
+        let mut listeners: Vec<Arc<TlsListener>> = Vec::new();
+        let mut auth = config.sasl.to_brokers.clone();
+        for wanted in tls_listener_specs(config) {
             let name = wanted.name;
-            match Secure::start(&wanted, &config.layers, &fixed.layers) {
+            match TlsListener::start(&wanted, &config.layers, &fixed.layers) {
                 Ok(secure) => listeners.push(Arc::new(secure)),
                 Err(problem) if wanted.is_optional => {
                     warn!("The console of this controller cannot reach brokers: {problem}");
                     // Drop the credentials, because the password must not be sent without TLS.
-                    login = None;
+                    auth = None;
                 }
                 Err(problem) if wanted.accepts && !is_fixed(name) => {
                     error!(
@@ -138,17 +138,17 @@ impl Security {
                 Err(problem) => return Err(problem),
             }
         }
-        let peers = |name: Option<&String>, login: &Option<Arc<SaslLogin>>| {
+        let peers = |name: Option<&String>, auth: &Option<Arc<SaslCredentials>>| {
             let credentials = SystemCredentials::new(clock.clone());
-            let login = login.as_ref().map(|login| Login::new(login.clone(), credentials, random()));
+            let auth = auth.as_ref().map(|auth| SaslAuthenticator::new(auth.clone(), credentials, random()));
             let secure = listeners.iter().find(|known| Some(&known.name) == name);
-            Arc::new(PeerSecurity::new(secure.map(|secure| secure.tls.clone()), login))
+            Arc::new(PeerSecurity::new(secure.map(|secure| secure.tls.clone()), auth))
         };
         Ok(Self {
-            brokers: peers(Some(&config.listeners.to_brokers), &login),
+            brokers: peers(Some(&config.listeners.to_brokers), &auth),
             controllers: peers(config.listeners.controllers.first(), &config.sasl.to_controllers),
             keys: Arc::default(),
-            listeners: Arc::new(Listeners { current: Mutex::new(listeners), updating: Mutex::default() }),
+            listeners: Arc::new(TlsListeners { current: Mutex::new(listeners), updating: Mutex::default() }),
         })
     }
 
@@ -164,11 +164,11 @@ impl Security {
     /// The reason why a listener cannot use them.
     pub(crate) fn check(&self, config: &BrokerConfig) -> Result<(), TlsError> {
         let known = self.listeners.current.lock().clone();
-        for wanted in wanted(config).into_iter().filter(|wanted| !wanted.is_optional) {
+        for wanted in tls_listener_specs(config).into_iter().filter(|wanted| !wanted.is_optional) {
             let is_between_brokers = config.listeners.inter_broker.as_deref() == Some(wanted.name);
             match known.iter().find(|known| known.name == *wanted.name) {
                 Some(known) => known.tls.validate(known.settings(&config.layers), is_between_brokers)?,
-                None => drop(Secure::new(&wanted, &config.layers)?),
+                None => drop(TlsListener::new(&wanted, &config.layers)?),
             }
         }
         Ok(())
@@ -191,13 +191,13 @@ impl Security {
 
     /// Reloads changed settings and files. Returns once new connections use them.
     pub(crate) async fn update(&self, config: Arc<BrokerConfig>) {
-        let logins =
+        let peer_credentials =
             [(&self.brokers, &config.sasl.to_brokers), (&self.controllers, &config.sasl.to_controllers)];
-        for (peers, login) in logins {
-            login.iter().for_each(|login| peers.log_in_with(login));
+        for (peers, auth) in peer_credentials {
+            auth.iter().for_each(|auth| peers.authenticate_with(auth));
         }
         let listeners = self.listeners.clone();
-        if wanted(&config).is_empty() && listeners.current.lock().is_empty() {
+        if tls_listener_specs(&config).is_empty() && listeners.current.lock().is_empty() {
             return;
         }
         // This fails only if the node is stopping.
@@ -205,11 +205,11 @@ impl Security {
     }
 }
 
-impl Listeners {
+impl TlsListeners {
     /// Puts the state of the revocation lists into the metrics.
     fn measure(&self, metrics: &Metrics) {
         let all = self.current.lock();
-        let expiry = all.iter().filter_map(|secure| secure.tls.lists_expire()).min();
+        let expiry = all.iter().filter_map(|secure| secure.tls.revocation_lists_expiry()).min();
         let unusable = all.iter().filter(|secure| secure.tls.has_unusable_lists()).count();
         metrics.revocation_lists.expiry.set(expiry.map_or(0, u64::cast_signed));
         metrics.revocation_lists.unusable.set(unusable as i64);
@@ -220,7 +220,7 @@ impl Listeners {
         let _updating = self.updating.lock();
         let known = self.current.lock().clone();
         let mut next = Vec::new();
-        for wanted in wanted(config) {
+        for wanted in tls_listener_specs(config) {
             if let Some(known) = known.iter().find(|known| known.name == *wanted.name) {
                 known.update(&config.layers);
                 next.push(known.clone());
@@ -229,7 +229,7 @@ impl Listeners {
             if wanted.is_optional {
                 continue;
             }
-            match Secure::new(&wanted, &config.layers) {
+            match TlsListener::new(&wanted, &config.layers) {
                 Ok(secure) => next.push(Arc::new(secure)),
                 Err(problem) => error!("Listener {} cannot be opened: {problem}", wanted.name),
             }
@@ -238,19 +238,24 @@ impl Listeners {
     }
 }
 
-impl Secure {
-    fn new(wanted: &Wanted<'_>, layers: &Layers) -> Result<Self, TlsError> {
+impl TlsListener {
+    fn new(wanted: &TlsListenerSpec<'_>, layers: &Layers) -> Result<Self, TlsError> {
         Self::with(wanted, layers.tls_config(wanted.name, wanted.protocol))
     }
 
-    fn with(wanted: &Wanted<'_>, settings: TlsConfig) -> Result<Self, TlsError> {
+    fn with(wanted: &TlsListenerSpec<'_>, settings: TlsConfig) -> Result<Self, TlsError> {
         let tls = Tls::new(wanted.name, settings, wanted.accepts)?;
-        Ok(Self { name: wanted.name.to_owned(), protocol: wanted.protocol, tls, refused: Mutex::default() })
+        Ok(Self {
+            name: wanted.name.to_owned(),
+            protocol: wanted.protocol,
+            tls,
+            last_error: Mutex::default(),
+        })
     }
 
     /// Reads the settings at startup. If a dynamically configured key store is unusable, falls back to the
     /// static one.
-    fn start(wanted: &Wanted<'_>, layers: &Layers, fixed: &Layers) -> Result<Self, TlsError> {
+    fn start(wanted: &TlsListenerSpec<'_>, layers: &Layers, fixed: &Layers) -> Result<Self, TlsError> {
         let refused = match Self::new(wanted, layers) {
             Ok(secure) => return Ok(secure),
             Err(refused) => refused,
@@ -266,7 +271,7 @@ impl Secure {
         error!(
             "The dynamic TLS settings are unusable, so the key store of the configuration file is in use: {refused}"
         );
-        *secure.refused.lock() = Some(refused.to_string());
+        *secure.last_error.lock() = Some(refused.to_string());
         Ok(secure)
     }
 
@@ -276,7 +281,7 @@ impl Secure {
 
     /// Reads changed settings and files. If they are unusable, logs the reason once.
     fn update(&self, layers: &Layers) {
-        let mut refused = self.refused.lock();
+        let mut refused = self.last_error.lock();
         let problem = match self.tls.update(self.settings(layers)) {
             Ok(true) => {
                 info!("Listener {} uses its new TLS settings for new connections", self.name);

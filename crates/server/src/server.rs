@@ -9,20 +9,20 @@ use std::{pin::Pin, sync::Arc};
 
 use anyhow::{Context, Result};
 use ottla_clock::NodeClock;
-use ottla_config::{BrokerConfig, Loaded};
-use ottla_console::ConsoleParts;
+use ottla_config::{BrokerConfig, LoadedConfig};
+use ottla_console::ConsoleDependencies;
 use ottla_exporter::{Exporter, Node, State};
 use ottla_membership::{
     PeerHealth,
     controller::{ActiveController, ControllerAccess, follow_leader},
     controller_registration, endpoints,
-    feed::{self, Feed},
-    network::{NetworkParts, NetworkWatch},
+    metadata_fetcher::{self, MetadataFetcher},
+    network::{NetworkContext, NetworkWatch},
     quorum::Quorum,
 };
 use ottla_metadata::{Endpoint, ImageCell};
 use ottla_metrics::Metrics;
-use ottla_net::{Bound, peer::Network};
+use ottla_net::{BoundListener, peer::Network};
 use ottla_raft::SegmentLog;
 use ottla_report::Build;
 use ottla_service::{Task, abort_on_panic, halt, spawn_job};
@@ -32,14 +32,15 @@ use tracing::{info, warn};
 
 use crate::{
     applier::Applier,
-    broker_role::{BrokerParts, BrokerRole},
+    broker_role::{BrokerRole, LoadedBroker},
     console,
     controller_role::ControllerRole,
-    dynamic_values, health, listeners,
+    dynamic_configs, listeners,
     log_dirs::{self, OpenDirs},
     memory::BudgetMetrics,
+    metadata_failure,
     metadata_view::MetadataView,
-    node::NodeParts,
+    node::NodeContext,
     quorum, schema_registry,
     security::Security,
     settings, signing_keys,
@@ -47,29 +48,29 @@ use crate::{
 
 /// A node that starts, serves, or stops.
 pub struct Server {
-    node: NodeParts,
+    node: NodeContext,
     controller: ActiveController,
-    metadata: Metadata,
+    metadata: MetadataSource,
     broker: Option<BrokerRole>,
     /// `None` if the console is off.
-    console: Option<ConsoleParts>,
+    console: Option<ConsoleDependencies>,
     /// `None` if the schema registry is off.
     registry_port: Option<TcpListener>,
-    clock_rounds: Task,
+    network_watch_task: Task,
     /// Kept open and locked until shutdown is complete.
     dirs: OpenDirs,
 }
 
 /// Source of the metadata.
-enum Metadata {
+enum MetadataSource {
     /// This node is a controller.
     Quorum(Box<ControllerRole>),
     /// This node follows the controllers.
-    Feed(Feed),
+    MetadataFetcher(MetadataFetcher),
 }
 
 /// A future that completes when the process is asked to shut down.
-pub(crate) type Stop<'a> = Pin<&'a mut dyn Future<Output = ()>>;
+pub(crate) type ShutdownSignal<'a> = Pin<&'a mut dyn Future<Output = ()>>;
 
 impl Server {
     /// Starts a node and serves until `stop` completes. After this call, any panic aborts the process.
@@ -80,10 +81,10 @@ impl Server {
     /// # Errors
     /// The reason why the node cannot start, or why a log could not be closed cleanly.
     pub fn run<'a>(
-        loaded: &'a Loaded,
+        loaded: &'a LoadedConfig,
         build: Build,
         clock: Arc<dyn Clock>,
-        mut stop: Stop<'a>,
+        mut stop: ShutdownSignal<'a>,
     ) -> Pin<Box<dyn Future<Output = Result<()>> + 'a>> {
         abort_on_panic();
         Box::pin(async move {
@@ -102,10 +103,10 @@ impl Server {
     /// The reason why the node cannot start, worded for the operator. Examples are an unformatted directory,
     /// a port that is in use, corrupt files, and a cluster that rejects this node.
     async fn start(
-        loaded: &Loaded,
+        loaded: &LoadedConfig,
         build: Build,
         machine: Arc<dyn Clock>,
-        stop: Stop<'_>,
+        stop: ShutdownSignal<'_>,
     ) -> Result<Option<Self>> {
         let node_clock = Arc::new(NodeClock::new(machine));
         let clock: Arc<dyn Clock> = node_clock.clone();
@@ -113,13 +114,14 @@ impl Server {
         let metrics = Arc::new(Metrics::default());
         let dirs = log_dirs::open(&loaded.broker, &clock, &metrics)?;
         let metadata_log = quorum::open_log(&loaded.broker, &dirs)?;
-        let config = Arc::new(dynamic_values::apply(&loaded.broker, &metadata_log));
+        let config = Arc::new(dynamic_configs::apply(&loaded.broker, &metadata_log));
         let listeners = async {
             let security = Security::new(&config, &loaded.broker, &clock)?;
             let bound = listeners::bind(&config, &loaded.broker, &security).await?;
             anyhow::Ok((security, bound, schema_registry::bind(&config).await?))
         };
-        let (security, bound, registry_port) = listeners.await.inspect_err(|_| dirs.give_back())?;
+        let (security, bound, registry_port) =
+            listeners.await.inspect_err(|_| dirs.restore_clean_markers())?;
         let exporter = Exporter::new(Node {
             id: config.node_id,
             build: build.clone(),
@@ -132,19 +134,19 @@ impl Server {
         info!("This is node {} of cluster {cluster_id}", config.node_id);
         info!("The memory budget is {}", config.memory);
         let network = Arc::new(Network::new(cluster_id.clone(), image.clone()));
-        exporter.show(network.clone());
+        exporter.register_source(network.clone());
         let peers = settings::peers(&config, &security.brokers, &network);
         let parts = match config.is_broker {
-            true => Some(BrokerParts::load(&config, &dirs, &clock, &metrics, peers)?),
+            true => Some(LoadedBroker::load(&config, &dirs, &clock, &metrics, peers)?),
             false => None,
         };
         let followers = parts.as_ref().map(|parts| (parts.replicas.clone(), parts.coordinators.clone()));
         let applier = Applier::new(followers, image.clone(), config.clone(), clock.clone(), metrics);
-        exporter.show(Arc::new(BudgetMetrics::new(applier.config(), exporter.metrics().clone())));
+        exporter.register_source(Arc::new(BudgetMetrics::new(applier.config(), exporter.metrics().clone())));
         security.follow(applier.config(), exporter.metrics().clone());
         signing_keys::follow(applier.config(), security.keys.clone()).await;
         let endpoints = endpoints::of_controller(&loaded.broker, &endpoints::ports(&bound.controller));
-        let network_watch = NetworkWatch::new(NetworkParts {
+        let network_watch = NetworkWatch::new(NetworkContext {
             build: build.clone(),
             config: config.clone(),
             image: applier.newest.clone(),
@@ -153,7 +155,7 @@ impl Server {
             controllers: settings::peers(&config, &security.controllers, &network),
         });
         let settings = loaded.settings.clone();
-        let node = NodeParts {
+        let node = NodeContext {
             health: Arc::new(PeerHealth::new(image.clone())),
             build,
             config,
@@ -169,20 +171,28 @@ impl Server {
         };
         let (metadata, access) = start_metadata(&node, loaded, &dirs, bound.controller, metadata_log).await?;
         let controller = ActiveController::new(access);
-        if matches!(metadata, Metadata::Quorum(_)) {
+        if matches!(metadata, MetadataSource::Quorum(_)) {
             spawn_job(register_controller(node.clone(), controller.clone(), endpoints));
         }
         let console = console::parts(&node, &bound.broker);
         let clock_rounds = node.network_watch.clone().start(controller.clone(), node.exporter.add_source());
-        let mut server =
-            Self { node, controller, metadata, broker: None, console, registry_port, clock_rounds, dirs };
+        let mut server = Self {
+            node,
+            controller,
+            metadata,
+            broker: None,
+            console,
+            registry_port,
+            network_watch_task: clock_rounds,
+            dirs,
+        };
         if let Some(parts) = parts {
             let joining =
                 BrokerRole::join(parts, &server.node, &server.dirs, bound.broker, &server.controller);
-            let fault = server.metadata.fault();
+            let error = server.metadata.error();
             let joined = tokio::select! {
                 joined = joining => joined.map(Some),
-                fault = fault => Err(anyhow::anyhow!("Encountered fatal fault: {fault}")),
+                error = error => Err(anyhow::anyhow!("Encountered fatal fault: {error}")),
                 () = stop => Ok(None),
             };
             match joined {
@@ -207,8 +217,17 @@ impl Server {
     ///
     /// # Errors
     /// A log could not be closed cleanly. The next startup recovers it.
-    async fn serve(self, stop: Stop<'_>) -> Result<()> {
-        let Self { node, controller, metadata, broker, console, registry_port, clock_rounds, dirs } = self;
+    async fn serve(self, stop: ShutdownSignal<'_>) -> Result<()> {
+        let Self {
+            node,
+            controller,
+            metadata,
+            broker,
+            console,
+            registry_port,
+            network_watch_task: clock_rounds,
+            dirs,
+        } = self;
         let id = node.config.node_id;
         let serving = match broker {
             Some(broker) => Some(broker.serve(&node, &controller, registry_port).await),
@@ -217,7 +236,7 @@ impl Server {
         let console = match console {
             Some(parts) => {
                 let registry = serving.as_ref().and_then(|serving| serving.registry.local());
-                console::start(ConsoleParts { registry, ..parts }, &node.exporter).await
+                console::start(ConsoleDependencies { registry, ..parts }, &node.exporter).await
             }
             None => None,
         };
@@ -230,7 +249,7 @@ impl Server {
         tokio::select! {
             biased;
             () = stop => {}
-            fault = metadata.fault() => halt(&format!("Encountered fatal fault: {fault}")),
+            error = metadata.error() => halt(&format!("Encountered fatal fault: {error}")),
         }
         node.exporter.set_state(State::Stopping);
         drop(console);
@@ -264,8 +283,8 @@ async fn start_exporter(config: &BrokerConfig, exporter: &Arc<Exporter>) {
 
 /// Registers this controller. Its metadata is up to date afterwards, so this is when a controller-only node
 /// checks its dynamic configs. A broker checks them when it joins.
-async fn register_controller(node: NodeParts, controller: ActiveController, endpoints: Vec<Endpoint>) {
-    let NodeParts { config, image, applier, .. } = node;
+async fn register_controller(node: NodeContext, controller: ActiveController, endpoints: Vec<Endpoint>) {
+    let NodeContext { config, image, applier, .. } = node;
     controller_registration::register(
         config.node_id,
         applier.incarnation,
@@ -275,40 +294,44 @@ async fn register_controller(node: NodeParts, controller: ActiveController, endp
     )
     .await;
     if !config.is_broker
-        && let Err(why) = dynamic_values::check(&config, &image.get())
+        && let Err(why) = dynamic_configs::check(&config, &image.get())
     {
         halt(&why);
     }
 }
 
-impl Metadata {
+impl MetadataSource {
     /// Waits until this node can no longer follow the metadata. Returns the reason.
-    async fn fault(&self) -> String {
+    async fn error(&self) -> String {
         match self {
-            Self::Quorum(role) => health::quorum_fault(role.quorum.handle.status()).await,
-            Self::Feed(feed) => health::feed_fault(feed.fault()).await,
+            Self::Quorum(role) => metadata_failure::quorum_error(role.quorum.handle.status()).await,
+            Self::MetadataFetcher(metadata_fetcher) => {
+                metadata_failure::metadata_fetcher_failure(metadata_fetcher.error()).await
+            }
         }
     }
 
     async fn stop(self) -> Result<()> {
         match self {
             Self::Quorum(role) => role.close().await,
-            Self::Feed(feed) => tokio::task::spawn_blocking(move || feed.stop())
-                .await
-                .context("Stopping the metadata fetcher"),
+            Self::MetadataFetcher(metadata_fetcher) => {
+                tokio::task::spawn_blocking(move || metadata_fetcher.stop())
+                    .await
+                    .context("Stopping the metadata fetcher")
+            }
         }
     }
 }
 
 /// Starts the quorum member or the metadata fetcher. `bound` are the controller listeners.
 async fn start_metadata(
-    node: &NodeParts,
-    loaded: &Loaded,
+    node: &NodeContext,
+    loaded: &LoadedConfig,
     dirs: &OpenDirs,
-    bound: Vec<Bound>,
+    bound: Vec<BoundListener>,
     log: SegmentLog,
-) -> Result<(Metadata, ControllerAccess)> {
-    let NodeParts { config, cluster_id, image, exporter, .. } = node;
+) -> Result<(MetadataSource, ControllerAccess)> {
+    let NodeContext { config, cluster_id, image, exporter, .. } = node;
     let applier = node.applier.clone();
     let access = |quorum, leader, kraft_version| ControllerAccess {
         node_id: config.node_id,
@@ -321,7 +344,7 @@ async fn start_metadata(
         metrics: exporter.metrics().clone(),
     };
     if !config.is_controller {
-        let feed = feed::start(
+        let metadata_fetcher = metadata_fetcher::start(
             config,
             dirs.metadata.meta().directory_id.unwrap_or_default(),
             log,
@@ -330,10 +353,10 @@ async fn start_metadata(
             exporter.metrics(),
             node.controller_peers(),
         )?;
-        exporter.show_leader(feed.leader());
-        let version = feed.kraft_version();
-        let access = access(None, feed.leader(), Arc::new(move || *version.borrow()));
-        return Ok((Metadata::Feed(feed), access));
+        exporter.register_quorum_leader(metadata_fetcher.leader());
+        let version = metadata_fetcher.kraft_version();
+        let access = access(None, metadata_fetcher.leader(), Arc::new(move || *version.borrow()));
+        return Ok((MetadataSource::MetadataFetcher(metadata_fetcher), access));
     }
     let view = MetadataView(log.reader());
     let (quorum, sender) = quorum::start(node, &loaded.broker, dirs, log)?;
@@ -342,7 +365,7 @@ async fn start_metadata(
     // not wait for its own registration, because a broker that is denied in the meantime gives up.
     spawn_job(async move {
         if status.wait_for(|status| status.is_active).await.is_ok() {
-            applier.caught_up();
+            applier.mark_caught_up();
         }
     });
     let leader = follow_leader(config.clone(), &quorum.handle, node.applier.newest.clone());
@@ -350,5 +373,5 @@ async fn start_metadata(
     let status = handle.status();
     let access = access(Some(handle), leader, Arc::new(move || status.borrow().kraft_version));
     let role = ControllerRole::start(node, quorum, sender, bound, view).await;
-    Ok((Metadata::Quorum(Box::new(role)), access))
+    Ok((MetadataSource::Quorum(Box::new(role)), access))
 }

@@ -155,7 +155,7 @@ mod tests {
         messages::HeartbeatRequest,
         persisted::metadata::{ClientQuotaRecord, client_quota_record::EntityData},
     };
-    use ottla_config::{Bounded, Inputs, Overrides, load};
+    use ottla_config::{BoundedDefault, ConfigSources, Overrides, load};
     use ottla_net::peer::Peer;
     use ottla_security_core::quotas::QuotaType;
     use ottla_types::Millis;
@@ -165,7 +165,7 @@ mod tests {
 
     fn config(values: &[&str]) -> BrokerConfig {
         let overrides: Vec<String> = values.iter().map(|value| (*value).to_owned()).collect();
-        load(&Inputs { overrides: &overrides, ..Inputs::default() }).expect("valid").broker
+        load(&ConfigSources { overrides: &overrides, ..ConfigSources::default() }).expect("valid").broker
     }
 
     /// Sends three requests to a node that never responds. Returns how many seconds each took on the paused
@@ -176,7 +176,7 @@ mod tests {
         let mut waits = Vec::new();
         for _ in 0..3 {
             let began = Instant::now();
-            assert!(peer.ask(0..=4, |_| HeartbeatRequest::default()).await.is_err());
+            assert!(peer.request(0..=4, |_| HeartbeatRequest::default()).await.is_err());
             waits.push(began.elapsed().as_secs());
         }
         waits
@@ -234,11 +234,11 @@ mod tests {
             migration_policy: MigrationPolicy { upgrade: true, downgrade: false },
             regex_refresh_interval_ms: 20_000,
         };
-        let session_timeout_ms = Bounded { value: 45_000, min: 6_000, max: 60_000 };
+        let session_timeout_ms = BoundedDefault { value: 45_000, min: 6_000, max: 60_000 };
         let streams = StreamsConfig {
             modern: ModernConfig { session_timeout_ms, offloads_assignor: false, ..ModernConfig::default() },
             initial_rebalance_delay_ms: 8,
-            standby_replicas: Bounded { value: 3, min: 0, max: 4 },
+            standby_replicas: BoundedDefault { value: 3, min: 0, max: 4 },
             rack_aware_tags: vec!["zone".into()],
             acceptable_recovery_lag: 9,
             keeps_descriptions: true,
@@ -265,7 +265,7 @@ mod tests {
     fn uses_the_limit_when_a_stored_value_exceeds_it() {
         let stored = Overrides::from([("group.streams.assignment.interval.ms".into(), "9000".into())]);
         let limited = config(&["group.streams.max.assignment.interval.ms=2000"]);
-        let found = groups(&limited.start_with(&stored, &Overrides::new()));
+        let found = groups(&limited.with_dynamic_configs(&stored, &Overrides::new()));
         assert_eq!(found.streams.modern.assignment_interval_ms.value, 2_000);
     }
 
@@ -281,7 +281,7 @@ mod tests {
         let client = quotas.client("ann", "app", Millis(0));
         let usage = client.of(QuotaType::Produce).expect("has a quota");
         usage.throttled(Millis(0), 7);
-        assert_eq!(usage.throttle_time(Millis(390_000)), 7.0);
-        assert!(usage.throttle_time(Millis(510_000)).is_nan());
+        assert_eq!(usage.average_throttle_ms(Millis(390_000)), 7.0);
+        assert!(usage.average_throttle_ms(Millis(510_000)).is_nan());
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_config::{BrokerConfig, KeySource, Location};
+use ottla_config::{BrokerConfig, JwksSource, Location};
 use ottla_router::SigningKeys;
 use ottla_sasl_providers::signing_keys;
 use ottla_security_core::sasl::KeySets;
@@ -22,8 +22,8 @@ const FILE_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A JWKS document and its reload schedule.
-struct Document {
-    source: KeySource,
+struct JwksDocument {
+    source: JwksSource,
     /// Time of the last attempt to read it.
     read: Instant,
     /// Time of the next attempt.
@@ -33,8 +33,8 @@ struct Document {
     problem: Option<String>,
 }
 
-impl Document {
-    fn new(source: &KeySource) -> Self {
+impl JwksDocument {
+    fn new(source: &JwksSource) -> Self {
         let now = Instant::now();
         Self { source: source.clone(), read: now, due: now, failures: 0, problem: None }
     }
@@ -88,7 +88,7 @@ pub(crate) async fn follow(mut configs: watch::Receiver<Arc<BrokerConfig>>, keys
                     Ok(()) => update(&mut documents, &configs.borrow_and_update()),
                     Err(_) => return,
                 },
-                () = keys.wanted() => documents.iter_mut().for_each(|document| {
+                () = keys.refresh_requested() => documents.iter_mut().for_each(|document| {
                     document.due = document.due.min(document.read + MIN_INTERVAL);
                 }),
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
@@ -100,10 +100,10 @@ pub(crate) async fn follow(mut configs: watch::Receiver<Arc<BrokerConfig>>, keys
 }
 
 /// Adds and removes documents to match the configuration.
-fn update(documents: &mut Vec<Document>, config: &BrokerConfig) {
+fn update(documents: &mut Vec<JwksDocument>, config: &BrokerConfig) {
     let rules = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
     let sources = rules.filter_map(|rules| rules.bearer.as_ref()?.keys.as_ref());
-    let mut wanted: Vec<&KeySource> = Vec::new();
+    let mut wanted: Vec<&JwksSource> = Vec::new();
     // Listeners with the same URL have the same keys.
     for source in sources {
         if wanted.iter().all(|known| known.url != source.url) {
@@ -113,13 +113,13 @@ fn update(documents: &mut Vec<Document>, config: &BrokerConfig) {
     documents.retain(|document| wanted.contains(&&document.source));
     for source in wanted {
         if documents.iter().all(|document| document.source != *source) {
-            documents.push(Document::new(source));
+            documents.push(JwksDocument::new(source));
         }
     }
 }
 
 /// Loads the documents that are due.
-async fn load(documents: &mut [Document], keys: &SigningKeys) {
+async fn load(documents: &mut [JwksDocument], keys: &SigningKeys) {
     let mut sets = KeySets::clone(&keys.load());
     sets.retain(|url, _| documents.iter().any(|document| document.source.url == *url));
     for document in documents.iter_mut().filter(|document| document.due <= Instant::now()) {
@@ -132,22 +132,23 @@ async fn load(documents: &mut [Document], keys: &SigningKeys) {
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::{BearerRules, SaslConfig, SaslListener, SaslMechanism, SaslRules};
+    use ottla_config::{SaslConfig, SaslListener, SaslMechanism, SaslMechanismConfig, TokenValidationConfig};
 
     use super::*;
 
     fn config(url: &str) -> BrokerConfig {
-        let source = KeySource {
+        let source = JwksSource {
             url: format!("file://{url}"),
             location: Location::File(url.into()),
             tls: Default::default(),
             refresh_ms: 3_600_000,
             backoff: ottla_types::Backoff::from_millis(100, 10_000),
         };
-        let bearer = Some(Arc::new(BearerRules { keys: Some(source), ..BearerRules::default() }));
+        let bearer =
+            Some(Arc::new(TokenValidationConfig { keys: Some(source), ..TokenValidationConfig::default() }));
         let mechanism = SaslMechanism::OauthBearer;
         let users = Default::default();
-        let rules = SaslRules { mechanism, users, max_reauth_ms: 0, bearer, kerberos: None };
+        let rules = SaslMechanismConfig { mechanism, users, max_reauth_ms: 0, bearer, kerberos: None };
         let listener = Arc::new(SaslListener { mechanisms: vec![rules], max_receive_bytes: 1 });
         let listeners = [("A".to_owned(), listener.clone()), ("B".to_owned(), listener)].into();
         BrokerConfig { sasl: SaslConfig { listeners, ..SaslConfig::default() }, ..BrokerConfig::default() }

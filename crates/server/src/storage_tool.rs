@@ -5,7 +5,7 @@ pub mod check;
 mod format;
 mod identity;
 mod info;
-pub(crate) mod joining;
+pub(crate) mod join_check;
 pub mod restore;
 pub mod salvage;
 pub(crate) mod scram;
@@ -24,11 +24,11 @@ use uuid::Uuid;
 use crate::cli::{StorageCommand, load_config};
 
 pub(crate) use identity::identity_problems;
-pub use identity::{Identity, ensure_formatted};
+pub use identity::{NodeIdentity, ensure_formatted};
 
 /// Output and exit code of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outcome {
+pub struct CommandOutput {
     /// Text for standard output.
     pub out: String,
     /// Text for standard error.
@@ -37,7 +37,7 @@ pub struct Outcome {
     pub code: u8,
 }
 
-impl Outcome {
+impl CommandOutput {
     fn failed(message: impl AsRef<str>) -> Self {
         Self { out: String::new(), err: format!("{}\n", message.as_ref()), code: 1 }
     }
@@ -50,19 +50,23 @@ impl Outcome {
 }
 
 /// Runs a command of the storage tool.
-pub fn run(command: &StorageCommand, environment: &[(String, String)], rng: &mut dyn RngCore) -> Outcome {
+pub fn run(
+    command: &StorageCommand,
+    environment: &[(String, String)],
+    rng: &mut dyn RngCore,
+) -> CommandOutput {
     let load = |config: &Path| load_config(Some(config), environment, &[]).map(|loaded| loaded.broker);
     match command {
         StorageCommand::RandomUuid => {
-            let mut outcome = Outcome::default();
+            let mut outcome = CommandOutput::default();
             outcome.say(show_id(random_id(rng)));
             outcome
         }
         StorageCommand::Info { config } => {
-            load(config).map_or_else(Outcome::failed, |config| info::run(&config))
+            load(config).map_or_else(CommandOutput::failed, |config| info::run(&config))
         }
         StorageCommand::Format(args) => {
-            load(&args.config).map_or_else(Outcome::failed, |config| format::run(args, &config, rng))
+            load(&args.config).map_or_else(CommandOutput::failed, |config| format::run(args, &config, rng))
         }
     }
 }

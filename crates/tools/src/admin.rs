@@ -1,8 +1,9 @@
 //! Admin client types that several tools share, and helpers that parse and print them as Kafka's tools do.
 
 pub(crate) use ottla_client::{
-    Abort, Committed, Config, ConfigScope, Group, GroupListing, Member, Partition, Progress, Resource,
-    ShareGroup, Spec, StreamsGroup, Topic, TransactionFilter, assigned, by_topic, text, topic_name,
+    AbortTransactionSpec, CommittedOffset, Config, ConfigScope, Group, GroupListing, Member, OffsetSpec,
+    Partition, Resource, ShareGroup, SharePartitionProgress, StreamsGroup, Topic, TransactionFilter,
+    assigned, by_topic, text, topic_name,
 };
 use ottla_codec::messages::describe_configs_response::DescribeConfigsSynonym;
 use regex::Regex;
@@ -46,8 +47,8 @@ pub(crate) fn in_printed_order(configs: Vec<Config>) -> Vec<Config> {
 }
 
 /// Returns a transaction to abort as Kafka's tools print it.
-pub(crate) fn show_abort(abort: &Abort) -> String {
-    let Abort { at, producer_id, producer_epoch, coordinator_epoch } = abort;
+pub(crate) fn show_abort(abort: &AbortTransactionSpec) -> String {
+    let AbortTransactionSpec { at, producer_id, producer_epoch, coordinator_epoch } = abort;
     format!(
         "AbortTransactionSpec(topicPartition={at}, producerId={producer_id}, \
          producerEpoch={producer_epoch}, coordinatorEpoch={coordinator_epoch})"

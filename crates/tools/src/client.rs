@@ -3,7 +3,7 @@
 mod security;
 mod settings;
 
-pub(crate) use ottla_client::{Client, Cluster, Node, To};
+pub(crate) use ottla_client::{Client, Cluster, Destination, Node};
 pub(crate) use settings::{Settings, config};
 
 use crate::exception::{Exception, Result};

@@ -8,8 +8,8 @@ mod can_stop;
 mod findings;
 mod forget;
 mod jobs;
-mod meter;
 mod plan;
+mod progress;
 mod resend;
 mod signals;
 mod status;
@@ -19,9 +19,9 @@ use std::{ffi::OsString, fmt::Display, process::ExitCode};
 use anyhow::{Result, anyhow};
 use clap::{CommandFactory as _, Parser as _};
 use ottla_balancer_core::{Quorum, with_program};
-use ottla_balancer_manager::{CALL_TIMEOUT, Survey};
-use ottla_client::{Client, ClientOptions, Error, Failure as _};
-use ottla_config::Jvm;
+use ottla_balancer_manager::{BalancerSnapshot, CALL_TIMEOUT};
+use ottla_client::{CallError as _, Client, ClientOptions, Error};
+use ottla_config::JvmProperties;
 use ottla_types::{FirstFew, NodeId};
 use serde_json::{Value, json};
 
@@ -43,15 +43,15 @@ const INTERRUPTED: u8 = 130;
 
 /// Runs the command line `ottla cluster ...`. `environment` may have options for Java.
 pub fn run(line: impl Iterator<Item = OsString>, environment: &[(String, String)]) -> ExitCode {
-    JAVA.get_or_init(|| Jvm::read(environment));
+    JAVA.get_or_init(|| JvmProperties::read(environment));
     let args = match Ottla::try_parse_from(line) {
         Ok(Ottla { program: Program::Cluster(args) }) => args,
         Err(usage) if usage.use_stderr() => return print("", &usage.to_string(), 2),
         Err(help) => return print(&help.to_string(), "", 0),
     };
-    let mut output = Output { console: Console::default(), json: args.json, program: args.program() };
+    let mut output = Output { console: Console::default(), json: args.json, command_prefix: args.program() };
     let code = wait(execute(&args, &mut output)).unwrap_or_else(|error| {
-        let text = with_program(format_args!("{error:#}"), &output.program);
+        let text = with_program(format_args!("{error:#}"), &output.command_prefix);
         output.object(|| json!({ "error": text }));
         console::error(&format!("error: {text}\n"));
         FAILED
@@ -92,7 +92,7 @@ fn connect(args: &Args) -> Result<Client> {
 /// # Errors
 /// If the file cannot be read, or has wrong settings.
 pub fn client(servers: &str, file: Option<&str>, environment: &[(String, String)]) -> Result<Client> {
-    JAVA.get_or_init(|| Jvm::read(environment));
+    JAVA.get_or_init(|| JvmProperties::read(environment));
     let unreadable = |error: Exception| match error.class {
         Class::NoSuchFile => anyhow!("the file {error} of --command-config does not exist"),
         _ => anyhow!("cannot read the file of --command-config: {error}"),
@@ -105,22 +105,22 @@ pub fn client(servers: &str, file: Option<&str>, environment: &[(String, String)
 }
 
 /// Takes a snapshot of a cluster that may have no active controller, in which case the quorum is `None`.
-async fn look(client: &Client) -> Result<(Survey, Option<Quorum>)> {
+async fn snapshot_with_quorum(client: &Client) -> Result<(BalancerSnapshot, Option<Quorum>)> {
     // A wrong address fails here immediately, instead of being mistaken for a lost quorum.
-    client.cluster_at_once().await?;
+    client.cluster_without_retries().await?;
     if let Some(quorum) = ottla_balancer_manager::quorum(client).await? {
         // A controller that has just lost its majority still describes the quorum.
-        match Survey::take(client).await.map_err(Error::retriable_if_temporary) {
+        match BalancerSnapshot::take(client).await.map_err(Error::retriable_if_temporary) {
             Err(error) if error.is_retriable() => {}
-            survey => return Ok((survey?, Some(quorum))),
+            snapshot => return Ok((snapshot?, Some(quorum))),
         }
     }
-    Ok((Survey::without_controller(client).await?, None))
+    Ok((BalancerSnapshot::without_controller(client).await?, None))
 }
 
 /// Returns the error for an id that no node has.
-fn unknown(survey: &Survey, id: NodeId) -> anyhow::Error {
-    let known = few(survey.cluster.brokers.iter().map(|broker| broker.id));
+fn unknown_broker_error(snapshot: &BalancerSnapshot, id: NodeId) -> anyhow::Error {
+    let known = few(snapshot.cluster.brokers.iter().map(|broker| broker.id));
     anyhow!("the cluster has no broker {id}. Its brokers are {known}")
 }
 
@@ -146,7 +146,7 @@ struct Output {
     console: Console,
     json: bool,
     /// The prefix of suggested commands, including the user's connection options.
-    program: String,
+    command_prefix: String,
 }
 
 impl Output {
@@ -158,7 +158,7 @@ impl Output {
     }
 
     /// Prints a line without buffering. With `--json`, it goes to standard error.
-    fn say(&mut self, text: impl Display) {
+    fn line_now(&mut self, text: impl Display) {
         if self.json {
             return console::error(&format!("{text}\n"));
         }

@@ -14,7 +14,7 @@ const BUFFER: usize = 64 << 10;
 pub struct Console {
     buffer: Vec<u8>,
     /// First failed write. Later output is dropped.
-    fault: Option<io::Error>,
+    failure: Option<io::Error>,
 }
 
 impl Console {
@@ -43,8 +43,8 @@ impl Console {
     }
 
     fn flush_to(&mut self, out: &mut dyn Write) {
-        if self.fault.is_none() && !self.buffer.is_empty() {
-            self.fault = out.write_all(&self.buffer).and_then(|()| out.flush()).err();
+        if self.failure.is_none() && !self.buffer.is_empty() {
+            self.failure = out.write_all(&self.buffer).and_then(|()| out.flush()).err();
         }
         self.buffer.clear();
     }
@@ -56,17 +56,17 @@ impl Console {
 
     /// False after the reader has closed its end, or after another failed write.
     pub fn is_open(&self) -> bool {
-        self.fault.is_none()
+        self.failure.is_none()
     }
 
     /// Writes the rest of the output. Returns `code`, or 1 if the output could not be written. A closed pipe
     /// is no error, because the reader has read all it needs (`| head -1`).
     pub fn finish(mut self, code: u8) -> ExitCode {
         self.flush();
-        match self.fault.filter(|fault| fault.kind() != io::ErrorKind::BrokenPipe) {
+        match self.failure.filter(|failure| failure.kind() != io::ErrorKind::BrokenPipe) {
             None => ExitCode::from(code),
-            Some(fault) => {
-                error(&format!("cannot write to standard output: {fault}\n"));
+            Some(failure) => {
+                error(&format!("cannot write to standard output: {failure}\n"));
                 ExitCode::FAILURE
             }
         }

@@ -12,13 +12,13 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use format::{Consumed, Formatter};
+pub(crate) use format::{ConsumedRecord, Formatter};
 pub(crate) use setup::{Limits, formatter, settings};
 
 use crate::{
     console::{self, Console},
     exception::{Exception, Exit, Result},
-    options::Given,
+    options::ParsedOptions,
     random::random,
 };
 
@@ -27,7 +27,7 @@ pub(crate) const MAX_WAIT: i32 = 500;
 /// Maximum size of a fetch response in bytes. The first batch is returned even if it is larger.
 pub(crate) const MAX_BYTES: i32 = 50 << 20;
 /// Backoff before leaders are looked up again after an error.
-pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Timeout for a request that can be retried later. While it waits for the response, the consumer neither
 /// reads records nor sends other requests.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ const TERMINATED: u8 = 143;
 
 /// Runs a consumer until it ends, or until a signal cancels it. Returns the exit code.
 pub(crate) async fn until_signal(read: impl Future<Output = Result<u8, Exit>>) -> Result<u8, Exit> {
-    let io = |fault: std::io::Error| Exception::new("java.io.IOException", fault.to_string());
+    let io = |error: std::io::Error| Exception::new("java.io.IOException", error.to_string());
     let mut interrupt = signal(SignalKind::interrupt()).map_err(io)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(io)?;
     tokio::select! {
@@ -56,7 +56,7 @@ pub(crate) async fn until_signal(read: impl Future<Output = Result<u8, Exit>>) -
 }
 
 /// Ends the tool with the exit code or the error of its consumer.
-pub(crate) fn end(ended: Result<u8, Exit>, given: &Given, console: &mut Console) -> Result<(), Exit> {
+pub(crate) fn end(ended: Result<u8, Exit>, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let code = ended.map_err(|exit| match exit {
         Exit::Uncaught(error) => {
             Exit::refused(format!("Unknown error when running consumer: \n{}", error.trace()))
@@ -70,7 +70,7 @@ pub(crate) fn end(ended: Result<u8, Exit>, given: &Given, console: &mut Console)
 }
 
 /// Prints the error that stops the consumer. Returns the exit code, which is 0, as in Kafka's tool.
-pub(crate) fn give_up(error: &Exception) -> u8 {
+pub(crate) fn report_fatal_error(error: &Exception) -> u8 {
     console::error(&format!(
         "ERROR Error processing message, terminating consumer process: \n{}",
         error.trace()
@@ -80,7 +80,7 @@ pub(crate) fn give_up(error: &Exception) -> u8 {
 
 /// Reports that no record arrived within `--timeout-ms`. Returns the exit code.
 pub(crate) fn timed_out() -> u8 {
-    give_up(&Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some("null")))
+    report_fatal_error(&Exception::from_code(ErrorCode::REQUEST_TIMED_OUT, Some("null")))
 }
 
 /// Reports that standard output can no longer be written to. Returns the exit code.
@@ -90,17 +90,17 @@ pub(crate) fn output_closed() -> u8 {
 }
 
 /// Returns `None` for a retriable error, so that the caller tries again later.
-pub(crate) fn later<T>(result: Result<T>) -> Result<Option<T>> {
+pub(crate) fn none_if_retriable<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.retriable => Ok(None),
         result => result.map(Some),
     }
 }
 
-/// Awaits `task` and handles its result like [`later`]. Also returns `None` if the task does not finish
+/// Awaits `task` and handles its result like [`none_if_retriable`]. Also returns `None` if the task does not finish
 /// within [`REQUEST_TIMEOUT`].
-pub(crate) async fn soon<T>(task: impl Future<Output = Result<T>>) -> Result<Option<T>> {
-    timeout(REQUEST_TIMEOUT, task).await.map_or(Ok(None), later)
+pub(crate) async fn try_with_timeout<T>(task: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+    timeout(REQUEST_TIMEOUT, task).await.map_or(Ok(None), none_if_retriable)
 }
 
 /// Returns a new member id (KIP-1082). It is valid Base64 of 16 bytes, like those of Java's clients.

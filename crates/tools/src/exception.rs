@@ -7,7 +7,7 @@ mod class;
 mod client;
 mod errors;
 
-use ottla_client::{Error, Failure};
+use ottla_client::{CallError, Error};
 use ottla_types::ErrorCode;
 
 pub(crate) use self::class::Class;
@@ -57,10 +57,10 @@ impl Exception {
     }
 
     /// Returns the exception for a file that cannot be read.
-    pub(crate) fn unreadable(file: &str, fault: &std::io::Error) -> Self {
-        match fault.kind() {
+    pub(crate) fn unreadable(file: &str, error: &std::io::Error) -> Self {
+        match error.kind() {
             std::io::ErrorKind::NotFound => Self::of(Class::NoSuchFile, file),
-            _ => Self::new("java.io.IOException", format!("{file}: {fault}")),
+            _ => Self::new("java.io.IOException", format!("{file}: {error}")),
         }
     }
 
@@ -94,43 +94,43 @@ impl Exception {
 
     /// Wraps the exception as `Future.get` does.
     #[must_use]
-    pub(crate) fn in_execution(self) -> Self {
+    pub(crate) fn wrap_in_execution_exception(self) -> Self {
         self.wrapped("java.util.concurrent.ExecutionException")
     }
 
     /// Converts a client error into the `ExecutionException` that `Future.get` would throw.
     pub(crate) fn from_future(error: Error) -> Self {
-        Self::from(error).in_execution()
+        Self::from(error).wrap_in_execution_exception()
     }
 
     /// Same as [`from_future`](Self::from_future), but also wrapped in a `RuntimeException`, as Kafka's group
     /// tools throw it.
     pub(crate) fn unchecked(error: Error) -> Self {
-        Self::from_future(error).in_runtime()
+        Self::from_future(error).wrap_in_runtime_exception()
     }
 
     /// Wraps the exception as `new RuntimeException(exception)` does.
     #[must_use]
-    pub(crate) fn in_runtime(self) -> Self {
+    pub(crate) fn wrap_in_runtime_exception(self) -> Self {
         self.wrapped("java.lang.RuntimeException")
     }
 
     fn wrapped(self, class: &'static str) -> Self {
-        Self { code: self.code, ..Self::new(class, self.full()).caused_by(self) }
+        Self { code: self.code, ..Self::new(class, self.with_class_name()).caused_by(self) }
     }
 
     /// Returns the class and the message, as Java's `toString`.
-    pub(crate) fn full(&self) -> String {
+    pub(crate) fn with_class_name(&self) -> String {
         format!("{}: {}", self.class, self.message)
     }
 
     /// Returns a Java stack trace without the stack frames: one line for the exception and one for each
     /// cause.
     pub(crate) fn trace(&self) -> String {
-        let mut trace = format!("{}\n", self.full());
+        let mut trace = format!("{}\n", self.with_class_name());
         let mut cause = &self.cause;
         while let Some(next) = cause {
-            trace += &format!("Caused by: {}\n", next.full());
+            trace += &format!("Caused by: {}\n", next.with_class_name());
             cause = &next.cause;
         }
         trace
@@ -192,7 +192,7 @@ impl Exit {
     /// Prints an exception to standard output: `prefix`, the message and the stack trace. For a terse
     /// exception, only the message is printed.
     #[must_use]
-    pub(crate) fn on_output(self, prefix: &str) -> Self {
+    pub(crate) fn print_to_stdout(self, prefix: &str) -> Self {
         let out = match self {
             Self::Uncaught(exception) if exception.class == Class::Terse => format!("{exception}\n"),
             Self::Uncaught(exception) => format!("{prefix}: {exception}\n{}\n", exception.trace()),

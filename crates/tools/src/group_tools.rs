@@ -17,7 +17,7 @@ use crate::{
     console::{self, Console},
     exception::{Class, Exception, Exit, Result},
     java,
-    options::Given,
+    options::ParsedOptions,
 };
 
 /// The options that tell `--reset-offsets` how to choose the new offsets. Kafka calls them scenarios.
@@ -33,7 +33,7 @@ const SCENARIOS: [&str; 8] = [
 ];
 
 /// Returns a client with the settings of `--command-config` and `--timeout`.
-pub(crate) fn connect(given: &Given) -> Result<Client> {
+pub(crate) fn connect(given: &ParsedOptions) -> Result<Client> {
     let mut settings = Settings::of(given)?;
     let timeout: i64 = given.number("timeout")?.unwrap_or(30_000);
     settings.set("default.api.timeout.ms", &timeout.to_string());
@@ -45,7 +45,7 @@ pub(crate) fn connect(given: &Given) -> Result<Client> {
 pub(crate) fn end(
     ended: Result<(), Exit>,
     kind: &str,
-    given: &Given,
+    given: &ParsedOptions,
     console: &mut Console,
 ) -> Result<(), Exit> {
     match ended {
@@ -61,7 +61,7 @@ pub(crate) fn end(
 }
 
 /// Rejects options that are given without the action that they belong to.
-pub(crate) fn check_available(given: &Given) -> Result<()> {
+pub(crate) fn check_available(given: &ParsedOptions) -> Result<()> {
     let needs = [
         ("members", &["describe"][..]),
         ("verbose", &["describe"]),
@@ -83,7 +83,7 @@ pub(crate) fn check_available(given: &Given) -> Result<()> {
 
 /// Checks that `--group` or `--all-groups` is given if the action needs groups. `scopes` lists these two
 /// options in the order in which the tool's error message names them.
-pub(crate) fn check_scope(given: &Given, scopes: &str) -> Result<(), Exit> {
+pub(crate) fn check_scope(given: &ParsedOptions, scopes: &str) -> Result<(), Exit> {
     let action = ["describe", "delete", "reset-offsets"].into_iter().find(|action| given.has(action));
     match action {
         Some(action) if !given.has("group") && !given.has("all-groups") => {
@@ -94,14 +94,14 @@ pub(crate) fn check_scope(given: &Given, scopes: &str) -> Result<(), Exit> {
 }
 
 /// Checks the options of `--describe`.
-pub(crate) fn check_describe(given: &Given) -> Result<(), Exit> {
+pub(crate) fn check_describe(given: &ParsedOptions) -> Result<(), Exit> {
     let text = "Option [describe] takes at most one of these options: [members], [offsets], [state]";
     given.refuse_if(given.count(&["members", "offsets", "state"]) > 1, text)?;
     given.refuse_if(given.value("state")?.is_some(), "Option [describe] does not take a value for [state]")
 }
 
 /// Refuses `--execute` together with `--dry-run`.
-pub(crate) fn check_mode(given: &Given) -> Result<(), Exit> {
+pub(crate) fn check_mode(given: &ParsedOptions) -> Result<(), Exit> {
     if given.has("dry-run") && given.has("execute") {
         return Err(given.usage("Option [reset-offsets] only accepts one of [execute] and [dry-run]"));
     }
@@ -109,7 +109,7 @@ pub(crate) fn check_mode(given: &Given) -> Result<(), Exit> {
 }
 
 /// Rejects a command line with more than one of the [`SCENARIOS`].
-pub(crate) fn check_scenario(given: &Given) -> Result<(), Exit> {
+pub(crate) fn check_scenario(given: &ParsedOptions) -> Result<(), Exit> {
     SCENARIOS.into_iter().try_for_each(|scenario| {
         let others: Vec<_> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
         given.exclude(scenario, &others)
@@ -117,7 +117,7 @@ pub(crate) fn check_scenario(given: &Given) -> Result<(), Exit> {
 }
 
 /// Parses a comma-separated list of group states or group types, ignoring case.
-pub(crate) fn selected(text: Option<&str>, what: &str, valid: &[&str]) -> Result<Vec<String>> {
+pub(crate) fn parse_filter_list(text: Option<&str>, what: &str, valid: &[&str]) -> Result<Vec<String>> {
     let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(Vec::new()) };
     let parse = |part: &str| {
         valid.iter().find(|one| one.eq_ignore_ascii_case(part.trim())).map(|one| (*one).to_owned())
@@ -132,7 +132,7 @@ pub(crate) fn selected(text: Option<&str>, what: &str, valid: &[&str]) -> Result
 }
 
 /// Returns a state or type as Kafka's tools spell it, or `Unknown`.
-pub(crate) fn known(all: &[&'static str], text: &str) -> &'static str {
+pub(crate) fn canonical_name(all: &[&'static str], text: &str) -> &'static str {
     all.iter().copied().find(|one| one.eq_ignore_ascii_case(text)).unwrap_or("Unknown")
 }
 

@@ -25,26 +25,26 @@ use client_keys::CLIENT_KEYS;
 static LAST: OnceLock<String> = OnceLock::new();
 
 /// Prints a hint.
-pub(crate) fn now(text: impl Display) {
+pub(crate) fn print(text: impl Display) {
     console::error(&format!("Hint: {text}\n"));
 }
 
 /// Saves a hint to be printed when the tool exits. Only the first such hint is kept.
-pub(crate) fn at_end(text: impl Into<String>) {
+pub(crate) fn print_at_exit(text: impl Into<String>) {
     LAST.get_or_init(|| text.into());
 }
 
-/// Prints the hint saved by [`at_end`], if there is one.
+/// Prints the hint saved by [`print_at_exit`], if there is one.
 pub(crate) fn finish() {
     if let Some(text) = LAST.get() {
-        now(text);
+        print(text);
     }
 }
 
 /// Suggests the option or command that an unknown one resembles. `dashes` is printed before the suggestion.
 pub(crate) fn argument<'a>(dashes: &str, unknown: &str, known: impl IntoIterator<Item = &'a str>) {
     if let Some(meant) = closest(unknown, known) {
-        at_end(format!("Did you mean {dashes}{meant}?"));
+        print_at_exit(format!("Did you mean {dashes}{meant}?"));
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn argument<'a>(dashes: &str, unknown: &str, known: impl IntoIterator
 /// belong to a plug-in.
 pub(crate) fn key<'a>(key: &str, known: impl IntoIterator<Item = &'a str>) {
     if let Some(meant) = closest(key, known) {
-        now(format_args!("The key {key} is unknown. Did you mean {meant}?"));
+        print(format_args!("The key {key} is unknown. Did you mean {meant}?"));
     }
 }
 
@@ -87,5 +87,5 @@ pub(crate) async fn created(client: &Client, topic: &str) {
     let topics = client.topics().await.unwrap_or_default();
     let others = topics.iter().map(|other| other.name.as_str()).filter(|other| *other != topic);
     let similar = closest(topic, others).map(|meant| format!(" Did you mean {meant}?")).unwrap_or_default();
-    now(format_args!("The topic {topic} did not exist, so the brokers have created it.{similar}"));
+    print(format_args!("The topic {topic} did not exist, so the brokers have created it.{similar}"));
 }

@@ -1,8 +1,8 @@
 //! `kafka-acls`: adds, removes and lists ACLs.
 
 mod acl;
+mod from_options;
 mod requests;
-mod wanted;
 
 use std::io::{self, IsTerminal as _};
 
@@ -15,7 +15,7 @@ use crate::{
     console::Console,
     exception::{Exception, Exit, Result},
     java,
-    options::{Given, Syntax, flag, optional, value},
+    options::{ParsedOptions, Syntax, flag, optional, value},
     wait,
 };
 
@@ -61,11 +61,11 @@ static SYNTAX: Syntax = Syntax {
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse_or_usage(args)?;
     check(&given)?;
-    wait(execute(&given, console)).map_err(|exit| exit.on_output("Error while executing ACL command"))
+    wait(execute(&given, console)).map_err(|exit| exit.print_to_stdout("Error while executing ACL command"))
 }
 
 /// Validates the combination of options.
-fn check(given: &Given) -> Result<(), Exit> {
+fn check(given: &ParsedOptions) -> Result<(), Exit> {
     let has = |name: &str| given.has(name);
     let brokers = has("bootstrap-server");
     let controllers = has("bootstrap-controller");
@@ -97,7 +97,7 @@ fn check(given: &Given) -> Result<(), Exit> {
     )
 }
 
-async fn execute(given: &Given, console: &mut Console) -> Result<(), Exit> {
+async fn execute(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let settings = Settings::load(given.value("command-config")?)?;
     let settings =
         settings.with_nodes(given.value("bootstrap-controller")?, given.value("bootstrap-server")?);
@@ -111,14 +111,14 @@ async fn execute(given: &Given, console: &mut Console) -> Result<(), Exit> {
     }
 }
 
-async fn add(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
-    let matching = wanted::pattern_type(given)?;
+async fn add(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    let matching = from_options::pattern_type(given)?;
     if ![LITERAL, PREFIXED].contains(&matching) {
         let name = pattern_type_name(matching);
         let text = format!("A '--resource-pattern-type' value of '{name}' is not valid when adding acls.");
         return Err(given.usage(text));
     }
-    let acls = wanted::acls(given)?;
+    let acls = from_options::acls(given)?;
     let text = "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.";
     given.refuse_if(acls.values().any(|entries| entries.is_empty()), text)?;
     for (pattern, entries) in &acls {
@@ -137,8 +137,8 @@ async fn add(client: &Client, given: &Given, console: &mut Console) -> Result<()
     Ok(())
 }
 
-async fn remove(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
-    for (filter, entries) in &wanted::acls(given)? {
+async fn remove(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
+    for (filter, entries) in &from_options::acls(given)? {
         let action = match entries.is_empty() {
             true => "delete all ACLs for".to_owned(),
             false => format!("remove ACLs: \n {}\n from", show_entries(entries)),
@@ -161,12 +161,12 @@ fn confirm(question: &str, console: &mut Console) -> Result<bool> {
         return Err(failed("Standard input is not a terminal. Use --force to skip confirmation.".into()));
     }
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(|fault| failed(format!("Cannot read the answer: {fault}")))?;
+    io::stdin().read_line(&mut answer).map_err(|error| failed(format!("Cannot read the answer: {error}")))?;
     Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }
 
-async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
-    let filters = wanted::patterns(given)?;
+async fn list(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
+    let filters = from_options::patterns(given)?;
     let mut principals = given.principals("principal")?;
     let mut acls = if filters.is_empty() { requests::describe(client, None).await? } else { Acls::new() };
     for filter in &filters {

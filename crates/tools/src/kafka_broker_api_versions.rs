@@ -9,7 +9,7 @@ use ottla_codec::{
 use ottla_types::CollectTree as _;
 
 use crate::{
-    client::{Client, Node, Settings, To, connect},
+    client::{Client, Destination, Node, Settings, connect},
     console::Console,
     exception::{Exception, Exit, Result},
     options::{CONFIG, SERVERS, Syntax},
@@ -40,7 +40,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<()> {
-    let Ok(cluster) = client.cluster_at_once().await else {
+    let Ok(cluster) = client.cluster_without_retries().await else {
         let nodes: Vec<_> =
             (1..).zip(servers.split(',')).map(|(id, server)| show_node(server, -id, None)).collect();
         let text = format!("Request METADATA failed on brokers [{}]", nodes.join(", "));
@@ -51,7 +51,7 @@ async fn print(client: &Client, servers: &str, console: &mut Console) -> Result<
             let software = ApiVersionsRequest::default().with_client_software_name("ottla".into());
             software.with_client_software_version(env!("CARGO_PKG_VERSION").into())
         };
-        let answer = client.call(CALL, To::Node(id), request, |_, answer| {
+        let answer = client.call(CALL, Destination::Node(id), request, |_, answer| {
             Exception::check(answer.error_code, None)?;
             Ok(answer
                 .api_keys

@@ -7,7 +7,7 @@ use crate::{
     console::Console,
     exception::{Exception, Exit, Result},
     java,
-    subcommands::{Arg, Call, Command, Program, setting, switch},
+    subcommands::{Arg, Command, ParsedCommand, Program, setting, switch},
     wait,
 };
 
@@ -64,7 +64,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     execute(&call, console).map_err(Exit::with_message)
 }
 
-fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
+fn execute(call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     let id = call.value("id").map(java::parse_int).transpose()?;
     if call.has("config") && call.has("command-config") {
         let text = "--config and --command-config cannot be specified together.";
@@ -100,7 +100,7 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
             }
         }
     })
-    .map_err(|exception| exception.in_execution().into())
+    .map_err(|exception| exception.wrap_in_execution_exception().into())
 }
 
 async fn unregister(client: &Client, id: i32, console: &mut Console) -> Result<()> {

@@ -10,15 +10,15 @@ mod mirror;
 mod stop;
 
 use anyhow::{Result, anyhow};
-use ottla_mirror_state::{Change, Patterns};
+use ottla_mirror_state::{MirrorChange, Patterns};
 use serde_json::json;
 
-use self::mirror::Mirror;
+use self::mirror::MirrorCommand;
 use crate::{
     cluster,
     console::Console,
     exception::Exit,
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -85,7 +85,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     }
 }
 
-fn action(given: &Given) -> Result<&'static str, Exit> {
+fn action(given: &ParsedOptions) -> Result<&'static str, Exit> {
     let Some((action, required, optional)) = ACTIONS.into_iter().find(|(name, ..)| given.has(name)) else {
         return Err(given.usage(format!("Give one of --{}.", ACTIONS.map(|(name, ..)| name).join(", --"))));
     };
@@ -102,14 +102,14 @@ fn action(given: &Given) -> Result<&'static str, Exit> {
 }
 
 /// Runs the action. Returns false if the mirror needs attention.
-async fn run(action: &str, given: &Given, console: &mut Console) -> Result<bool> {
+async fn run(action: &str, given: &ParsedOptions, console: &mut Console) -> Result<bool> {
     let value = |name| given.value(name).map_err(|error| anyhow!("{error}"));
     let patterns = |list| {
         Patterns::parse(list)
             .ok_or_else(|| anyhow!("--topics needs regular expressions. '.*' matches all topics"))
     };
     let timeout = given.number("timeout").map_err(|error| anyhow!("{error}"))?.unwrap_or(DEFAULT_TIMEOUT);
-    let mut mirror = Mirror {
+    let mut mirror = MirrorCommand {
         client: cluster::client(
             value("bootstrap-server")?.unwrap_or_default(),
             value("command-config")?,
@@ -124,10 +124,10 @@ async fn run(action: &str, given: &Given, console: &mut Console) -> Result<bool>
     let is_healthy = match action {
         "describe" => return mirror.describe(given.has("failed"), given.has("watch")).await,
         "list" => mirror.list().await?,
-        "create" => mirror.configure(file, Change::Create).await?,
-        "alter" => mirror.configure(file, Change::Alter).await?,
-        "pause" => mirror.set_state("Paused", Change::Pause).await?,
-        "resume" => mirror.set_state("Resumed", Change::Resume).await?,
+        "create" => mirror.configure(file, MirrorChange::Create).await?,
+        "alter" => mirror.configure(file, MirrorChange::Alter).await?,
+        "pause" => mirror.set_state("Paused", MirrorChange::Pause).await?,
+        "resume" => mirror.set_state("Resumed", MirrorChange::Resume).await?,
         "stop" => mirror.stop(given.has("drain"), timeout).await?,
         "start" => mirror.start().await?,
         "recover" => mirror.recover(given.has("truncate"), given.has("skip")).await?,

@@ -12,7 +12,7 @@ use crate::{
     client::{Client, Settings, connect},
     console::Console,
     exception::{Class, Exception, Exit, Result},
-    options::{CONFIG, Given, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, Syntax, flag, value},
     wait,
 };
 use entities::Entities;
@@ -108,7 +108,12 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     Ok(())
 }
 
-async fn describe(client: &Client, given: &Given, entities: &Entities, console: &mut Console) -> Result<()> {
+async fn describe(
+    client: &Client,
+    given: &ParsedOptions,
+    entities: &Entities,
+    console: &mut Console,
+) -> Result<()> {
     match entities.kinds[0] {
         "users" | "clients" => {
             quotas::describe(client, entities, console).await?;
@@ -122,7 +127,7 @@ async fn describe(client: &Client, given: &Given, entities: &Entities, console: 
     }
 }
 
-async fn alter(client: &Client, given: &Given, entities: &Entities) -> Result<()> {
+async fn alter(client: &Client, given: &ParsedOptions, entities: &Entities) -> Result<()> {
     let changes = values::Changes { added: values::added(given)?, deleted: values::deleted(given) };
     match entities.kinds[0] {
         "users" | "clients" => quotas::alter_user_or_client(client, entities, &changes).await,

@@ -6,21 +6,21 @@ mod modern;
 
 use std::time::Duration;
 
-use ottla_client::{Consumer, FetchOptions, Fetched, FetchedRecord};
+use ottla_client::{Consumer, FetchOptions, FetchedRecord, LeaderFetchResult};
 use ottla_types::{CollectTree as _, TopicPartition, is_internal_topic};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use crate::{
-    admin::{Spec, topic_pattern},
+    admin::{OffsetSpec, topic_pattern},
     client::{Client, Settings, connect},
     console::{self, Console},
     console_consumers::{
-        self, Consumed, Formatter, Limits, MAX_BYTES, MAX_WAIT, end, formatter, give_up, later, options,
-        output_closed, timed_out, until_signal,
+        self, ConsumedRecord, Formatter, Limits, MAX_BYTES, MAX_WAIT, end, formatter, none_if_retriable,
+        options, output_closed, report_fatal_error, timed_out, until_signal,
     },
     exception::{Exit, Result},
     hints,
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 use group::Membership;
@@ -71,7 +71,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     console.flush();
     let run = async {
         let client = connect(&settings)?;
-        let mut run = Run::new(&client, &given, &settings, start, formatter)?;
+        let mut run = ConsoleConsumer::new(&client, &given, &settings, start, formatter)?;
         let ended = until_signal(Box::pin(run.read(console))).await;
         run.close().await;
         console::error(&format!("Processed a total of {} messages\n", run.printed));
@@ -80,20 +80,20 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     end(wait(run), &given, console)
 }
 
-fn check(given: &Given) -> Result<(), Exit> {
+fn check(given: &ParsedOptions) -> Result<(), Exit> {
     if given.has("topic") == given.has("include") {
         return Err(given.usage("Exactly one of the following arguments is required: [topic], [include]"));
     }
     if given.has("partition") {
         given.refuse_if(!given.has("topic"), "The topic is required when partition is specified.")?;
-        given.either("from-beginning", "offset")?;
+        given.reject_both("from-beginning", "offset")?;
     } else if given.has("offset") {
         return Err(given.usage("The partition is required when offset is specified."));
     }
     given.require(&["bootstrap-server"])
 }
 
-fn settings(given: &Given, console: &mut Console) -> Result<Settings, Exit> {
+fn settings(given: &ParsedOptions, console: &mut Console) -> Result<Settings, Exit> {
     let mut settings = console_consumers::settings(given, "consumer.config", console)?;
     if settings.get("group.id").is_some() && given.has("partition") {
         return Err(given.usage("Options group and partition cannot be specified together."));
@@ -121,15 +121,15 @@ enum Start {
     /// At this offset.
     Offset(i64),
     /// At the first record or at the end.
-    At(Spec),
+    At(OffsetSpec),
 }
 
-fn start(given: &Given) -> Result<Start, Exit> {
+fn start(given: &ParsedOptions) -> Result<Start, Exit> {
     let text = given.value("offset")?;
     Ok(match text.map(str::to_ascii_lowercase).as_deref() {
-        None if given.has("from-beginning") => Start::At(Spec::EARLIEST),
-        None | Some("latest") => Start::At(Spec::LATEST),
-        Some("earliest") => Start::At(Spec::EARLIEST),
+        None if given.has("from-beginning") => Start::At(OffsetSpec::EARLIEST),
+        None | Some("latest") => Start::At(OffsetSpec::LATEST),
+        Some("earliest") => Start::At(OffsetSpec::EARLIEST),
         Some(number) => match number.parse().ok().filter(|offset| *offset >= 0) {
             Some(offset) => Start::Offset(offset),
             None => {
@@ -144,9 +144,9 @@ fn start(given: &Given) -> Result<Start, Exit> {
 }
 
 /// A running consumer.
-struct Run<'a> {
+struct ConsoleConsumer<'a> {
     client: &'a Client,
-    given: &'a Given,
+    given: &'a ParsedOptions,
     consumer: Consumer<'a>,
     member: Option<Membership<'a>>,
     formatter: Formatter,
@@ -160,10 +160,10 @@ struct Run<'a> {
     next_heartbeat: Instant,
 }
 
-impl<'a> Run<'a> {
+impl<'a> ConsoleConsumer<'a> {
     fn new(
         client: &'a Client,
-        given: &'a Given,
+        given: &'a ParsedOptions,
         settings: &Settings,
         start: Start,
         formatter: Formatter,
@@ -172,12 +172,12 @@ impl<'a> Run<'a> {
             wait_ms: MAX_WAIT,
             max_bytes: MAX_BYTES,
             partition_bytes: PARTITION_BYTES,
-            is_committed: settings.get("isolation.level") == Some("read_committed"),
+            read_committed: settings.get("isolation.level") == Some("read_committed"),
         };
         let reset = match settings.get("auto.offset.reset") {
-            Some("earliest") => Some(Spec::EARLIEST),
+            Some("earliest") => Some(OffsetSpec::EARLIEST),
             Some("none") => None,
-            _ => Some(Spec::LATEST),
+            _ => Some(OffsetSpec::LATEST),
         };
         let member = Membership::of(client, settings)?;
         let must_join = matches!(member, Some(Membership::Classic(_)));
@@ -216,7 +216,7 @@ impl<'a> Run<'a> {
             if !console.is_open() {
                 return Ok(output_closed());
             }
-            let until = self.limits.silence.map(|timeout| last + timeout);
+            let until = self.limits.idle_timeout.map(|timeout| last + timeout);
             tokio::select! {
                 fetched = self.consumer.fetched() => {
                     if self.print(fetched, console).await? {
@@ -225,12 +225,12 @@ impl<'a> Run<'a> {
                 }
                 () = sleep_until(self.next_heartbeat), if self.member.is_some() => {
                     if let Err(error) = self.heartbeat().await {
-                        return Ok(give_up(&error));
+                        return Ok(report_fatal_error(&error));
                     }
                 }
                 _ = commit.tick(), if self.commit.is_some() => self.commit().await,
                 _ = refresh.tick(), if refreshes => {
-                    later(self.assign().await)?;
+                    none_if_retriable(self.assign().await)?;
                 }
                 () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {
                     return Ok(timed_out());
@@ -242,7 +242,7 @@ impl<'a> Run<'a> {
 
     /// Prints the records of a fetch response, and returns true if there were any. If writing fails, the
     /// consumer is rewound to the records that were not written, so that they are not committed as consumed.
-    async fn print(&mut self, fetched: Fetched, console: &mut Console) -> Result<bool> {
+    async fn print(&mut self, fetched: LeaderFetchResult, console: &mut Console) -> Result<bool> {
         let before = self.printed;
         let limit = self.limits.records;
         let skips = self.given.has("skip-message-on-error");
@@ -259,7 +259,7 @@ impl<'a> Run<'a> {
             }
             *printed += 1;
             let timestamp_type = batch.header.timestamp_type();
-            match formatter.write(&Consumed { at, record, timestamp_type, delivery_count: None }) {
+            match formatter.write(&ConsumedRecord { at, record, timestamp_type, delivery_count: None }) {
                 Ok(bytes) => console.bytes(bytes),
                 Err(error) if skips => {
                     console::error(&format!(
@@ -281,7 +281,7 @@ impl<'a> Run<'a> {
         formatted?;
         consumed?;
         let on_reset = |at: &TopicPartition, wanted: i64, offset: i64| {
-            hints::now(format_args!("{at} has no offset {wanted}. Reading continues at offset {offset}."));
+            hints::print(format_args!("{at} has no offset {wanted}. Reading continues at offset {offset}."));
         };
         consumer.recover(on_reset).await?;
         Ok(self.printed > before)
@@ -315,7 +315,7 @@ impl<'a> Run<'a> {
                 && !usize::try_from(wanted).is_ok_and(|index| index < count)
             {
                 let last = count.saturating_sub(1);
-                hints::now(format_args!("Waiting for partition {wanted}: {topic} has only 0 to {last}."));
+                hints::print(format_args!("Waiting for partition {wanted}: {topic} has only 0 to {last}."));
             }
             return Ok(vec![topic.to_owned()]);
         }

@@ -12,7 +12,7 @@ use crate::{
     client::{Settings, connect},
     console::Console,
     exception::{Class, Exception, Exit, Result},
-    options::{CONFIG, Given, SERVERS, Syntax, flag, optional, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, optional, value},
     wait,
 };
 use lines::LineReader;
@@ -74,11 +74,11 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
+fn check(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     given.require(&["topic"])?;
-    given.either("--command-config", "--producer.config")?;
-    given.either("--command-property", "--producer-property")?;
-    given.either("--reader-property", "--property")?;
+    given.reject_both("--command-config", "--producer.config")?;
+    given.reject_both("--command-property", "--producer-property")?;
+    given.reject_both("--reader-property", "--property")?;
     for (old, new, release) in [
         ("producer-property", "--command-property", "a future version"),
         ("producer.config", "--command-config", "a future version"),
@@ -101,7 +101,7 @@ fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Returns the settings of the producer. Later sources override earlier ones.
-fn settings(given: &Given) -> Result<Settings> {
+fn settings(given: &ParsedOptions) -> Result<Settings> {
     let file = given.value("command-config")?.or(given.value("producer.config")?);
     let mut settings = Settings::load(file)?;
     settings.set_all(&given.values("command-property"));
@@ -126,7 +126,7 @@ fn settings(given: &Given) -> Result<Settings> {
     Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
 }
 
-fn reader(given: &Given) -> Result<LineReader> {
+fn reader(given: &ParsedOptions) -> Result<LineReader> {
     const DEFAULT: &str = "org.apache.kafka.tools.LineMessageReader";
     if let Some(class) = given.value("line-reader")?.filter(|class| *class != DEFAULT) {
         return Err(Exception::new("java.lang.ClassNotFoundException", class));
@@ -137,7 +137,7 @@ fn reader(given: &Given) -> Result<LineReader> {
     LineReader::new(&settings)
 }
 
-fn run(given: &Given) -> Result<(), Exit> {
+fn run(given: &ParsedOptions) -> Result<(), Exit> {
     let mut reader = reader(given)?;
     let settings = settings(given)?;
     let client = connect(&settings)?;
@@ -147,9 +147,9 @@ fn run(given: &Given) -> Result<(), Exit> {
     wait(async {
         let mut sender = Sender::new(&client, topic, &settings, given.has("sync"))?;
         for lines in lines {
-            let lines = lines.map_err(|fault| {
-                let cause = Exception::new("java.io.IOException", fault.to_string());
-                Exception::kafka(cause.full()).caused_by(cause)
+            let lines = lines.map_err(|error| {
+                let cause = Exception::new("java.io.IOException", error.to_string());
+                Exception::kafka(cause.with_class_name()).caused_by(cause)
             })?;
             let mut records = Vec::new();
             let parsed = lines.iter().try_for_each(|line| reader.record(line).map(|one| records.push(one)));
@@ -191,9 +191,9 @@ fn read_lines(size: usize) -> mpsc::Receiver<io::Result<Vec<String>>> {
                     return;
                 }
             }
-            if let Err(fault) = read {
+            if let Err(error) = read {
                 // Sending fails if the tool has already dropped the receiver.
-                let _ = chunks.send(Err(fault));
+                let _ = chunks.send(Err(error));
                 return;
             }
             if is_end {

@@ -18,17 +18,17 @@ use crate::{
     client::{Settings, config, connect},
     console::{self, Console},
     console_consumers::{
-        self, CLOSE_TIMEOUT, Formatter, Limits, end, formatter, give_up, options, output_closed, timed_out,
-        until_signal,
+        self, CLOSE_TIMEOUT, Formatter, Limits, end, formatter, options, output_closed, report_fatal_error,
+        timed_out, until_signal,
     },
     exception::{Exception, Exit, Result},
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
-use acquired::Outcome;
+use acquired::AcknowledgeType;
 use fetcher::Fetcher;
 use member::{Assignment, Member};
-use session::{Amount, Fetched};
+use session::{AcquireLimit, FetchedRecords};
 
 static SYNTAX: Syntax = Syntax {
     about: "This tool helps to read data from Kafka topics using share groups and outputs it to standard output.",
@@ -89,7 +89,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 /// Joins the group, prints records, and leaves the group. Returns the exit code.
 async fn consume(
-    given: &Given,
+    given: &ParsedOptions,
     settings: &Settings,
     formatter: Formatter,
     console: &mut Console,
@@ -105,7 +105,7 @@ async fn consume(
     check_names(group, topic)?;
     let member = Member::new(&client, group, topic);
     let (assign, assignment) = watch::channel(Assignment::new());
-    let mut run = Run {
+    let mut run = ConsoleShareConsumer {
         given,
         fetcher: Fetcher::new(&member, assignment),
         formatter,
@@ -116,7 +116,7 @@ async fn consume(
     let read = async {
         tokio::select! {
             ended = run.read(console) => ended,
-            error = member.stay(&assign) => Ok(give_up(&error)),
+            error = member.run_heartbeats(&assign) => Ok(report_fatal_error(&error)),
         }
     };
     let ended = until_signal(Box::pin(read)).await;
@@ -129,7 +129,7 @@ async fn consume(
 }
 
 /// Reads from the settings how many records a fetch acquires.
-fn amount(settings: &Settings) -> Result<Amount> {
+fn amount(settings: &Settings) -> Result<AcquireLimit> {
     let records: i32 = settings.number("max.poll.records", 500)?;
     if records < 1 {
         let text = "for configuration max.poll.records: Value must be at least 1";
@@ -141,7 +141,7 @@ fn amount(settings: &Settings) -> Result<Amount> {
         let text = "for configuration share.acquire.mode: Use batch_optimized or record_limit";
         return Err(config(format!("Invalid value {mode} {text}")));
     }
-    Ok(Amount { records, is_exact })
+    Ok(AcquireLimit { records, is_exact })
 }
 
 /// Rejects an empty group id or topic name up front. If the broker rejected them, the exit code would be 0.
@@ -159,23 +159,23 @@ fn check_names(group: &str, topic: &str) -> Result<()> {
 }
 
 /// A running consumer.
-struct Run<'a> {
-    given: &'a Given,
+struct ConsoleShareConsumer<'a> {
+    given: &'a ParsedOptions,
     fetcher: Fetcher<'a>,
     formatter: Formatter,
     limits: Limits,
     /// How many records a fetch acquires, according to the settings.
-    amount: Amount,
+    amount: AcquireLimit,
     printed: u64,
 }
 
-impl Run<'_> {
+impl ConsoleShareConsumer<'_> {
     /// Prints records until the limit or the timeout is reached. Returns the exit code. The future can be
     /// canceled.
     async fn read(&mut self, console: &mut Console) -> Result<u8, Exit> {
         let mut last = Instant::now();
         while let Some(amount) = self.next_amount() {
-            let until = self.limits.silence.map(|silence| last + silence);
+            let until = self.limits.idle_timeout.map(|silence| last + silence);
             let fetched = tokio::select! {
                 fetched = self.fetcher.fetched(amount) => fetched,
                 () = sleep_until(until.unwrap_or(last)), if until.is_some() => return Ok(timed_out()),
@@ -183,7 +183,7 @@ impl Run<'_> {
             let before = self.printed;
             match fetched {
                 Ok(fetched) => self.print(&fetched, console)?,
-                Err(error) => return Ok(give_up(&error)),
+                Err(error) => return Ok(report_fatal_error(&error)),
             }
             if !console.is_open() {
                 return Ok(output_closed());
@@ -196,27 +196,27 @@ impl Run<'_> {
     }
 
     /// Returns how many records the next fetch acquires, or `None` if enough records have been printed.
-    fn next_amount(&self) -> Option<Amount> {
+    fn next_amount(&self) -> Option<AcquireLimit> {
         let Some(limit) = self.limits.records else { return Some(self.amount) };
         // Acquire no more records than will be printed, because each extra record would use up a delivery
         // attempt.
         let left = i32::try_from(limit - self.printed).unwrap_or(i32::MAX);
-        (left > 0).then_some(Amount { records: left.min(self.amount.records), is_exact: true })
+        (left > 0).then_some(AcquireLimit { records: left.min(self.amount.records), is_exact: true })
     }
 
     /// Prints the records of a response. If a write fails, none of them is acknowledged.
-    fn print(&mut self, fetched: &Fetched, console: &mut Console) -> Result<()> {
+    fn print(&mut self, fetched: &FetchedRecords, console: &mut Console) -> Result<()> {
         let usual = match (self.given.has("reject"), self.given.has("release")) {
-            (true, _) => Outcome::Reject,
-            (_, true) => Outcome::Release,
-            _ => Outcome::Accept,
+            (true, _) => AcknowledgeType::Reject,
+            (_, true) => AcknowledgeType::Release,
+            _ => AcknowledgeType::Accept,
         };
         let rejects_errors = self.given.has("reject-message-on-error");
         let Self { formatter, limits, printed, .. } = self;
-        let mut outcomes = acquired::Outcomes::default();
+        let mut outcomes = acquired::Acknowledgements::default();
         let consumed = outcomes.decide(&fetched.partitions, |record| {
             if !console.is_open() || limits.records.is_some_and(|limit| *printed >= limit) {
-                return Ok(Outcome::Release);
+                return Ok(AcknowledgeType::Release);
             }
             *printed += 1;
             match formatter.write(record) {
@@ -229,7 +229,7 @@ impl Run<'_> {
                     console::error(&format!(
                         "ERROR Error processing message, rejecting this message: \n{trace}"
                     ));
-                    Ok(Outcome::Reject)
+                    Ok(AcknowledgeType::Reject)
                 }
                 Err(error) => Err(error),
             }

@@ -11,11 +11,11 @@ use crate::{
     console::{self, Console},
     exception::{Exception, Exit, Result},
     group_tools::{
-        self, check_available, check_describe, check_mode, check_scenario, check_scope, known, options,
-        selected,
+        self, canonical_name, check_available, check_describe, check_mode, check_scenario, check_scope,
+        options, parse_filter_list,
     },
     java,
-    options::{CONFIG, Given, SERVERS, Syntax, flag, optional, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, optional, value},
     wait,
 };
 
@@ -67,14 +67,14 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     if let Some(regex) = given.value("validate-regex").map_err(|error| given.usage(error))? {
         match Regex::new(regex) {
             Ok(_) => console.line(format_args!("The regular expression `{regex}` is valid.")),
-            Err(fault) => console.line(format_args!("The regular expression `{regex}` is invalid: {fault}.")),
+            Err(error) => console.line(format_args!("The regular expression `{regex}` is invalid: {error}.")),
         }
         return Ok(());
     }
     group_tools::end(run(&given, console), "consumer", &given, console)
 }
 
-fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
+fn run(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let client = group_tools::connect(given)?;
     wait(async {
         if given.has("list") {
@@ -93,7 +93,7 @@ fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Validates the combination of options.
-fn check(given: &Given) -> Result<(), Exit> {
+fn check(given: &ParsedOptions) -> Result<(), Exit> {
     check_available(given)?;
     if !given.has("validate-regex") {
         given.require(&["bootstrap-server"])?;
@@ -123,11 +123,11 @@ fn check(given: &Given) -> Result<(), Exit> {
     given.exclude("topic", &["list", "describe"])
 }
 
-async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+async fn list(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let with_type = given.has("type");
     let with_state = given.has("state");
-    let kinds = selected(given.value("type")?, "types", &TYPES)?;
-    let states = selected(given.value("state")?, "state", &STATES)?;
+    let kinds = parse_filter_list(given.value("type")?, "types", &TYPES)?;
+    let states = parse_filter_list(given.value("state")?, "state", &STATES)?;
     let groups = client.consumer_groups(&kinds, &states).await.map_err(Exception::from_future);
     let groups = java::map_order(groups?, |group| &group.id);
     if !with_type && !with_state {
@@ -141,7 +141,9 @@ async fn list(client: &Client, given: &Given, console: &mut Console) -> Result<(
         console.line(format_args!("{id:<width$}{kind}{state}"));
     };
     row("GROUP", "TYPE", "STATE");
-    groups.iter().for_each(|group| row(&group.id, known(&TYPES, &group.kind), known(&STATES, &group.state)));
+    groups.iter().for_each(|group| {
+        row(&group.id, canonical_name(&TYPES, &group.kind), canonical_name(&STATES, &group.state))
+    });
     Ok(())
 }
 
@@ -153,7 +155,7 @@ const STATES: [&str; 7] =
     ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
 
 /// Returns the ids of the groups that `--group` and `--all-groups` select.
-async fn group_ids(client: &Client, given: &Given) -> Result<Vec<String>> {
+async fn group_ids(client: &Client, given: &ParsedOptions) -> Result<Vec<String>> {
     if !given.has("all-groups") {
         return Ok(given.values("group").into_iter().map(str::to_owned).collect());
     }

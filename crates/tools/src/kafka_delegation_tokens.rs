@@ -12,11 +12,11 @@ use ottla_security_core::Principal;
 use time::{OffsetDateTime, UtcOffset};
 
 use crate::{
-    client::{Client, Settings, To, connect},
+    client::{Client, Destination, Settings, connect},
     console::Console,
     exception::{Exception, Exit, Result},
     java,
-    options::{Given, SERVERS, Syntax, flag, optional, value},
+    options::{ParsedOptions, SERVERS, Syntax, flag, optional, value},
     wait,
 };
 
@@ -86,7 +86,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 struct Tool<'a> {
     client: Client,
-    given: Given,
+    given: ParsedOptions,
     console: &'a mut Console,
     zone: UtcOffset,
 }
@@ -127,7 +127,7 @@ impl Tool<'_> {
                     .with_owner_principal_name(Some(text(owner.name()))),
             }
         };
-        let created = self.client.call("createDelegationToken", To::Any, request, |_, new| {
+        let created = self.client.call("createDelegationToken", Destination::Any, request, |_, new| {
             Error::check(new.error_code, None)?;
             Ok(Token {
                 id: new.token_id.to_string(),
@@ -160,7 +160,7 @@ impl Tool<'_> {
             let request = |_| {
                 RenewDelegationTokenRequest::default().with_hmac(hmac.clone()).with_renew_period_ms(period)
             };
-            let renewed = self.client.call("renewDelegationToken", To::Any, request, |_, answer| {
+            let renewed = self.client.call("renewDelegationToken", Destination::Any, request, |_, answer| {
                 Error::check(answer.error_code, None).map(|()| answer.expiry_timestamp_ms)
             });
             renewed.await
@@ -170,9 +170,10 @@ impl Tool<'_> {
                     .with_hmac(hmac.clone())
                     .with_expiry_time_period_ms(period)
             };
-            let expired = self.client.call("expireDelegationToken", To::Any, request, |_, answer| {
-                Error::check(answer.error_code, None).map(|()| answer.expiry_timestamp_ms)
-            });
+            let expired =
+                self.client.call("expireDelegationToken", Destination::Any, request, |_, answer| {
+                    Error::check(answer.error_code, None).map(|()| answer.expiry_timestamp_ms)
+                });
             expired.await
         };
         let date = show_time(expiry.map_err(Exception::from_future)?, self.zone);
@@ -196,9 +197,10 @@ impl Tool<'_> {
             DescribeDelegationTokenRequest::default()
                 .with_owners((!owners.is_empty()).then(|| wanted.collect()))
         };
-        let described = self.client.call("describeDelegationToken", To::Any, request, |_, answer| {
-            Error::check(answer.error_code, None).map(|()| answer.tokens)
-        });
+        let described =
+            self.client.call("describeDelegationToken", Destination::Any, request, |_, answer| {
+                Error::check(answer.error_code, None).map(|()| answer.tokens)
+            });
         let tokens = described.await.map_err(Exception::from_future)?.into_iter().map(|one| Token {
             id: one.token_id.to_string(),
             owner: Principal::new(&one.principal_type, &one.principal_name),

@@ -42,7 +42,9 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     for (at, result) in deleted {
         match result {
             Ok(offset) => console.line(format_args!("partition: {at}\tlow_watermark: {offset}")),
-            Err(exception) => console.line(format_args!("partition: {at}\terror: {}", exception.full())),
+            Err(exception) => {
+                console.line(format_args!("partition: {at}\terror: {}", exception.with_class_name()))
+            }
         }
     }
     Ok(())

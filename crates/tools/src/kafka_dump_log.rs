@@ -16,9 +16,9 @@ use crate::{
     console::Console,
     exception::{Exception, Exit, Result},
     java,
-    options::{Given, Syntax, flag, optional, value},
+    options::{ParsedOptions, Syntax, flag, optional, value},
 };
-use decoder::{Decoder, Plain};
+use decoder::{Decoder, PrimitiveDecoder};
 
 static SYNTAX: Syntax = Syntax {
     about: "This tool prints log segments, indexes, producer snapshots and metadata snapshots.",
@@ -77,7 +77,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let settings = settings(&given)?;
     let files = java::split(given.value("files")?.unwrap_or_default(), ',');
     match files::dump(&files, &settings, console, &mut io::stderr()) {
-        Err(fault) if console.is_open() => Err(exception(fault).into()),
+        Err(error) if console.is_open() => Err(exception(error).into()),
         // The pipe was closed, for example by `head`.
         _ => Ok(()),
     }
@@ -85,12 +85,12 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
 
 /// Converts an error into the exception that Kafka's tool would throw. Errors that are not already exceptions
 /// are read errors, and become a `KafkaException`.
-fn exception(fault: anyhow::Error) -> Exception {
-    let text = format!("{fault:#}");
-    fault.downcast().unwrap_or_else(|_| Exception::kafka(text))
+fn exception(error: anyhow::Error) -> Exception {
+    let text = format!("{error:#}");
+    error.downcast().unwrap_or_else(|_| Exception::kafka(text))
 }
 
-fn settings(given: &Given) -> Result<Settings> {
+fn settings(given: &ParsedOptions) -> Result<Settings> {
     let decoder = decoder(given)?;
     let size = |name| {
         let size = given.number::<i32>(name)?;
@@ -111,7 +111,7 @@ fn settings(given: &Given) -> Result<Settings> {
 }
 
 /// Returns the decoder, if keys and values must be printed. The order of the options does not matter.
-fn decoder(given: &Given) -> Result<Option<Decoder>> {
+fn decoder(given: &ParsedOptions) -> Result<Option<Decoder>> {
     for (option, decoder) in [
         ("offsets-decoder", Decoder::Offsets),
         ("transaction-log-decoder", Decoder::Transactions),
@@ -124,8 +124,8 @@ fn decoder(given: &Given) -> Result<Option<Decoder>> {
         }
     }
     let plain = |option| {
-        let Some(class) = given.value(option)? else { return Ok(Plain::Text) };
-        Plain::by_class(class).ok_or_else(|| {
+        let Some(class) = given.value(option)? else { return Ok(PrimitiveDecoder::Text) };
+        PrimitiveDecoder::by_class(class).ok_or_else(|| {
             let text = format!(
                 "Failed to load decoder class: {class} is not one of Kafka's text and number decoders"
             );

@@ -13,12 +13,12 @@ use ottla_types::{CollectTree as _, SharedSort as _};
 
 use crate::{
     admin::text,
-    client::{Client, Settings, To, connect},
+    client::{Client, Destination, Settings, connect},
     console::Console,
     exception::{Exception, Exit, Result},
     group_tools::or_dash,
     java,
-    subcommands::{Arg, Call, Command, Program, Stop, setting, switch},
+    subcommands::{Arg, Command, ParseExit, ParsedCommand, Program, setting, switch},
     wait,
 };
 
@@ -31,7 +31,7 @@ const DRY_RUN: Arg = switch("dry-run", "Only checks whether the change is possib
 /// Timeout for the requests that a hint needs. When it expires, the update proceeds without the hint.
 const HINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Kafka's code for the config source `DYNAMIC_DEFAULT_BROKER_CONFIG`.
-const OF_ALL_BROKERS: i8 = 3;
+const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 
 static PROGRAM: Program = Program {
     name: "kafka-features",
@@ -83,7 +83,7 @@ type Levels = BTreeMap<String, i16>;
 
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let call = PROGRAM.parse(args).map_err(|stop| match stop {
-        Stop::Wrong { message, .. } => wrong_call(&message),
+        ParseExit::InvalidArguments { message, .. } => wrong_call(&message),
         help => help.exit(0),
     })?;
     let done = match call.command {
@@ -102,7 +102,7 @@ fn wrong_call(message: &str) -> Exit {
     Exit::refused(format!("Command line error: {message}. Type --help for help.\n"))
 }
 
-async fn execute(call: &Call, console: &mut Console) -> Result<()> {
+async fn execute(call: &ParsedCommand, console: &mut Console) -> Result<()> {
     let settings = Settings::load(call.value("command-config"))?;
     let settings = settings.with_nodes(call.value("bootstrap-controller"), call.value("bootstrap-server"));
     let client = connect(&settings)?;
@@ -121,13 +121,13 @@ async fn execute(call: &Call, console: &mut Console) -> Result<()> {
     }
 }
 
-async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result<()> {
+async fn describe(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<()> {
     let to = match call.value("node-id").map(java::parse_int).transpose()? {
         Some(id) if id < 0 => {
             return Err(Exception::terse(format!("Invalid node id {id}: must be non-negative.")));
         }
-        Some(id) => To::Node(id),
-        None => To::Controller,
+        Some(id) => Destination::Node(id),
+        None => Destination::Controller,
     };
     let request = |_| {
         let software = ApiVersionsRequest::default().with_client_software_name("ottla".into());
@@ -136,7 +136,7 @@ async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result
     let answer = client.call("describeFeatures", to, request, |_, answer| {
         Exception::check(answer.error_code, None).map(|()| answer)
     });
-    let mut answer = answer.await.map_err(Exception::in_execution)?;
+    let mut answer = answer.await.map_err(Exception::wrap_in_execution_exception)?;
     answer.supported_features.shared_sort_by_key(|feature| feature.name.to_string());
     let epoch = or_dash(Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0));
     for feature in &answer.supported_features {
@@ -180,7 +180,7 @@ pub fn parse_release(name: &str) -> Result<Release, String> {
 }
 
 /// Returns the levels that the options ask for.
-fn levels(call: &Call, console: &mut Console) -> Result<Levels, String> {
+fn levels(call: &ParsedCommand, console: &mut Console) -> Result<Levels, String> {
     if let Some(name) = call.value("release-version") {
         if call.has("metadata") || call.has("feature") {
             return Err("Can not specify `release-version` with other feature flags.".into());
@@ -204,7 +204,7 @@ fn levels(call: &Call, console: &mut Console) -> Result<Levels, String> {
 }
 
 /// Refuses levels that Kafka's admin client does not send.
-fn check(call: &Call, levels: &Levels) -> Result<(), String> {
+fn check(call: &ParsedCommand, levels: &Levels) -> Result<(), String> {
     Err(match levels.values().min() {
         None => format!("You must specify at least one feature to {}", call.command),
         Some(level) if *level < 0 => "Cannot specify a negative version level.".into(),
@@ -219,16 +219,16 @@ fn check(call: &Call, levels: &Levels) -> Result<(), String> {
 }
 
 /// Sends UpdateFeatures. Returns the error of each feature that failed.
-async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<String, Exception> {
+async fn update(client: &Client, call: &ParsedCommand, levels: &Levels) -> BTreeMap<String, Exception> {
     let upgrade_type: i8 = match call.command {
         "upgrade" => 1,
         _ if call.has("unsafe") => 3,
         _ => 2,
     };
     if levels.get(ELR_VERSION).is_some_and(|level| *level > 0)
-        && let Ok(Some(minimum @ 2..)) = tokio::time::timeout(HINT_TIMEOUT, own_minimum(client)).await
+        && let Ok(Some(minimum @ 2..)) = tokio::time::timeout(HINT_TIMEOUT, max_broker_min_isr(client)).await
     {
-        crate::hints::now(format_args!(
+        crate::hints::print(format_args!(
             "A broker has its own min.insync.replicas={minimum}. Eligible leader replicas replace it by the \
              value of the cluster or the controller, which may be lower. To keep it, run: kafka-configs --alter \
              --entity-type brokers --entity-default --add-config min.insync.replicas={minimum}"
@@ -244,7 +244,7 @@ async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<Strin
         let request = UpdateFeaturesRequest::default().with_feature_updates(updates.collect());
         request.with_validate_only(call.has("dry-run"))
     };
-    let answer = client.call("updateFeatures", To::Controller, request, |_, answer| {
+    let answer = client.call("updateFeatures", Destination::Controller, request, |_, answer| {
         Exception::check(answer.error_code, answer.error_message.as_deref())?;
         // Only response versions before 2 have per-feature results.
         let failed = answer.results.iter().filter_map(|result| {
@@ -259,17 +259,20 @@ async fn update(client: &Client, call: &Call, levels: &Levels) -> BTreeMap<Strin
 }
 
 /// Returns the highest `min.insync.replicas` of the brokers that do not take it from the cluster's default.
-async fn own_minimum(client: &Client) -> Option<u32> {
+async fn max_broker_min_isr(client: &Client) -> Option<u32> {
     let nodes = client.cluster().await.ok()?.nodes;
     let brokers: Vec<_> =
         nodes.iter().map(|node| Resource::new(ConfigScope::Broker, node.id.to_string())).collect();
     let configs = client.describe_configs(&brokers, Some(&["min.insync.replicas"]), false).await.ok()?;
     let entries = configs.into_iter().flatten().flat_map(|config| config.0);
-    entries.filter(|it| it.config_source != OF_ALL_BROKERS).filter_map(|it| it.value?.parse().ok()).max()
+    entries
+        .filter(|it| it.config_source != DYNAMIC_DEFAULT_BROKER_CONFIG)
+        .filter_map(|it| it.value?.parse().ok())
+        .max()
 }
 
 /// Returns the line that tells the outcome for a feature.
-fn outcome(call: &Call, feature: &str, level: i16, error: Option<&Exception>) -> String {
+fn outcome(call: &ParsedCommand, feature: &str, level: i16, error: Option<&Exception>) -> String {
     let verb = call.command;
     let target = if verb == "disable" { String::new() } else { format!(" to {level}") };
     match (error, call.has("dry-run")) {

@@ -4,12 +4,12 @@ use ottla_types::TopicPartition;
 use regex::Regex;
 
 use crate::{
-    admin::{Spec, topic_pattern},
+    admin::{OffsetSpec, topic_pattern},
     client::{Client, Settings, connect},
     console::{self, Console},
     exception::{Class, Exception, Exit, Result},
     hints, java,
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -74,7 +74,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Checks that every server has a port.
-fn check_servers(given: &Given, servers: &str) -> Result<(), Exit> {
+fn check_servers(given: &ParsedOptions, servers: &str) -> Result<(), Exit> {
     given.refuse_if(servers.trim().is_empty(), "Error while validating the bootstrap address\n")?;
     let has_port = |server: &&str| {
         let port = server.rsplit_once(':').map_or("", |(_, port)| port);
@@ -87,11 +87,11 @@ fn check_servers(given: &Given, servers: &str) -> Result<(), Exit> {
     Ok(())
 }
 
-fn spec(time: &str) -> Result<Spec> {
+fn spec(time: &str) -> Result<OffsetSpec> {
     if let Some((_, number)) = TIMES.iter().find(|(name, _)| *name == time) {
-        return Ok(Spec(*number));
+        return Ok(OffsetSpec(*number));
     }
-    time.parse().map(Spec).map_err(|_| {
+    time.parse().map(OffsetSpec).map_err(|_| {
         let choices: Vec<_> = TIMES.iter().map(|(name, number)| format!("{number} or {name}")).collect();
         let choices = choices.join(" / ");
         Exception::terse(format!(
@@ -127,7 +127,7 @@ impl Rule {
 }
 
 /// Returns the selection rules. A partition is selected if any rule matches it.
-fn rules(given: &Given) -> Result<Vec<Rule>> {
+fn rules(given: &ParsedOptions) -> Result<Vec<Rule>> {
     let Some(patterns) = given.value("topic-partitions")? else {
         let topic = topic_pattern(given.value("topic")?.unwrap_or(".*"))?;
         let partitions = match given.value("partitions")?.filter(|text| !text.is_empty()) {
@@ -150,7 +150,8 @@ fn rules(given: &Given) -> Result<Vec<Rule>> {
 
 /// Parses `topic`, `topic:1`, `topic:1-3`, `topic:1-` or `topic:-3`. The topic may be missing.
 fn rule(text: &str) -> Result<Rule> {
-    let invalid = || Exception::terse(format!("Invalid rule specification: {text}")).in_runtime();
+    let invalid =
+        || Exception::terse(format!("Invalid rule specification: {text}")).wrap_in_runtime_exception();
     let (topic, partitions) = text.split_once(':').unwrap_or((text, ""));
     let number = |text: &str, missing| if text.is_empty() { Ok(missing) } else { java::parse_int(text) };
     if !partitions.bytes().all(|char| char.is_ascii_digit() || char == b'-') {
@@ -171,7 +172,7 @@ async fn offsets(
     client: &Client,
     rules: &[Rule],
     without_internal: bool,
-    spec: Spec,
+    spec: OffsetSpec,
 ) -> Result<Vec<(TopicPartition, i64)>> {
     let mut selected = Vec::new();
     let mut offline = Vec::new();
@@ -187,7 +188,7 @@ async fn offsets(
     if let Some(first) = offline.first() {
         let count = offline.len();
         let all = selected.len();
-        hints::now(format_args!(
+        hints::print(format_args!(
             "Waiting for leaders: {count} of {all} partitions are offline, such as {first}."
         ));
     }
@@ -205,14 +206,18 @@ async fn offsets(
 
 /// Sends a separate request for each partition, so that an error in one does not hide the offsets of the
 /// others.
-async fn one_by_one(client: &Client, selected: &[TopicPartition], spec: Spec) -> Vec<(TopicPartition, i64)> {
+async fn one_by_one(
+    client: &Client,
+    selected: &[TopicPartition],
+    spec: OffsetSpec,
+) -> Vec<(TopicPartition, i64)> {
     let mut found = Vec::new();
     for at in selected {
         match client.offsets(std::slice::from_ref(at), spec).await {
             Ok(offsets) => found.extend(offsets),
             Err(error) => console::error(&format!(
                 "Skip getting offsets for topic-partition {at} due to error: {}\n",
-                Exception::from(error).full()
+                Exception::from(error).with_class_name()
             )),
         }
     }
@@ -248,9 +253,9 @@ mod tests {
 
     #[test]
     fn knows_special_times_by_name() {
-        assert_eq!(spec("earliest"), Ok(Spec::EARLIEST));
-        assert_eq!(spec("-1"), Ok(Spec::LATEST));
-        assert_eq!(spec("1700000000000"), Ok(Spec(1_700_000_000_000)));
+        assert_eq!(spec("earliest"), Ok(OffsetSpec::EARLIEST));
+        assert_eq!(spec("-1"), Ok(OffsetSpec::LATEST));
+        assert_eq!(spec("1700000000000"), Ok(OffsetSpec(1_700_000_000_000)));
         let wrong = spec("soon").map_err(|error| error.to_string()).expect_err("no time");
         assert!(
             wrong.starts_with("Malformed time argument soon. Please use -1 or latest / -2 or earliest / "),

@@ -5,9 +5,9 @@ use crate::{
     client::{Settings, connect},
     console::Console,
     exception::{Exception, Exit, Result},
-    group_tools::known,
+    group_tools::canonical_name,
     java,
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -35,7 +35,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     run(&given, console).map_err(Exit::with_message)
 }
 
-fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
+fn run(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     given.refuse_if(!given.has("bootstrap-server"), "Missing required option(s) [bootstrap-server]")?;
     given.refuse_if(!given.has("list"), "Command must include exactly one action: --list.")?;
     let filter = Filter::of(given)?;
@@ -64,9 +64,9 @@ struct Filter<'a> {
 }
 
 impl<'a> Filter<'a> {
-    fn of(given: &'a Given) -> Result<Self, Exit> {
+    fn of(given: &'a ParsedOptions) -> Result<Self, Exit> {
         let kind = given.value("group-type")?;
-        if kind.is_some_and(|kind| !TYPES.contains(&known(&TYPES, kind))) {
+        if kind.is_some_and(|kind| !TYPES.contains(&canonical_name(&TYPES, kind))) {
             return Err(Exception::illegal_argument("--group-type must be a valid group type.").into());
         }
         given.exclude("consumer", &["group-type", "protocol", "share", "streams"])?;
@@ -92,7 +92,7 @@ fn show(groups: &[GroupListing], console: &mut Console) {
     let width = texts.map(|text| text.chars().count()).max().unwrap_or(0).max(20);
     console.line(format_args!("{:<width$} {:<width$} {:<width$}", "GROUP", "TYPE", "PROTOCOL"));
     for GroupListing { id, kind, protocol, .. } in groups {
-        let kind = if kind.is_empty() { "" } else { known(&TYPES, kind) };
+        let kind = if kind.is_empty() { "" } else { canonical_name(&TYPES, kind) };
         console.line(format_args!("{id:<width$} {kind:<width$} {protocol:<width$} "));
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     console::Console,
     exception::{Class, Exception, Exit, Result, failed},
     java,
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     partition_file, wait,
 };
 
@@ -70,7 +70,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
         let text = match exception.code {
             ErrorCode::REQUEST_TIMED_OUT => "Timeout waiting for election results",
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "Not authorized to perform leader election",
-            _ => return exception.in_execution().in_runtime(),
+            _ => return exception.wrap_in_execution_exception().wrap_in_runtime_exception(),
         };
         console.line(text);
         failed(text).caused_by(exception)
@@ -79,7 +79,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Validates the combination of options.
-fn check(given: &Given) -> Result<(), Exit> {
+fn check(given: &ParsedOptions) -> Result<(), Exit> {
     let missing: Vec<_> =
         ["bootstrap-server", "election-type"].into_iter().filter(|name| !given.has(name)).collect();
     if !missing.is_empty() {
@@ -111,10 +111,10 @@ fn election(text: &str) -> Result<Election> {
     }
 }
 
-type Elected = Vec<(TopicPartition, Result<(), ottla_client::Error>)>;
+type ElectionResults = Vec<(TopicPartition, Result<(), ottla_client::Error>)>;
 
 /// Prints the results. Fails if a partition has no new leader, although it needs one.
-fn report(kind: Election, results: Elected, console: &mut Console) -> Result<()> {
+fn report(kind: Election, results: ElectionResults, console: &mut Console) -> Result<()> {
     let mut succeeded = Vec::new();
     let mut unneeded = Vec::new();
     let mut errors = Vec::new();
@@ -139,7 +139,7 @@ fn report(kind: Election, results: Elected, console: &mut Console) -> Result<()>
     }
     let count = errors.len();
     for (at, exception) in java::partition_order(errors, |(at, _)| at) {
-        let exception = exception.full();
+        let exception = exception.with_class_name();
         console
             .line(format_args!("Error completing leader election ({name}) for partition: {at}: {exception}"));
     }

@@ -14,7 +14,7 @@ use crate::{
     console::Console,
     exception::{Class, Exception, Exit, Result},
     java,
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -43,12 +43,12 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Splits the comma-separated value of an option, and drops empty elements.
-fn list<'a>(given: &'a Given, option: &str) -> Result<Vec<&'a str>> {
+fn list<'a>(given: &'a ParsedOptions, option: &str) -> Result<Vec<&'a str>> {
     let values = given.value(option)?.unwrap_or_default().split(',');
     Ok(values.filter(|value| !value.is_empty()).collect())
 }
 
-async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let topics = list(given, "topic-list")?;
     let wanted = list(given, "broker-list")?;
     let wanted = wanted.into_iter().map(java::parse_int).collect::<Result<BTreeSet<_>, _>>()?;

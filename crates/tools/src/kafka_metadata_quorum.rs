@@ -8,7 +8,7 @@ use crate::{
     console::Console,
     exception::{Exception, Exit, Result},
     java,
-    subcommands::{Call, Command, Program, setting, switch},
+    subcommands::{Command, ParsedCommand, Program, setting, switch},
     wait,
 };
 
@@ -61,7 +61,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     execute(&call, console).map_err(Exit::with_terse_message)
 }
 
-fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
+fn execute(call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     let file = call.value("command-config");
     if let Some(file) = file.filter(|file| !std::path::Path::new(file).exists()) {
         return Err(Exception::terse(format!("Properties file {file} does not exists!")).into());
@@ -87,7 +87,7 @@ fn execute(call: &Call, console: &mut Console) -> Result<(), Exit> {
     })?)
 }
 
-async fn describe(client: &Client, call: &Call, console: &mut Console) -> Result<()> {
+async fn describe(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<()> {
     let human_readable = call.has("human-readable");
     match (call.has("status"), call.has("replication")) {
         (true, true) => Err(Exception::terse(

@@ -11,7 +11,7 @@ use crate::{
     client::{Settings, connect},
     console::Console,
     exception::{Exit, Result, failed},
-    options::{CONFIG, Given, Syntax, flag, optional, value},
+    options::{CONFIG, ParsedOptions, Syntax, flag, optional, value},
     wait,
 };
 
@@ -67,11 +67,11 @@ const ACTIONS: [(&str, &[&str], &[&str]); 5] = [
 pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     let given = SYNTAX.parse(args)?;
     let action = action(&given)?;
-    wait(run(action, &given, console)).map_err(|exception| Exit::from(exception).on_output("Error"))
+    wait(run(action, &given, console)).map_err(|exception| Exit::from(exception).print_to_stdout("Error"))
 }
 
 /// Returns the action, if the other options fit it.
-fn action(given: &Given) -> Result<&'static str, Exit> {
+fn action(given: &ParsedOptions) -> Result<&'static str, Exit> {
     let chosen: Vec<_> = ACTIONS.into_iter().filter(|(name, ..)| given.has(name)).collect();
     let [(action, required, further)] = chosen[..] else {
         let all = ACTIONS.map(|(name, ..)| format!("--{name}")).join(", ");
@@ -90,7 +90,7 @@ fn action(given: &Given) -> Result<&'static str, Exit> {
     }
 }
 
-async fn run(action: &str, given: &Given, console: &mut Console) -> Result<()> {
+async fn run(action: &str, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let mut settings = Settings::load(given.value("command-config")?)?;
     settings.set_default("client.id", "reassign-partitions-tool");
     let settings =

@@ -9,7 +9,7 @@ use crate::{
     group_tools::{
         self, GroupType, check_available, check_describe, check_mode, check_scenario, check_scope, options,
     },
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -54,7 +54,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     group_tools::end(run(&given, console), "share", &given, console)
 }
 
-fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
+fn run(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let client = &group_tools::connect(given)?;
     wait(async {
         if given.has("list") {
@@ -72,7 +72,7 @@ fn run(given: &Given, console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Validates the combination of options.
-fn check(given: &Given) -> Result<(), Exit> {
+fn check(given: &ParsedOptions) -> Result<(), Exit> {
     check_available(given)?;
     given.require(&["bootstrap-server"])?;
     if given.has("describe") {
@@ -80,17 +80,17 @@ fn check(given: &Given) -> Result<(), Exit> {
         check_describe(given)?;
     }
     if given.has("delete")
-        && let Some(fault) = delete_fault(given)
+        && let Some(problem) = delete_usage_error(given)
     {
-        return Err(given.usage(format_args!("Option [delete] {fault}")));
+        return Err(given.usage(format_args!("Option [delete] {problem}")));
     }
     if given.has("delete-offsets") && !(given.has("group") && given.has("topic")) {
         return Err(given.usage("Option [delete-offsets] takes the following options: [group], [topic]"));
     }
     if given.has("reset-offsets") {
         check_mode(given)?;
-        if let Some(fault) = reset_fault(given) {
-            return Err(given.usage(format_args!("Option [reset-offsets] {fault}")));
+        if let Some(problem) = reset_usage_error(given) {
+            return Err(given.usage(format_args!("Option [reset-offsets] {problem}")));
         }
         check_scenario(given)?;
     }
@@ -102,7 +102,7 @@ fn check(given: &Given) -> Result<(), Exit> {
 }
 
 /// Returns the end of the error message if the options are invalid for `--delete`.
-fn delete_fault(given: &Given) -> Option<&'static str> {
+fn delete_usage_error(given: &ParsedOptions) -> Option<&'static str> {
     match (given.has("group"), given.has("all-groups")) {
         (false, false) => Some("takes the options [group] or [all-groups]"),
         (true, true) => Some("takes either [group] or [all-groups], not both."),
@@ -111,7 +111,7 @@ fn delete_fault(given: &Given) -> Option<&'static str> {
 }
 
 /// Returns the end of the error message if `--reset-offsets` lacks a required option.
-fn reset_fault(given: &Given) -> Option<&'static str> {
+fn reset_usage_error(given: &ParsedOptions) -> Option<&'static str> {
     let needs: [(&[&str], &'static str); 4] = [
         (&["execute", "dry-run"], "takes the option: [execute] or [dry-run]"),
         (&["group"], "takes the option: [group]"),

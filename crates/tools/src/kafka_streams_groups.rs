@@ -10,7 +10,7 @@ use crate::{
     group_tools::{
         self, GroupType, check_available, check_describe, check_mode, check_scenario, check_scope, options,
     },
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -93,7 +93,7 @@ fn run(args: &[String], console: &mut Console) -> Result<(), Exit> {
 }
 
 /// Validates the combination of options.
-fn check(given: &Given) -> Result<(), Exit> {
+fn check(given: &ParsedOptions) -> Result<(), Exit> {
     check_available(given)?;
     given.require(&["bootstrap-server"])?;
     check_scope(given, "[all-groups], [group]")?;
@@ -104,8 +104,10 @@ fn check(given: &Given) -> Result<(), Exit> {
         check_mode(given)?;
         check_scenario(given)?;
     }
-    if let Some(fault) = offsets_fault(given).or_else(|| internal_topics_fault(given).map(str::to_owned)) {
-        return Err(given.usage(fault));
+    if let Some(problem) =
+        offsets_usage_error(given).or_else(|| internal_topics_usage_error(given).map(str::to_owned))
+    {
+        return Err(given.usage(problem));
     }
     given.exclude("group", &["all-groups", "list"])?;
     given.exclude("input-topic", &["list", "describe"])?;
@@ -115,7 +117,7 @@ fn check(given: &Given) -> Result<(), Exit> {
 }
 
 /// Returns an error message if the offset options are invalid for the action.
-fn offsets_fault(given: &Given) -> Option<String> {
+fn offsets_usage_error(given: &ParsedOptions) -> Option<String> {
     let has_topics = given.has("input-topic") || given.has("all-input-topics");
     let has_mode = given.has("dry-run") || given.has("execute");
     let groups = given.values("group");
@@ -138,7 +140,7 @@ fn offsets_fault(given: &Given) -> Option<String> {
 }
 
 /// Returns an error message if the options for deleting internal topics are invalid for the action.
-fn internal_topics_fault(given: &Given) -> Option<&'static str> {
+fn internal_topics_usage_error(given: &ParsedOptions) -> Option<&'static str> {
     if given.has("execute") {
         None
     } else if !given.has("delete-all-internal-topics") {

@@ -10,7 +10,7 @@ use crate::{
     client::{Client, Settings, connect},
     console::{self, Console},
     exception::{Exception, Exit, Result},
-    options::{CONFIG, Given, SERVERS, Syntax, flag, value},
+    options::{CONFIG, ParsedOptions, SERVERS, Syntax, flag, value},
     wait,
 };
 
@@ -82,7 +82,7 @@ fn execute(args: &[String], console: &mut Console) -> Result<(), Exit> {
     })
 }
 
-async fn run(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+async fn run(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     if given.has("create") {
         change::create(client, given, console).await
     } else if given.has("alter") {
@@ -99,7 +99,7 @@ async fn run(client: &Client, given: &Given, console: &mut Console) -> Result<()
 }
 
 /// Validates the combination of options.
-fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
+fn check(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let text = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
     given.refuse_if(given.count(&ACTIONS) != 1, text)?;
     if given.has("delete-config") {
@@ -136,7 +136,7 @@ fn check(given: &Given, console: &mut Console) -> Result<(), Exit> {
     check_pairs(given)
 }
 
-fn check_pairs(given: &Given) -> Result<(), Exit> {
+fn check_pairs(given: &ParsedOptions) -> Result<(), Exit> {
     /// Each option with the actions that it can be used with.
     const NEEDS: [(&str, &[&str]); 7] = [
         ("config", &["alter", "create"]),
@@ -164,7 +164,7 @@ fn check_pairs(given: &Given) -> Result<(), Exit> {
 }
 
 /// Returns the topics that `--topic` and `--exclude-internal` select, sorted by name.
-async fn selected(client: &Client, given: &Given) -> Result<Vec<Topic>> {
+async fn selected(client: &Client, given: &ParsedOptions) -> Result<Vec<Topic>> {
     let wanted = given.value("topic")?.map(topic_pattern).transpose()?;
     let mut topics = client.topics().await?;
     topics.retain(|topic| {
@@ -175,7 +175,7 @@ async fn selected(client: &Client, given: &Given) -> Result<Vec<Topic>> {
 }
 
 /// Fails if `--topic` selected no topic, unless `--if-exists` was given.
-fn ensure_found(given: &Given, found: bool) -> Result<()> {
+fn ensure_found(given: &ParsedOptions, found: bool) -> Result<()> {
     match given.value("topic")? {
         Some(name) if !found && !name.is_empty() && !given.has("if-exists") => {
             Err(Exception::illegal_argument(format!("Topic '{name}' does not exist as expected")))
@@ -185,10 +185,10 @@ fn ensure_found(given: &Given, found: bool) -> Result<()> {
 }
 
 /// Parses the value of `--topic-id`. The zero id is treated as absent.
-fn topic_id(given: &Given) -> Result<Option<TopicId>> {
+fn topic_id(given: &ParsedOptions) -> Result<Option<TopicId>> {
     let Some(text) = given.value("topic-id")? else { return Ok(None) };
-    let id: TopicId = text.parse().map_err(|fault| {
-        Exception::illegal_argument(format!("Input string `{text}` is not a topic id: {fault}"))
+    let id: TopicId = text.parse().map_err(|error| {
+        Exception::illegal_argument(format!("Input string `{text}` is not a topic id: {error}"))
     })?;
     Ok(Some(id).filter(|id| !id.is_zero()))
 }

@@ -8,12 +8,12 @@ use ottla_types::{Clock, SystemClock, TopicPartition};
 
 use crate::{
     KAFKA_VERSION,
-    admin::{Abort, TransactionFilter, show_abort},
+    admin::{AbortTransactionSpec, TransactionFilter, show_abort},
     client::{Client, Settings, connect},
     console::Console,
     exception::{Exception, Exit},
     java,
-    subcommands::{Arg, Call, Command, Program, setting, switch},
+    subcommands::{Arg, Command, ParsedCommand, Program, setting, switch},
     table, wait,
 };
 
@@ -103,7 +103,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     wait(run(&client, &call, console))
 }
 
-async fn run(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exit> {
+async fn run(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     match call.command {
         "list" => list(client, call, console).await,
         "describe" => describe(client, call.value("transactional-id").unwrap_or_default(), console).await,
@@ -125,13 +125,13 @@ fn refused(text: &str, error: impl Into<Exception>) -> Exit {
 }
 
 /// Returns the value of an option as a number.
-fn number<T: std::str::FromStr>(call: &Call, name: &str) -> Result<Option<T>, Exit> {
+fn number<T: std::str::FromStr>(call: &ParsedCommand, name: &str) -> Result<Option<T>, Exit> {
     let Some(text) = call.value(name) else { return Ok(None) };
     let wrong = |_| Exit::refused(format!("argument --{name}: could not convert '{text}' to a number\n"));
     text.parse().map(Some).map_err(wrong)
 }
 
-fn partition(call: &Call) -> Result<TopicPartition, Exit> {
+fn partition(call: &ParsedCommand) -> Result<TopicPartition, Exit> {
     let partition = number(call, "partition")?.unwrap_or_default();
     Ok(TopicPartition::new(call.value("topic").unwrap_or_default(), partition))
 }
@@ -140,7 +140,7 @@ fn now() -> i64 {
     SystemClock::new().wall().0
 }
 
-async fn list(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exit> {
+async fn list(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     let filter = TransactionFilter {
         duration: number(call, "duration-filter")?,
         pattern: call.value("transactional-id-pattern").map(str::to_owned),
@@ -196,7 +196,7 @@ async fn describe(client: &Client, id: &str, console: &mut Console) -> Result<()
     Ok(())
 }
 
-async fn producers(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exit> {
+async fn producers(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     let at = partition(call)?;
     let broker = number(call, "broker-id")?;
     let found = client.producers(std::slice::from_ref(&at), broker).await.map_err(|exception| {
@@ -227,12 +227,12 @@ async fn producers(client: &Client, call: &Call, console: &mut Console) -> Resul
     Ok(())
 }
 
-async fn abort(client: &Client, call: &Call) -> Result<(), Exit> {
+async fn abort(client: &Client, call: &ParsedCommand) -> Result<(), Exit> {
     let at = partition(call)?;
     let missing = |name| Exit::refused(format!("Missing required argument --{name}\n"));
     let abort = match (number(call, "start-offset")?, number(call, "producer-id")?) {
         (Some(start), _) => open_transaction(client, at, start).await?,
-        (None, Some(producer_id)) => Abort {
+        (None, Some(producer_id)) => AbortTransactionSpec {
             at,
             producer_id,
             producer_epoch: number(call, "producer-epoch")?.ok_or_else(|| missing("producer-epoch"))?,
@@ -254,7 +254,11 @@ async fn abort(client: &Client, call: &Call) -> Result<(), Exit> {
 }
 
 /// Returns the open transaction that begins at this offset.
-async fn open_transaction(client: &Client, at: TopicPartition, start: i64) -> Result<Abort, Exit> {
+async fn open_transaction(
+    client: &Client,
+    at: TopicPartition,
+    start: i64,
+) -> Result<AbortTransactionSpec, Exit> {
     let found = client.producers(std::slice::from_ref(&at), None).await;
     let text = format!("Failed to validate producer state for partition {at}");
     let found = found.map_err(|exception| refused(&text, exception))?;
@@ -264,7 +268,7 @@ async fn open_transaction(client: &Client, at: TopicPartition, start: i64) -> Re
             format!("Could not find any open transactions starting at offset {start} on partition {at}\n");
         return Err(Exit::refused(text));
     };
-    Ok(Abort {
+    Ok(AbortTransactionSpec {
         at,
         producer_id: producer.producer_id.0,
         producer_epoch: producer.producer_epoch as i16,

@@ -66,7 +66,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::LocalBoxFuture};
-use ottla_config::Jvm;
+use ottla_config::JvmProperties;
 
 pub use console::{Console, print};
 use exception::Exit;
@@ -76,7 +76,7 @@ pub use kafka_features::{parse_feature, parse_release};
 const KAFKA_VERSION: &str = "4.4.0";
 
 /// Java's system properties, such as the default trust store. As in Java, they apply to the whole process.
-static JAVA: OnceLock<Jvm> = OnceLock::new();
+static JAVA: OnceLock<JvmProperties> = OnceLock::new();
 
 /// A command line tool.
 #[derive(Debug)]
@@ -134,7 +134,7 @@ impl Tool {
 
     /// Runs the tool and returns its exit code. `environment` may contain JVM options.
     pub fn run(&self, args: &[OsString], environment: &[(String, String)]) -> ExitCode {
-        JAVA.get_or_init(|| Jvm::read(environment));
+        JAVA.get_or_init(|| JvmProperties::read(environment));
         let args: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
         let mut console = Console::default();
         let code = match (self.main)(&args, &mut console) {

@@ -28,12 +28,12 @@ pub(crate) struct Syntax {
 #[derive(Debug)]
 pub(crate) struct Opt {
     name: &'static str,
-    value: Value,
+    value: ValueKind,
     help: &'static str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Value {
+enum ValueKind {
     None,
     Required(&'static str),
     Optional(&'static str),
@@ -41,18 +41,18 @@ enum Value {
 
 /// Returns an option without a value.
 pub(crate) const fn flag(name: &'static str, help: &'static str) -> Opt {
-    Opt { name, value: Value::None, help }
+    Opt { name, value: ValueKind::None, help }
 }
 
 /// Returns an option that requires a value. `value` is the placeholder shown in the help.
 pub(crate) const fn value(name: &'static str, value: &'static str, help: &'static str) -> Opt {
-    Opt { name, value: Value::Required(value), help }
+    Opt { name, value: ValueKind::Required(value), help }
 }
 
 /// Returns an option whose value is optional. The next argument is taken as its value only if it does not
 /// begin with a dash.
 pub(crate) const fn optional(name: &'static str, value: &'static str, help: &'static str) -> Opt {
-    Opt { name, value: Value::Optional(value), help }
+    Opt { name, value: ValueKind::Optional(value), help }
 }
 
 /// The `--bootstrap-server` option, for tools that require it.
@@ -66,7 +66,7 @@ const VERSION: Opt = flag("version", "Prints the version of Kafka whose tool thi
 
 /// The options parsed from one command line.
 #[derive(Debug)]
-pub(crate) struct Given {
+pub(crate) struct ParsedOptions {
     syntax: &'static Syntax,
     found: Vec<(&'static str, Option<String>)>,
 }
@@ -77,8 +77,8 @@ impl Syntax {
     ///
     /// # Errors
     /// The tool must exit, after printing the usage, the version, or an error about an invalid argument.
-    pub(crate) fn parse(&'static self, args: &[String]) -> Result<Given, Exit> {
-        let given = self.detect(args)?;
+    pub(crate) fn parse(&'static self, args: &[String]) -> Result<ParsedOptions, Exit> {
+        let given = self.parse_options(args)?;
         if args.is_empty() || given.has(HELP.name) {
             return Err(given.usage(self.about));
         }
@@ -89,14 +89,14 @@ impl Syntax {
     }
 
     /// Same as [`parse`](Self::parse), for tools that print their usage after an invalid argument.
-    pub(crate) fn parse_or_usage(&'static self, args: &[String]) -> Result<Given, Exit> {
+    pub(crate) fn parse_or_usage(&'static self, args: &[String]) -> Result<ParsedOptions, Exit> {
         self.parse(args).map_err(|exit| match exit {
             Exit::Uncaught(error) => self.usage(error),
             printed => printed,
         })
     }
 
-    fn detect(&'static self, args: &[String]) -> Result<Given> {
+    fn parse_options(&'static self, args: &[String]) -> Result<ParsedOptions> {
         let mut found = Vec::new();
         let mut args = args.iter().peekable();
         while let Some(arg) = args.next() {
@@ -117,14 +117,14 @@ impl Syntax {
                 return Err(unrecognized(arg, name));
             };
             let value = match option.value {
-                Value::None => None,
+                ValueKind::None => None,
                 _ if attached.is_some() => attached,
-                Value::Required(_) => Some(args.next().ok_or_else(|| lacks_value(name))?.clone()),
-                Value::Optional(_) => args.next_if(|next| !looks_like_an_option(next)).cloned(),
+                ValueKind::Required(_) => Some(args.next().ok_or_else(|| lacks_value(name))?.clone()),
+                ValueKind::Optional(_) => args.next_if(|next| !looks_like_an_option(next)).cloned(),
             };
             found.push((option.name, value));
         }
-        Ok(Given { syntax: self, found })
+        Ok(ParsedOptions { syntax: self, found })
     }
 
     fn option(&self, name: &str) -> Option<&Opt> {
@@ -142,9 +142,9 @@ impl Syntax {
             vec![("Option".into(), "Description"), ("------".into(), "-----------")];
         for Opt { name, value, help } in self.options.iter().chain([&HELP, &VERSION]) {
             rows.push(match value {
-                Value::None => (format!("--{name}"), help),
-                Value::Required(value) => (format!("--{name} <{value}>"), help),
-                Value::Optional(value) => (format!("--{name} [{value}]"), help),
+                ValueKind::None => (format!("--{name}"), help),
+                ValueKind::Required(value) => (format!("--{name} <{value}>"), help),
+                ValueKind::Optional(value) => (format!("--{name} [{value}]"), help),
             });
         }
         let width = rows.iter().map(|row| row.0.len()).max().unwrap_or(0) + 2;
@@ -175,7 +175,7 @@ fn unrecognized(arg: &str, name: &str) -> Exception {
     )
 }
 
-impl Given {
+impl ParsedOptions {
     /// True if the option was given.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.found.iter().any(|(found, _)| *found == name)
@@ -270,7 +270,7 @@ impl Given {
     }
 
     /// Fails if both options were given. The error quotes the names as passed here, with or without dashes.
-    pub(crate) fn either(&self, one: &str, other: &str) -> Result<(), Exit> {
+    pub(crate) fn reject_both(&self, one: &str, other: &str) -> Result<(), Exit> {
         match [one, other].iter().all(|name| self.has(name.trim_start_matches('-'))) {
             true => Err(self.usage(format_args!("Options {one} and {other} cannot be specified together."))),
             false => Ok(()),
@@ -305,11 +305,11 @@ mod tests {
         ],
     };
 
-    fn parse(line: &str) -> Result<Given, Exit> {
+    fn parse(line: &str) -> Result<ParsedOptions, Exit> {
         SYNTAX.parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
     }
 
-    fn given(line: &str) -> Given {
+    fn given(line: &str) -> ParsedOptions {
         parse(line).expect("valid options")
     }
 

@@ -21,10 +21,10 @@ fn wrong(text: impl Into<String>) -> Exception {
 }
 
 fn read(file: &str) -> Result<String> {
-    fs::read_to_string(file).map_err(|fault| {
-        let cause = match fault.kind() {
+    fs::read_to_string(file).map_err(|error| {
+        let cause = match error.kind() {
             std::io::ErrorKind::NotFound => Exception::of(Class::NoSuchFile, file),
-            _ => Exception::new("java.nio.file.FileSystemException", format!("{file}: {fault}")),
+            _ => Exception::new("java.nio.file.FileSystemException", format!("{file}: {error}")),
         };
         Exception::new("java.io.IOException", format!("Unable to read file {file}")).caused_by(cause)
     })
@@ -72,7 +72,7 @@ fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>> {
 /// # Errors
 /// The file cannot be read, is malformed, or has a partition twice.
 pub(crate) fn elections(file: &str) -> Result<Vec<TopicPartition>> {
-    parse_elections(&read(file).map_err(Exception::in_runtime)?)
+    parse_elections(&read(file).map_err(Exception::wrap_in_runtime_exception)?)
 }
 
 fn parse_elections(text: &str) -> Result<Vec<TopicPartition>> {
@@ -92,9 +92,9 @@ fn parse_elections(text: &str) -> Result<Vec<TopicPartition>> {
 
 /// The target replica assignment of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct TargetAssignment {
     /// The partition.
-    pub at: TopicPartition,
+    pub partition: TopicPartition,
     /// Brokers of the replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
     /// Log directories of the replicas, if the file names any. Their number may differ from the number of
@@ -106,18 +106,18 @@ pub(crate) struct Target {
 ///
 /// # Errors
 /// The file cannot be read, or is malformed.
-pub(crate) fn targets(file: &str) -> Result<Vec<Target>> {
+pub(crate) fn targets(file: &str) -> Result<Vec<TargetAssignment>> {
     parse_targets(&read(file)?)
 }
 
-fn parse_targets(text: &str) -> Result<Vec<Target>> {
+fn parse_targets(text: &str) -> Result<Vec<TargetAssignment>> {
     let file = versioned(text)?;
     let Some(list) = file.get("partitions") else { return Ok(Vec::new()) };
     let mut targets = Vec::new();
     for (at, entry) in partitions(list)? {
         let replicas = each(field(entry, "replicas")?, integer)?;
         let log_dirs = entry.get("log_dirs").map(|dirs| each(dirs, string)).transpose()?;
-        targets.push(Target { at, replicas, log_dirs });
+        targets.push(TargetAssignment { partition: at, replicas, log_dirs });
     }
     Ok(targets)
 }

@@ -42,13 +42,13 @@ pub(crate) struct Arg {
     short: Option<char>,
     /// Name of the value in the help. `None` for an option without a value.
     value: Option<&'static str>,
-    need: Need,
+    need: Requirement,
     help: &'static str,
 }
 
 /// Whether an option is required, optional, or part of a mutually exclusive group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Need {
+enum Requirement {
     Optional,
     Required,
     /// Exactly one of the options with this rule must be given.
@@ -59,12 +59,12 @@ enum Need {
 
 /// Returns an option without a value.
 pub(crate) const fn switch(name: &'static str, help: &'static str) -> Arg {
-    Arg { name, short: None, value: None, need: Need::Optional, help }
+    Arg { name, short: None, value: None, need: Requirement::Optional, help }
 }
 
 /// Returns an option that requires a value. `value` is the placeholder shown in the help.
 pub(crate) const fn setting(name: &'static str, value: &'static str, help: &'static str) -> Arg {
-    Arg { name, short: None, value: Some(value), need: Need::Optional, help }
+    Arg { name, short: None, value: Some(value), need: Requirement::Optional, help }
 }
 
 impl Arg {
@@ -75,17 +75,17 @@ impl Arg {
 
     /// The option must be given.
     pub(crate) const fn required(self) -> Self {
-        Self { need: Need::Required, ..self }
+        Self { need: Requirement::Required, ..self }
     }
 
     /// Exactly one of the options with this rule must be given.
     pub(crate) const fn one_of(self) -> Self {
-        Self { need: Need::OneOf, ..self }
+        Self { need: Requirement::OneOf, ..self }
     }
 
     /// At most one of the options with this rule may be given.
     pub(crate) const fn exclusive(self) -> Self {
-        Self { need: Need::Exclusive, ..self }
+        Self { need: Requirement::Exclusive, ..self }
     }
 
     /// Returns the names for error texts: `--name/-n`.
@@ -98,13 +98,13 @@ const HELP: Arg = switch("help", "Prints this text.").short('h');
 
 /// The subcommand and options parsed from one command line.
 #[derive(Debug)]
-pub(crate) struct Call {
+pub(crate) struct ParsedCommand {
     /// Name of the subcommand.
     pub command: &'static str,
     found: Vec<(&'static str, Option<String>)>,
 }
 
-impl Call {
+impl ParsedCommand {
     /// True if the option was given.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.found.iter().any(|(found, _)| *found == name)
@@ -124,11 +124,11 @@ impl Call {
 
 /// The reason why a tool does not run.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum ParseExit {
     /// The user asked for help. The text is for standard output.
     Help(String),
     /// The arguments are invalid.
-    Wrong {
+    InvalidArguments {
         /// The bare error message, without the name of the tool.
         message: String,
         /// The full text to print: the usage, followed by the error.
@@ -136,13 +136,13 @@ pub(crate) enum Stop {
     },
 }
 
-impl Stop {
+impl ParseExit {
     /// Converts this into the tool's exit. `help_code` is the exit code after the help, which is 1 for some
     /// of Kafka's tools.
     pub(crate) fn exit(self, help_code: u8) -> Exit {
         match self {
             Self::Help(out) => Exit::Printed { code: help_code, out, err: String::new() },
-            Self::Wrong { text, .. } => Exit::refused(text),
+            Self::InvalidArguments { text, .. } => Exit::refused(text),
         }
     }
 }
@@ -152,7 +152,7 @@ impl Program {
     ///
     /// # Errors
     /// The user asked for help, or an argument is invalid.
-    pub(crate) fn parse(&'static self, args: &[String]) -> Result<Call, Stop> {
+    pub(crate) fn parse(&'static self, args: &[String]) -> Result<ParsedCommand, ParseExit> {
         let mut parser = Parser { program: self, command: None, args, found: Vec::new() };
         let Some(name) = parser.options()? else { return Err(parser.wrong("too few arguments")) };
         let Some(command) = self.commands.iter().find(|command| command.name == name) else {
@@ -166,7 +166,7 @@ impl Program {
             let rest: Vec<_> = std::iter::once(extra).chain(parser.args.iter().map(String::as_str)).collect();
             return Err(parser.wrong(format_args!("unrecognized arguments: '{}'", rest.join(" "))));
         }
-        Ok(Call { command: command.name, found: parser.found })
+        Ok(ParsedCommand { command: command.name, found: parser.found })
     }
 
     fn usage(&self, command: Option<&Command>) -> String {
@@ -177,10 +177,10 @@ impl Program {
         });
         text += " [-h]";
         let (either, others): (Vec<_>, Vec<_>) =
-            options.iter().partition(|option| option.need == Need::OneOf);
+            options.iter().partition(|option| option.need == Requirement::OneOf);
         for option in others {
             let usage = usage_of(option);
-            let _ = if option.need == Need::Required {
+            let _ = if option.need == Requirement::Required {
                 write!(text, " {usage}")
             } else {
                 write!(text, " [{usage}]")
@@ -228,9 +228,9 @@ struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    fn wrong(&self, message: impl std::fmt::Display) -> Stop {
+    fn wrong(&self, message: impl std::fmt::Display) -> ParseExit {
         let text = format!("{}{}: error: {message}\n", self.program.usage(self.command), self.program.name);
-        Stop::Wrong { message: message.to_string(), text }
+        ParseExit::InvalidArguments { message: message.to_string(), text }
     }
 
     fn next(&mut self) -> Option<&'a str> {
@@ -240,7 +240,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Reads options up to the next argument that is not an option, and returns that argument.
-    fn options(&mut self) -> Result<Option<&'a str>, Stop> {
+    fn options(&mut self) -> Result<Option<&'a str>, ParseExit> {
         let options = self.command.map_or(self.program.options, |command| command.options);
         let mut given: Vec<&Arg> = Vec::new();
         let mut next = None;
@@ -255,10 +255,10 @@ impl<'a> Parser<'a> {
             };
             let option = self.resolve(options, name, arg)?;
             if option.name == HELP.name {
-                return Err(Stop::Help(self.program.help(self.command)));
+                return Err(ParseExit::Help(self.program.help(self.command)));
             }
             let exclusive = |other: &&&Arg| other.name != option.name && other.need == option.need;
-            if matches!(option.need, Need::OneOf | Need::Exclusive)
+            if matches!(option.need, Requirement::OneOf | Requirement::Exclusive)
                 && let Some(other) = given.iter().find(exclusive)
             {
                 let option = option.names();
@@ -271,12 +271,12 @@ impl<'a> Parser<'a> {
         }
         // If the subcommand is missing, that is reported instead of any missing options.
         if next.is_some() || self.command.is_some() {
-            self.complete(options, &given)?;
+            self.check_required(options, &given)?;
         }
         Ok(next)
     }
 
-    fn resolve(&self, options: &'static [Arg], name: &str, arg: &str) -> Result<&'static Arg, Stop> {
+    fn resolve(&self, options: &'static [Arg], name: &str, arg: &str) -> Result<&'static Arg, ParseExit> {
         static HELP_ARG: Arg = HELP;
         let all = || options.iter().chain([&HELP_ARG]);
         let Some(long) = name.strip_prefix("--") else {
@@ -304,7 +304,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn value(&mut self, option: &Arg, attached: Option<String>) -> Result<Option<String>, Stop> {
+    fn value(&mut self, option: &Arg, attached: Option<String>) -> Result<Option<String>, ParseExit> {
         let names = option.names();
         match (option.value, attached) {
             (None, None) => Ok(None),
@@ -320,12 +320,14 @@ impl<'a> Parser<'a> {
     }
 
     /// Checks that no required option is missing.
-    fn complete(&self, options: &[Arg], given: &[&Arg]) -> Result<(), Stop> {
+    fn check_required(&self, options: &[Arg], given: &[&Arg]) -> Result<(), ParseExit> {
         let has = |option: &&Arg| given.iter().any(|one| one.name == option.name);
-        if let Some(missing) = options.iter().find(|option| option.need == Need::Required && !has(option)) {
+        if let Some(missing) =
+            options.iter().find(|option| option.need == Requirement::Required && !has(option))
+        {
             return Err(self.wrong(format_args!("argument {} is required", missing.names())));
         }
-        let either: Vec<_> = options.iter().filter(|option| option.need == Need::OneOf).collect();
+        let either: Vec<_> = options.iter().filter(|option| option.need == Requirement::OneOf).collect();
         if !either.is_empty() && !either.iter().any(has) {
             let names: Vec<_> = either.iter().map(|option| option.names()).collect();
             return Err(self.wrong(format_args!("one of the arguments {} is required", names.join(" "))));
@@ -359,7 +361,7 @@ mod tests {
         }],
     };
 
-    fn parse(line: &str) -> Result<Call, Stop> {
+    fn parse(line: &str) -> Result<ParsedCommand, ParseExit> {
         PROGRAM.parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
     }
 
@@ -398,7 +400,7 @@ mod tests {
             ("--foo show", "unrecognized arguments: '--foo'"),
         ] {
             match parse(line) {
-                Err(Stop::Wrong { message, text }) => {
+                Err(ParseExit::InvalidArguments { message, text }) => {
                     assert_eq!(message, expected, "{line}");
                     assert!(text.starts_with("usage: kafka-test ") && text.contains(": error: "), "{text}");
                 }
@@ -409,7 +411,7 @@ mod tests {
 
     #[test]
     fn prints_the_help_of_a_subcommand() {
-        let Err(Stop::Help(text)) = parse("show -h") else { panic!("no help") };
+        let Err(ParseExit::Help(text)) = parse("show -h") else { panic!("no help") };
         let usage = "usage: kafka-test show [-h] --id ID [--dry-run] (--bootstrap-server HOST:PORT | \
                      --bootstrap-controller HOST:PORT)\n";
         assert!(text.starts_with(usage) && text.contains("Changes nothing."), "{text}");

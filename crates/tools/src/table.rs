@@ -18,7 +18,7 @@ pub(crate) enum Width {
     /// The column is as wide as its longest text, but at least this wide.
     AtLeast(usize),
     /// No padding, for the last column.
-    Open,
+    Unpadded,
 }
 
 impl<T> Table<T> {
@@ -46,7 +46,7 @@ impl<T> Table<T> {
     }
 
     /// Prints an empty line and then the table.
-    pub(crate) fn print_apart(&self, console: &mut Console) {
+    pub(crate) fn print_after_blank_line(&self, console: &mut Console) {
         console.line("");
         self.print(console);
     }
@@ -55,7 +55,7 @@ impl<T> Table<T> {
 fn add_column(cells: &mut [Vec<String>], heading: &str, width: Width, texts: Vec<String>) {
     let width = match width {
         Width::Fixed(width) => width,
-        Width::Open => 0,
+        Width::Unpadded => 0,
         Width::AtLeast(least) => texts.iter().map(|text| text.chars().count()).fold(least, usize::max),
     };
     for (line, text) in cells.iter_mut().zip(std::iter::once(heading.to_owned()).chain(texts)) {
@@ -82,7 +82,7 @@ mod tests {
         let mut table = Table::new([["12345", "1234", "x"]]);
         table.column("A", Width::AtLeast(3), |row| row[0].into());
         table.column("B", Width::Fixed(3), |row| row[1].into());
-        table.column("C", Width::Open, |row| row[2].into());
+        table.column("C", Width::Unpadded, |row| row[2].into());
         assert_eq!(table.lines(), ["A     B   C", "12345 1234 x"]);
     }
 }

@@ -32,7 +32,7 @@ from harness.campaign.failures import disk, process
 from harness.checks.history import History, anomalies
 from harness.disks import consent
 from harness.disks.client import Client
-from harness.disks.logs import VOTER_DAMAGES, Partition
+from harness.disks.logs import VOTER_CORRUPTIONS, Partition
 from harness.disks.machines import Machines
 from harness.nodes import view, voters
 from harness.nodes.cluster import Node
@@ -59,7 +59,7 @@ KEPT_BATCHES = 12
 TRANSFER_STEPS = list(
     product(("PUT", "DELETE"), (".log", ".indexes", ".rsm-manifest"), (Fault.HANG, Fault.HOLD_RESPONSE))
 )
-_wipe = VOTER_DAMAGES["wiped disk"]
+_wipe = VOTER_CORRUPTIONS["wiped disk"]
 
 
 class Archive(Extension):
@@ -340,7 +340,7 @@ def _remote(scene: Scene, *arguments: str) -> None:
 # ---- restores
 
 
-def _drill(scene: Scene) -> None:
+def _restore_test(scene: Scene) -> None:
     """The operator first forgets --test. The drill then serves all records, and deletes its topics."""
     archive, history = _archive(scene), scene.site.history
     with _second_cluster(scene) as (second, proxy), closing(Client(second)) as client:
@@ -438,7 +438,7 @@ FAILURES = [
     _sequence("delete-topic", _delete_topic, loss=Loss.UNSYNCED),
     _sequence("delete-records", _delete_records),
     _sequence("mistreat-catalog", _mistreat_catalog, loss=Loss.UNSYNCED),
-    _sequence("drill", _drill),
+    _sequence("drill", _restore_test),
     _sequence("restore", _restore, loss=Loss.UNCOPIED),
     _sequence("restore-and-return", _restore_and_return, loss=Loss.UNCOPIED, obstacles=(*_ALWAYS, _unless_one_node)),
 ]

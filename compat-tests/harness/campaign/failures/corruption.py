@@ -19,7 +19,7 @@ from harness import settings
 from harness.campaign import health
 from harness.campaign.failure import Extension, Failure, Form, Needs, Scene, unless_ottla, unless_static
 from harness.checks import metrics
-from harness.disks import checks, logs, rot
+from harness.disks import checks, logs, bit_rot
 from harness.disks.logs import Partition
 from harness.disks.originals import COMPACTED, KAFKA_STORAGE_ERROR, PLAIN, TRANSACTIONS, Originals
 from harness.nodes import view
@@ -170,13 +170,13 @@ class Corrupter(Extension):
         file = dice.choice(filled)
         position, bit = dice.randrange(file.stat().st_size), dice.randrange(8)
         if kind in (SEALED, ACTIVE):
-            spot = dice.choice(rot.spots(file))
-            position = dice.choice(spot.bytes_of(dice.choice(list(rot.FIELDS))) or [spot.position])
+            spot = dice.choice(bit_rot.spots(file))
+            position = dice.choice(spot.bytes_of(dice.choice(list(bit_rot.FIELDS))) or [spot.position])
             position = spot.position if harm == "shortened" and dice.random() < 0.3 else position
             self.site.notes.append(f"  the next batch has offset {spot.batch.base_offset}, at byte {spot.position}")
         self.site.notes.append(f"{', '.join(cell)}: {file}, byte {position} of {file.stat().st_size}, bit {bit}")
         if harm == "flipped":
-            rot.flip(file, position, bit)
+            bit_rot.flip(file, position, bit)
         else:
             os.truncate(file, position) if harm == "shortened" else file.unlink()
         self.cells[cell] += 1
@@ -184,7 +184,7 @@ class Corrupter(Extension):
     def _use(self, victim: Node, partition: Partition) -> None:
         """Reads a corrupted partition, appends to it first, or leaves it to the scrub."""
         use = self.dice.choice(["read", "read", "write", "nothing"])
-        self.site.notes.append(f"  {use}: {rot.name(partition)}")
+        self.site.notes.append(f"  {use}: {bit_rot.name(partition)}")
         if use == "write":
             self.originals.write([partition])
         if use != "nothing":
@@ -197,7 +197,7 @@ class Corrupter(Extension):
     def _check(self, victim: Node, partitions: list[Partition]) -> None:
         self.originals.until_stored(partitions, victim)
         self.originals.until_in_sync()
-        if rot.lines(victim, "The index store", "is corrupt") or rot.lines(victim, "does not vote"):
+        if bit_rot.lines(victim, "The index store", "is corrupt") or bit_rot.lines(victim, "does not vote"):
             self.cluster.until_voting(victim)
         self._elect_preferred()
         self.originals.until_healed(partitions, victim, None)
@@ -261,7 +261,7 @@ class Corrupter(Extension):
 
 def _files(node: Node, partition: Partition, kind: str) -> list[Path]:
     segments = node.segments(*partition)
-    return {SEALED: segments[:-1], ACTIVE: segments[-1:]}.get(kind, [node.data / rot.name(partition) / kind])
+    return {SEALED: segments[:-1], ACTIVE: segments[-1:]}.get(kind, [node.data / bit_rot.name(partition) / kind])
 
 
 def _node_files(node: Node, kind: str) -> list[Path]:
@@ -282,7 +282,7 @@ def _unless_only_snapshots(plan) -> str | None:
 
 def _failure(name: str, state: str, *node_files: str, with_partitions: bool = False) -> Failure:
     has_snapshots = SNAPSHOT in node_files
-    properties = rot.COLD | rot.FAST_SCRUB | {_SNAPSHOT_BYTES: "4096" if has_snapshots else None}
+    properties = bit_rot.COLD | bit_rot.FAST_SCRUB | {_SNAPSHOT_BYTES: "4096" if has_snapshots else None}
     obstacles = (unless_ottla, _unless_three_nodes, unless_static, *([_unless_only_snapshots] if has_snapshots else []))
     inject = lambda scene: scene.site.extensions[Corrupter].play(scene, state, node_files, with_partitions)
     needs = Needs(uneven_compaction=True, properties=properties, extensions=(Corrupter,))

@@ -226,17 +226,17 @@ def _lost_files(scene: Scene) -> None:
     _stop_somehow(scene)
     internal = [(topic, index) for topic in sorted(checks.INTERNAL) for index in range(INTERNAL_PARTITIONS)]
     for partition in scene.dice.sample([*scene.site.history.sent, *internal], scene.dice.randint(1, 3)):
-        harm = scene.dice.choice(list(logs.DAMAGES))
+        harm = scene.dice.choice(list(logs.CORRUPTIONS))
         if segments := scene.victim.segments(*partition):
-            logs.DAMAGES[harm](segments)
+            logs.CORRUPTIONS[harm](segments)
             scene.site.notes.append(f"{harm} of {partition}, which had {[int(file.stem) for file in segments]}")
             scene.site.figures["logs with lost files"] += 1
 
 
 def _lost_voter(scene: Scene) -> str:
     _stop_somehow(scene)
-    harm = scene.dice.choice(list(logs.VOTER_DAMAGES))
-    logs.VOTER_DAMAGES[harm](scene.victim.data)
+    harm = scene.dice.choice(list(logs.VOTER_CORRUPTIONS))
+    logs.VOTER_CORRUPTIONS[harm](scene.victim.data)
     boot(scene)
     scene.cluster.until_voting(scene.victim)
     return f"with a {harm}"

@@ -65,7 +65,7 @@ AIMS = {
 }
 
 
-class Switcher(Extension):
+class CutoverDriver(Extension):
     """The mirror, and the applications that work on the main cluster."""
 
     def __init__(self, site):
@@ -112,7 +112,7 @@ class Switcher(Extension):
 
     # ---- the rounds
 
-    def planned_switch(self) -> None:
+    def planned_cutover(self) -> None:
         def drain() -> None:
             self.applications.work()
             self.applications.end_transaction()
@@ -124,7 +124,7 @@ class Switcher(Extension):
         self.check_exact()
         self._fail_back({})
 
-    def emergency_switch(self) -> None:
+    def emergency_cutover(self) -> None:
         earliest = offsets(self.standby)
         self._step("copy", lambda: self.applications.work(2), self._copied_bytes)
         logs = self._lose_main()
@@ -372,27 +372,27 @@ def _unless_three_nodes(plan) -> str | None:
     return None if is_plain else "needs --nodes 3, and neither TLS nor failures of the bucket"
 
 
-def _unless_switches(plan) -> str | None:
+def _unless_cutovers(plan) -> str | None:
     return None if plan.has_standby else "needs a mirror: add planned-switch or emergency-switch"
 
 
-_switch = partial(
+_cutover = partial(
     Failure,
     family=FAMILY,
     form=Form.SEQUENCE,
-    needs=Needs(standby=True, properties=_PROPERTIES, extensions=(Switcher,)),
+    needs=Needs(standby=True, properties=_PROPERTIES, extensions=(CutoverDriver,)),
     role=None,
     overlaps=False,
     obstacles=(unless_ottla, _unless_three_nodes),
 )
-_cut = partial(Failure, family=FAMILY, form=Form.CONDITION, needs=Needs(hosts=True), obstacles=(_unless_switches,))
+_cut = partial(Failure, family=FAMILY, form=Form.CONDITION, needs=Needs(hosts=True), obstacles=(_unless_cutovers,))
 
 CUT_LINK = _cut("cut-mirror-link", lambda scene: _split(scene, [scene.victim], _remote_nodes(scene)))
 CUT_ALL_LINKS = _cut("cut-all-mirror-links", lambda scene: _split(scene, scene.cluster.brokers, _remote_nodes(scene)))
 FAILURES = [
-    _switch("planned-switch", lambda scene: scene.site.extensions[Switcher].planned_switch()),
+    _cutover("planned-switch", lambda scene: scene.site.extensions[CutoverDriver].planned_cutover()),
     # The switch itself removes the records that were not copied from the history, once it knows the fork.
-    _switch("emergency-switch", lambda scene: scene.site.extensions[Switcher].emergency_switch()),
+    _cutover("emergency-switch", lambda scene: scene.site.extensions[CutoverDriver].emergency_cutover()),
     _cut("isolate-from-peers", _isolate_from_peers),
     CUT_LINK,
     CUT_ALL_LINKS,

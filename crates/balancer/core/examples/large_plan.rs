@@ -11,13 +11,13 @@ mod world;
 use std::time::Instant;
 
 use ottla_balancer_core::{Cluster, Goals, plan};
-use world::{Dice, MIB, add_topic, apply, broker, bytes_on};
+use world::{MIB, Rng, add_topic, apply, broker, bytes_on};
 
 /// Returns `old` brokers with 2,000 topics, and empty brokers up to `all`.
-fn cluster(old: i32, all: i32, racks: i32, size: fn(&mut Dice) -> u64) -> Cluster {
+fn cluster(old: i32, all: i32, racks: i32, size: fn(&mut Rng) -> u64) -> Cluster {
     let brokers = |ids: std::ops::Range<i32>| ids.map(|id| broker(id, Some(id % racks), 4));
     let mut cluster = Cluster { brokers: brokers(0..old).collect(), topics: Vec::new() };
-    let mut dice = Dice(1);
+    let mut dice = Rng(1);
     for topic in 0..2000 {
         let start = dice.below(1000);
         let typical = size(&mut dice);
@@ -52,8 +52,8 @@ fn measure(what: &str, cluster: &Cluster, goals: &Goals) {
 }
 
 fn main() {
-    let equal: fn(&mut Dice) -> u64 = |_| 100 * MIB;
-    let unequal: fn(&mut Dice) -> u64 = |dice| MIB << dice.below(11);
+    let equal: fn(&mut Rng) -> u64 = |_| 100 * MIB;
+    let unequal: fn(&mut Rng) -> u64 = |dice| MIB << dice.below(11);
     for (sizes, size) in [("equal", equal), ("unequal", unequal)] {
         for racks in [1, 3, 5] {
             let what = |case| format!("{case}, {sizes} sizes, {racks} racks");

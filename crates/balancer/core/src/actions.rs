@@ -8,7 +8,7 @@ use ottla_types::{NodeId, TopicPartition};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Actions {
     /// IncrementalAlterConfigs: throttles.
-    pub settings: Vec<Setting>,
+    pub settings: Vec<ConfigChange>,
     /// AlterReplicaLogDirs: a broker, its replica, and the path of a log dir. The replica may not exist yet.
     pub dirs: Vec<(NodeId, TopicPartition, String)>,
     /// AlterPartitionReassignments: the new replicas. `None` cancels a reassignment.
@@ -21,7 +21,7 @@ pub struct Actions {
 
 /// A change of one dynamic config.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
+pub struct ConfigChange {
     /// The topic or broker.
     pub resource: Resource,
     /// The key.

@@ -27,7 +27,7 @@ pub struct Broker {
     /// Log directories. Empty unless the broker is running.
     pub dirs: Vec<Dir>,
     /// The replication throttle rates that are set dynamically for this broker.
-    pub rates: Rates,
+    pub rates: ThrottleRates,
 }
 
 /// A log directory.
@@ -45,11 +45,11 @@ pub struct Dir {
     pub offline: bool,
 }
 
-/// A broker's throttle rates in bytes per second (KIP-73, KIP-113), in the order of [`Rates::KEYS`].
+/// A broker's throttle rates in bytes per second (KIP-73, KIP-113), in the order of [`ThrottleRates::KEYS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rates(pub [Option<u64>; 3]);
+pub struct ThrottleRates(pub [Option<u64>; 3]);
 
-impl Rates {
+impl ThrottleRates {
     /// The configs that limit the bytes sent, the bytes fetched, and the bytes copied between log
     /// directories.
     pub const KEYS: [&str; 3] = [
@@ -65,12 +65,12 @@ impl Rates {
     }
 }
 
-/// A topic's lists of throttled replicas, in the order of [`Throttled::KEYS`]. A list that is not set is
+/// A topic's lists of throttled replicas, in the order of [`ThrottledReplicas::KEYS`]. A list that is not set is
 /// empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Throttled(pub [String; 2]);
+pub struct ThrottledReplicas(pub [String; 2]);
 
-impl Throttled {
+impl ThrottledReplicas {
     /// The configs that list the throttled leader replicas and follower replicas.
     pub const KEYS: [&str; 2] =
         ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
@@ -92,7 +92,7 @@ pub struct Topic {
     /// `min.insync.replicas`.
     pub min_in_sync: usize,
     /// Throttled replicas.
-    pub throttled: Throttled,
+    pub throttled: ThrottledReplicas,
     /// Partitions, sorted by index.
     pub partitions: Vec<Partition>,
 }
@@ -183,7 +183,7 @@ impl Dir {
     /// Returns the bytes that can be added before the file system is `percent` full. The result is negative
     /// if it is already above this limit.
     #[must_use]
-    pub fn room(&self, percent: u8) -> i64 {
+    pub fn bytes_below_limit(&self, percent: u8) -> i64 {
         if self.total_bytes == 0 {
             return i64::MAX / 4;
         }
@@ -212,13 +212,13 @@ impl Partition {
 
     /// True during a reassignment.
     #[must_use]
-    pub fn is_reassigned(&self) -> bool {
+    pub fn is_reassigning(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
     /// True during a reassignment, or while a replica moves to another log directory.
     #[must_use]
     pub fn is_moving(&self) -> bool {
-        self.is_reassigned() || self.replicas.iter().any(|replica| replica.future.is_some())
+        self.is_reassigning() || self.replicas.iter().any(|replica| replica.future.is_some())
     }
 }

@@ -18,7 +18,7 @@ use std::{
 
 use ottla_types::{Millis, NodeId, TopicId};
 
-use crate::{Actions, Cluster, End, Goals, Limits, Mover, Plan, Problem, Progress, Reason, plan};
+use crate::{Actions, Cluster, Goals, MoveLimits, Mover, Plan, PlanEnd, Problem, Progress, Reason, plan};
 pub use outages::{OutageKind, OutageStarts, Outages};
 
 /// Time after a move during which its partition is not moved again to balance bytes or traffic, in
@@ -46,12 +46,12 @@ pub struct Policy {
     /// See [`Goals::keeps_racks`].
     pub keeps_racks: bool,
     /// Limits for moves.
-    pub limits: Limits,
+    pub limits: MoveLimits,
 }
 
 /// The result of a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct StepReport {
     /// Requests to send.
     pub actions: Actions,
     /// New values for the stored [`Outages`]. No move depends on the success of that write.
@@ -61,13 +61,13 @@ pub struct Report {
     /// The plan that began in this step.
     pub begun: Option<Plan>,
     /// How the current plan ended, if it ended in this step.
-    pub ended: Option<End>,
+    pub ended: Option<PlanEnd>,
     /// Goals that the latest plan could not reach.
     pub problems: Vec<Problem>,
     /// See [`Plan::nearly_full`].
     pub nearly_full: Vec<NodeId>,
     /// Brokers that have been down for so long that their replicas count as lost.
-    pub given_up: BTreeSet<NodeId>,
+    pub lost_brokers: BTreeSet<NodeId>,
     /// Brokers with a log directory that has been offline for so long that its replicas count as lost.
     pub failed_dirs: BTreeSet<NodeId>,
     /// True if the next step should come soon, instead of after an interval.
@@ -76,11 +76,11 @@ pub struct Report {
 
 /// The in-memory state of the continuous balancer. Another broker can take over without it.
 #[derive(Debug, Default)]
-pub struct Continuous {
+pub struct ContinuousBalancer {
     mover: Mover,
     /// Minimum delay between the end of the running plan and the next plan, in milliseconds. `None` if no
     /// plan is running.
-    rest_ms: Option<i64>,
+    pause_ms: Option<i64>,
     /// Earliest time of the next plan.
     next_plan: Option<Millis>,
     /// Earliest time of the next plan for lost replicas.
@@ -88,7 +88,7 @@ pub struct Continuous {
     /// For each broker: its id, whether it or one of its log directories counts as lost, and which of its log
     /// directories accept replicas.
     members: Vec<(NodeId, bool, Vec<bool>)>,
-    seen: outages::Seen,
+    seen: outages::ObservedOutages,
     moved: BTreeMap<(TopicId, i32), Millis>,
     problems: Vec<Problem>,
     nearly_full: Vec<NodeId>,
@@ -96,17 +96,17 @@ pub struct Continuous {
     postponed: (usize, u64),
 }
 
-impl Continuous {
+impl ContinuousBalancer {
     /// See [`Mover::failed`].
     pub fn failed(&mut self) {
         self.mover.failed();
     }
 
     /// Processes a new cluster snapshot, and returns the requests to send.
-    pub fn step(&mut self, cluster: &Cluster, policy: &Policy, outages: &Outages, now: Millis) -> Report {
+    pub fn step(&mut self, cluster: &Cluster, policy: &Policy, outages: &Outages, now: Millis) -> StepReport {
         let Policy { disk_limit_percent, keeps_racks, .. } = *policy;
         let mut goals = Goals { disk_limit_percent, keeps_racks, ..Goals::default() };
-        let outages = self.seen.give_up(cluster, policy, outages, now, &mut goals);
+        let outages = self.seen.mark_timed_out(cluster, policy, outages, now, &mut goals);
         self.notice_members(cluster, &goals, now.plus(policy.interval_ms));
         if !policy.enabled {
             self.mover.stop();
@@ -120,19 +120,19 @@ impl Continuous {
         let mut begun = self.replace_lost(cluster, &goals, policy, now);
         if progress.end.is_none() {
             // The running moves may have been adopted from an earlier balancer.
-            self.rest_ms.get_or_insert(policy.interval_ms);
-        } else if let Some(rest_ms) = self.rest_ms.take() {
+            self.pause_ms.get_or_insert(policy.interval_ms);
+        } else if let Some(pause_ms) = self.pause_ms.take() {
             ended = progress.end;
-            let intervals = if ended == Some(End::Cancelled) { INTERVALS_AFTER_CANCEL } else { 1 };
-            self.rest_until(now.plus(rest_ms.max(policy.interval_ms.saturating_mul(intervals))));
+            let intervals = if ended == Some(PlanEnd::Cancelled) { INTERVALS_AFTER_CANCEL } else { 1 };
+            self.pause_until(now.plus(pause_ms.max(policy.interval_ms.saturating_mul(intervals))));
         } else if policy.enabled && begun.is_none() && self.next_plan.is_none_or(|at| at <= now) {
             self.moved.retain(|_, at| now < at.plus(PINNED_MS));
             goals.pinned = self.moved.keys().copied().collect();
             begun = self.plan(cluster, &goals, progress.pause.is_some(), now);
-            self.rest_until(now.plus(policy.interval_ms));
+            self.pause_until(now.plus(policy.interval_ms));
         }
         if begun.is_some() {
-            self.rest_ms.get_or_insert(0);
+            self.pause_ms.get_or_insert(0);
         }
         progress.moves_left += self.postponed.0;
         progress.bytes_left = progress.bytes_left.saturating_add(self.postponed.1);
@@ -141,7 +141,7 @@ impl Continuous {
         let problems = self.problems.clone();
         let nearly_full = self.nearly_full.clone();
         let Goals { leaving: given_up, failed_dirs, .. } = goals;
-        Report {
+        StepReport {
             actions,
             outages,
             progress,
@@ -149,7 +149,7 @@ impl Continuous {
             ended,
             problems,
             nearly_full,
-            given_up,
+            lost_brokers: given_up,
             failed_dirs,
             is_busy,
         }
@@ -189,15 +189,15 @@ impl Continuous {
         if pauses || plan.moves.is_empty() {
             return None;
         }
-        let copies = plan.moves.iter().filter(|one| one.copies());
+        let copies = plan.moves.iter().filter(|one| one.copies_data());
         self.moved.extend(copies.map(|one| ((one.topic_id, one.index), now)));
         let relieves = plan.moves.iter().any(|one| one.reason == Reason::Disk);
-        self.rest_ms = Some(if relieves { AFTER_RELIEF_MS } else { 0 });
+        self.pause_ms = Some(if relieves { AFTER_RELIEF_MS } else { 0 });
         self.mover.begin(plan.moves.clone());
         Some(plan)
     }
 
-    fn rest_until(&mut self, at: Millis) {
+    fn pause_until(&mut self, at: Millis) {
         self.next_plan = self.next_plan.max(Some(at));
     }
 
@@ -213,7 +213,7 @@ impl Continuous {
         if members != self.members {
             self.members = members;
             self.mover.outdate();
-            self.rest_until(settled);
+            self.pause_until(settled);
         }
     }
 }

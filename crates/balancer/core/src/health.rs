@@ -53,7 +53,7 @@ impl Topic {
 impl Cluster {
     /// True if the broker is running.
     #[must_use]
-    pub fn runs(&self, id: NodeId) -> bool {
+    pub fn is_running(&self, id: NodeId) -> bool {
         self.broker(id).is_some_and(|broker| broker.running)
     }
 
@@ -67,11 +67,11 @@ impl Cluster {
     /// that is down counts as out of sync, because the metadata may not know this yet.
     #[must_use]
     pub fn depending_on(&self, id: NodeId) -> Dependents {
-        let serves = |one: &Replica| one.in_sync && self.runs(one.broker);
+        let serves = |one: &Replica| one.in_sync && self.is_running(one.broker);
         let mut found = Dependents::default();
         for (topic, partition) in self.partitions().filter(|(_, one)| one.replica(id).is_some_and(serves)) {
             let others = partition.replicas.iter().filter(|one| serves(one) && one.broker != id).count();
-            if others == 0 || !self.runs(partition.leader) {
+            if others == 0 || !self.is_running(partition.leader) {
                 found.offline.push(topic.name_of(partition));
             } else if others < topic.minimum(partition) {
                 found.below_minimum.push(topic.name_of(partition));

@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use ottla_types::{Millis, NodeId, TopicPartition};
 
 use crate::{Actions, Cluster, Goals, Move, Partition, Pause, Plan, Reason, planner::plan_lost};
-use running::{Running, Verdict};
+use running::{MoveStatus, RunningMove};
 use slots::Slots;
 
 /// Limits for moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct MoveLimits {
     /// Bytes per second that each broker may send and fetch for moves, in addition to what producers write to
     /// the moving partitions. `None` means no limit.
     pub throttle: Option<u64>,
@@ -29,7 +29,7 @@ pub struct Limits {
 
 /// How a plan ended, in order of increasing severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum End {
+pub enum PlanEnd {
     /// All moves are done.
     #[default]
     Done,
@@ -55,19 +55,19 @@ pub struct Progress {
     /// The reason why the waiting moves do not start, unless they are urgent.
     pub pause: Option<Pause>,
     /// Set if no move is left, and the throttles are gone.
-    pub end: Option<End>,
+    pub end: Option<PlanEnd>,
 }
 
 /// Executes the moves of a plan, and tracks which are waiting and which are running.
 #[derive(Debug, Default)]
 pub struct Mover {
     waiting: VecDeque<Move>,
-    running: BTreeMap<TopicPartition, Running>,
+    running: BTreeMap<TopicPartition, RunningMove>,
     /// The rate that this mover has last set for each broker; `None` for no limit.
     rates: BTreeMap<NodeId, Option<u64>>,
     /// Partitions of this plan whose move was started in a step that failed.
     refused: BTreeSet<TopicPartition>,
-    end: End,
+    end: PlanEnd,
     finished: usize,
 }
 
@@ -76,7 +76,7 @@ impl Mover {
     pub fn begin(&mut self, moves: Vec<Move>) {
         self.waiting = moves.into();
         self.refused.clear();
-        self.end = End::Done;
+        self.end = PlanEnd::Done;
     }
 
     /// Makes a plan for lost replicas that no move is replacing yet, without waiting for the running moves.
@@ -88,7 +88,7 @@ impl Mover {
                 && !partition.is_moving()
                 && !self.running.contains_key(&topic.name_of(partition))
         });
-        if !needs_move || self.end == End::Stopped || self.has_urgent_waiting(cluster, goals) {
+        if !needs_move || self.end == PlanEnd::Stopped || self.has_urgent_waiting(cluster, goals) {
             return None;
         }
         let mut plan = plan_lost(cluster, goals);
@@ -107,9 +107,12 @@ impl Mover {
     /// True if moves remain, but all of them have finished copying and only wait for unhealthy replicas.
     #[must_use]
     pub fn is_parked(&self, cluster: &Cluster) -> bool {
-        let is_parked = |run: &Running| {
+        let is_parked = |run: &RunningMove| {
             let same = |now: &&Partition| now.target().eq(run.planned.to.iter().copied());
-            run.planned.find(cluster).filter(same).is_some_and(|partition| cluster.is_parked(partition))
+            run.planned
+                .find(cluster)
+                .filter(same)
+                .is_some_and(|partition| cluster.waits_for_old_replica(partition))
         };
         self.waiting.is_empty() && !self.running.is_empty() && self.running.values().all(is_parked)
     }
@@ -138,13 +141,13 @@ impl Mover {
     /// True if the waiting moves were dropped, because the cluster has changed.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
-        self.end == End::Outdated
+        self.end == PlanEnd::Outdated
     }
 
     /// Drops the waiting moves, and lets the running ones continue.
     pub fn outdate(&mut self) {
         if !self.waiting.is_empty() {
-            self.give_up(End::Outdated);
+            self.drop_waiting(PlanEnd::Outdated);
         }
     }
 
@@ -156,10 +159,10 @@ impl Mover {
     /// Drops the waiting moves, and makes the next steps cancel the running ones. A move that cannot be
     /// cancelled continues without this mover.
     pub fn stop(&mut self) {
-        self.give_up(End::Stopped);
+        self.drop_waiting(PlanEnd::Stopped);
     }
 
-    fn give_up(&mut self, end: End) {
+    fn drop_waiting(&mut self, end: PlanEnd) {
         self.waiting.clear();
         self.end = self.end.max(end);
     }
@@ -169,7 +172,7 @@ impl Mover {
         self.rates.clear();
         let new: Vec<_> = self.running.extract_if(.., |_, run| run.is_new).collect();
         for (name, run) in new.into_iter().rev() {
-            if self.end == End::Done {
+            if self.end == PlanEnd::Done {
                 self.refused.insert(name);
                 self.waiting.push_front(run.planned);
             }
@@ -181,7 +184,7 @@ impl Mover {
         &mut self,
         cluster: &Cluster,
         goals: &Goals,
-        limits: Limits,
+        limits: MoveLimits,
         now: Millis,
     ) -> (Actions, Progress) {
         let mut actions = Actions::default();
@@ -213,7 +216,7 @@ impl Mover {
         for planned in std::mem::take(&mut self.waiting) {
             let is_same = |now: &Partition| now.is_moving() && now.target().eq(planned.to.iter().copied());
             if planned.find(cluster).is_some_and(is_same) && !self.running.contains_key(&planned.name()) {
-                self.running.insert(planned.name(), Running::found(planned, now));
+                self.running.insert(planned.name(), RunningMove::adopted(planned, now));
             } else {
                 self.waiting.push_back(planned);
             }
@@ -224,8 +227,8 @@ impl Mover {
             if self.running.contains_key(&name) || running::is_stranded(cluster, goals, partition) {
                 continue;
             }
-            match running::left_over(cluster, goals, topic, partition) {
-                Some(planned) => drop(self.running.insert(name, Running::found(planned, now))),
+            match running::adoptable_move(cluster, goals, topic, partition) {
+                Some(planned) => drop(self.running.insert(name, RunningMove::adopted(planned, now))),
                 None => drop(other.get_or_insert(name)),
             }
         }
@@ -241,23 +244,23 @@ impl Mover {
         now: Millis,
         actions: &mut Actions,
     ) -> (bool, Option<TopicPartition>) {
-        let stops = self.end == End::Stopped;
-        let mut end = End::Done;
+        let stops = self.end == PlanEnd::Stopped;
+        let mut end = PlanEnd::Done;
         let mut doubts = false;
         let mut stuck = None;
         self.running.retain(|name, run| {
             let verdict = run.follow(cluster, goals, stops, now, actions);
             match verdict {
-                Verdict::Runs | Verdict::Ended(End::Done) => {}
-                Verdict::Stuck => stuck = Some(name.clone()),
-                Verdict::Doubtful => doubts = true,
-                Verdict::Ended(other) => end = end.max(other),
+                MoveStatus::Runs | MoveStatus::Ended(PlanEnd::Done) => {}
+                MoveStatus::Stuck => stuck = Some(name.clone()),
+                MoveStatus::NotVisible => doubts = true,
+                MoveStatus::Ended(other) => end = end.max(other),
             }
-            self.finished += usize::from(verdict == Verdict::Ended(End::Done));
-            !matches!(verdict, Verdict::Ended(_))
+            self.finished += usize::from(verdict == MoveStatus::Ended(PlanEnd::Done));
+            !matches!(verdict, MoveStatus::Ended(_))
         });
-        if end != End::Done {
-            self.give_up(end);
+        if end != PlanEnd::Done {
+            self.drop_waiting(end);
         }
         (doubts, stuck)
     }
@@ -271,8 +274,8 @@ impl Mover {
                 // controller rejects every move that keeps this broker. Such moves go last, so that they do
                 // not take all slots.
                 let is_refused =
-                    self.refused.contains(&one.name()) && one.to.iter().any(|id| !cluster.runs(*id));
-                (is_refused, cluster.copies(partition))
+                    self.refused.contains(&one.name()) && one.to.iter().any(|id| !cluster.is_running(*id));
+                (is_refused, cluster.healthy_replicas(partition))
             }
             _ => (true, usize::MAX),
         });
@@ -283,7 +286,7 @@ impl Mover {
         &mut self,
         cluster: &Cluster,
         goals: &Goals,
-        limits: Limits,
+        limits: MoveLimits,
         pauses: bool,
         now: Millis,
         actions: &mut Actions,
@@ -299,7 +302,7 @@ impl Mover {
             let Some(partition) = planned.find(cluster) else { continue };
             let is_unchanged = partition.brokers().eq(planned.from.iter().copied());
             if !is_unchanged && !partition.brokers().eq(planned.to.iter().copied()) {
-                return self.give_up(End::Outdated);
+                return self.drop_waiting(PlanEnd::Outdated);
             }
             let supersedes = planned.reason == Reason::Factor && cluster.is_blocked(partition);
             let is_taken = self.running.contains_key(&planned.name()) && !supersedes;
@@ -308,7 +311,7 @@ impl Mover {
                 continue;
             }
             slots.occupy(&planned);
-            self.running.insert(planned.name(), Running::start(planned, partition, now, actions));
+            self.running.insert(planned.name(), RunningMove::start(planned, partition, now, actions));
         }
         let urgent_starves = !slots.will_free_urgent() && self.has_urgent_waiting(cluster, goals);
         if (self.running.is_empty() && !pauses) || urgent_starves {

@@ -24,12 +24,12 @@ pub struct Goals {
     /// the problem.
     pub keeps_racks: bool,
     /// If set, the plan only changes the number of this topic's replicas.
-    pub factor: Option<Factor>,
+    pub factor: Option<FactorChange>,
 }
 
 /// A topic's new replication factor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Factor {
+pub struct FactorChange {
     /// Name of the topic.
     pub topic: Arc<str>,
     /// Number of replicas of each partition.
@@ -163,7 +163,7 @@ pub enum Problem {
     /// A replication factor is below `min.insync.replicas`.
     BelowMinimum {
         /// The wanted factor.
-        factor: Factor,
+        factor: FactorChange,
         /// `min.insync.replicas` of its topic.
         minimum: usize,
     },
@@ -263,7 +263,7 @@ impl fmt::Display for Problem {
                      missing rack."
                 )
             }
-            Self::BelowMinimum { factor: Factor { topic, replicas }, minimum } => write!(
+            Self::BelowMinimum { factor: FactorChange { topic, replicas }, minimum } => write!(
                 f,
                 "Topic {topic} has min.insync.replicas={minimum}, which a replication factor of {replicas} cannot \
                  meet. Lower that setting first, with kafka-configs."

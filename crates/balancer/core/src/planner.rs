@@ -46,7 +46,7 @@ const MAX_ROUNDS: usize = 32;
 #[must_use]
 pub fn plan(cluster: &Cluster, goals: &Goals) -> Plan {
     let leaves = |_: &Topic, partition: &Partition| partition.brokers().any(|id| goals.leaving.contains(&id));
-    mind_racks(cluster, goals, &|withheld| match &goals.factor {
+    plan_with_rack_policy(cluster, goals, &|withheld| match &goals.factor {
         Some(factor) => factor::plan(cluster, goals, factor, withheld),
         None => improve(Model::new(cluster, goals, goals.only_leaving.then_some(&leaves), withheld), cluster),
     })
@@ -57,7 +57,7 @@ pub(crate) fn plan_lost(cluster: &Cluster, goals: &Goals) -> Plan {
     let has_lost = |_: &Topic, partition: &Partition| {
         cluster.lost(goals, partition).any(|id| !goals.only_leaving || goals.leaving.contains(&id))
     };
-    let mut plan = mind_racks(cluster, goals, &|withheld| {
+    let mut plan = plan_with_rack_policy(cluster, goals, &|withheld| {
         improve(Model::new(cluster, goals, Some(&has_lost), withheld), cluster)
     });
     plan.moves.retain(|one| one.reason == Reason::Lost);
@@ -66,7 +66,7 @@ pub(crate) fn plan_lost(cluster: &Cluster, goals: &Goals) -> Plan {
 
 /// Makes a plan, and counts its moves that reduce rack diversity. If the goals forbid such moves, plans again
 /// without them.
-fn mind_racks(cluster: &Cluster, goals: &Goals, make: &dyn Fn(&Withheld) -> Plan) -> Plan {
+fn plan_with_rack_policy(cluster: &Cluster, goals: &Goals, make: &dyn Fn(&Withheld) -> Plan) -> Plan {
     let mut plan = make(&Withheld::new());
     debug_assert!(plan.moves.is_sorted_by_key(|one| one.reason), "the moves are sorted by reason");
     if !goals.keeps_racks {
@@ -74,11 +74,11 @@ fn mind_racks(cluster: &Cluster, goals: &Goals, make: &dyn Fn(&Withheld) -> Plan
         return plan;
     }
     let mut withheld = Vec::new();
-    withheld.extend(plan.moves.extract_if(.., |one| one.given_up_racks(cluster).is_some()));
+    withheld.extend(plan.moves.extract_if(.., |one| one.worsened_rack_loss(cluster).is_some()));
     if !withheld.is_empty() {
         // The remaining moves assumed that the withheld ones would happen, so they must be planned again.
         plan = make(&withheld.iter().map(|one| (one.topic_id, one.index)).collect());
-        withheld.extend(plan.moves.extract_if(.., |one| one.given_up_racks(cluster).is_some()));
+        withheld.extend(plan.moves.extract_if(.., |one| one.worsened_rack_loss(cluster).is_some()));
     }
     plan.problems.extend(FewerRacks::of(cluster, &withheld).map(Problem::Racks));
     plan

@@ -41,7 +41,7 @@ impl Cluster {
 
     /// True if the move from `from` to `to` reduces rack diversity: the loss of a rack would do more harm, or
     /// more replicas would share racks.
-    pub(crate) fn gives_up_racks(&self, topic: &Topic, from: &[NodeId], to: &[NodeId]) -> bool {
+    pub(crate) fn reduces_rack_diversity(&self, topic: &Topic, from: &[NodeId], to: &[NodeId]) -> bool {
         let used = |brokers| {
             let racks = self.racks(brokers);
             (0..racks.len()).filter(|&at| !racks[..at].contains(&racks[at])).count()
@@ -58,7 +58,7 @@ impl Cluster {
     fn racks(&self, brokers: &[NodeId]) -> Vec<Option<&str>> {
         brokers
             .iter()
-            .filter(|id| self.runs(**id) || self.rack(**id).is_some())
+            .filter(|id| self.is_running(**id) || self.rack(**id).is_some())
             .map(|id| self.rack(*id))
             .collect()
     }
@@ -79,9 +79,11 @@ pub struct FewerRacks {
 
 impl Move {
     /// Returns what the loss of a rack would do after the move, if the move reduces rack diversity.
-    pub(crate) fn given_up_racks(&self, cluster: &Cluster) -> Option<RackLoss> {
+    pub(crate) fn worsened_rack_loss(&self, cluster: &Cluster) -> Option<RackLoss> {
         let (topic, _) = cluster.partition(&self.topic, self.index)?;
-        cluster.gives_up_racks(topic, &self.from, &self.to).then(|| cluster.rack_loss(topic, &self.to))
+        cluster
+            .reduces_rack_diversity(topic, &self.from, &self.to)
+            .then(|| cluster.rack_loss(topic, &self.to))
     }
 }
 
@@ -90,7 +92,7 @@ impl FewerRacks {
     pub(crate) fn of(cluster: &Cluster, moves: &[Move]) -> Option<Self> {
         let mut found = None;
         for one in moves {
-            let Some(loss) = one.given_up_racks(cluster) else { continue };
+            let Some(loss) = one.worsened_rack_loss(cluster) else { continue };
             let empty = || Self { partitions: 0, offline: 0, below_minimum: 0, topic: one.topic.clone() };
             let sum = found.get_or_insert_with(empty);
             sum.partitions += 1;

@@ -66,7 +66,7 @@ impl Sample {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Partition, Replica, Throttled, Topic};
+    use crate::{Partition, Replica, ThrottledReplicas, Topic};
 
     #[test]
     fn averages_growth_and_skips_deletions() {
@@ -75,7 +75,7 @@ mod tests {
             let replicas = vec![Replica { broker: leader, dir: Some(0), ..Replica::default() }];
             let partitions = vec![Partition { leader, bytes, replicas, ..Partition::default() }];
             let id = TopicId::default();
-            let throttled = Throttled::default();
+            let throttled = ThrottledReplicas::default();
             let topics = vec![Topic { name: "t".into(), id, min_in_sync: 1, throttled, partitions }];
             let mut cluster = Cluster { brokers: Vec::new(), topics };
             traffic.estimate(&mut cluster, Millis(seconds * 1000));

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_balancer_core::{Actions, Resource as Owner, Setting};
-use ottla_client::{Client, ConfigScope, Election, Error, Outcomes, Refuse, Resource};
+use ottla_balancer_core::{Actions, ConfigChange, Resource as Owner};
+use ottla_client::{Client, ConfigScope, Election, Error, PartitionResults, ReassignmentCheck, Resource};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
 /// Error codes that need no retry, because the next snapshot shows the result.
@@ -22,7 +22,7 @@ const HARMLESS: &[ErrorCode] = &[
 ///
 /// # Errors
 /// The first request that has failed. Earlier requests have taken effect, and this one may have.
-pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
+pub async fn send_actions(client: &Client, actions: &Actions) -> Result<(), Error> {
     configure(client, &actions.settings).await?;
     let mut dirs: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (broker, partition, path) in &actions.dirs {
@@ -33,8 +33,8 @@ pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
     }
     // The controller is told to reject unsafe changes, so that a stale snapshot can neither change the
     // replication factor nor remove needed in-sync replicas.
-    reassign(client, &actions.reassignments, Refuse::UnsafeCancel).await?;
-    reassign(client, &actions.resizes, Refuse::Invalid).await?;
+    reassign(client, &actions.reassignments, ReassignmentCheck::UnsafeCancel).await?;
+    reassign(client, &actions.resizes, ReassignmentCheck::Invalid).await?;
     if !actions.elections.is_empty() {
         check_all(client.elect(Election::Preferred, Some(&actions.elections)).await?)?;
     }
@@ -44,7 +44,7 @@ pub async fn act(client: &Client, actions: &Actions) -> Result<(), Error> {
 async fn reassign(
     client: &Client,
     targets: &[(TopicPartition, Option<Vec<NodeId>>)],
-    refuse: Refuse,
+    refuse: ReassignmentCheck,
 ) -> Result<(), Error> {
     if targets.is_empty() {
         return Ok(());
@@ -61,9 +61,9 @@ async fn reassign(
 }
 
 /// Changes the settings of all topics and brokers, and then returns the first error.
-async fn configure(client: &Client, settings: &[Setting]) -> Result<(), Error> {
+async fn configure(client: &Client, settings: &[ConfigChange]) -> Result<(), Error> {
     let mut changes: BTreeMap<Resource, Vec<_>> = BTreeMap::new();
-    for Setting { resource, key, value } in settings {
+    for ConfigChange { resource, key, value } in settings {
         let resource = match resource {
             Owner::Topic(name) => Resource::new(ConfigScope::Topic, &**name),
             Owner::Broker(id) => Resource::new(ConfigScope::Broker, id.to_string()),
@@ -78,7 +78,7 @@ fn check(outcome: Result<(), Error>) -> Result<(), Error> {
     outcome.or_else(|error| if HARMLESS.contains(&error.code()) { Ok(()) } else { Err(error) })
 }
 
-fn check_all(outcomes: Outcomes) -> Result<(), Error> {
+fn check_all(outcomes: PartitionResults) -> Result<(), Error> {
     outcomes.into_iter().try_for_each(|(at, outcome)| {
         check(outcome).map_err(|error| match error {
             Error::Code { code, message, retriable } => {

@@ -45,9 +45,9 @@ pub(crate) fn check_goals(cluster: &Cluster, plan: &Plan, goals: &Goals) -> Resu
     let keeps = plan.after.iter().find(|load| load.replicas > 0 && goals.leaving.contains(&load.broker));
     let Some(id) = keeps.map(|load| load.broker) else { return Ok(()) };
     // An earlier run may have left moves and throttles.
-    let has_work = plan.moves.iter().any(Move::copies) || cluster.has_own_throttle();
+    let has_work = plan.moves.iter().any(Move::copies_data) || cluster.has_own_throttle();
     let only_offline = blocking().all(|it| matches!(it, Problem::Offline { .. }));
-    if is_urgent(cluster, plan, goals) || (has_work && (only_offline || !cluster.runs(id))) {
+    if is_urgent(cluster, plan, goals) || (has_work && (only_offline || !cluster.is_running(id))) {
         return Ok(());
     }
     let mut kept = FirstFew::default();
@@ -63,7 +63,7 @@ pub fn is_reached(cluster: &Cluster, goals: &Goals) -> bool {
         let mut own = cluster.partitions().filter(|(topic, _)| topic.name == factor.topic);
         cluster.partition(&factor.topic, 0).is_some()
             && own.all(|(_, partition)| {
-                partition.replicas.len() == factor.replicas && !partition.is_reassigned()
+                partition.replicas.len() == factor.replicas && !partition.is_reassigning()
             })
     });
     has_factor && goals.leaving.iter().all(|id| cluster.replicas_on(*id) == 0)

@@ -1,11 +1,13 @@
 //! Runs the continuous balancer inside a broker. While `ottla.balance.enable` is off, it costs only one idle
 //! task.
 
-mod lines;
+mod logging;
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_balancer_core::{Continuous, Limits, OutageStarts, Outages, Policy, Report, Throttled, Traffic};
+use ottla_balancer_core::{
+    ContinuousBalancer, MoveLimits, OutageStarts, Outages, Policy, StepReport, ThrottledReplicas, Traffic,
+};
 use ottla_client::{Client, ClientOptions, Error, PeerOptions};
 use ottla_config::{BalanceConfig, BrokerConfig, Overrides};
 use ottla_membership::controller::ActiveController;
@@ -19,15 +21,15 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use crate::{BalancerCounts, CALL_TIMEOUT, Survey, act::act, rest_after};
-use lines::Lines;
+use crate::{BalancerCounts, BalancerSnapshot, CALL_TIMEOUT, act::send_actions, pause_after};
+use logging::StateLogger;
 
 /// Time between two checks whether this broker must run the balancer. Also the pause after an error.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// The components of a broker that the balancer uses.
 #[derive(Clone)]
-pub struct BalancerParts {
+pub struct BalancerContext {
     /// Id of this broker.
     pub node_id: NodeId,
     /// Returns false once the session with the controller has ended, in which case the next broker takes
@@ -51,13 +53,13 @@ pub struct BalancerParts {
 
 /// Starts the task that balances the cluster while `ottla.balance.enable` is on and this broker has the
 /// lowest id of all running brokers. When the task stops, the next broker adopts the running moves.
-pub fn start(parts: BalancerParts) -> Task {
+pub fn start(parts: BalancerContext) -> Task {
     Task::start("balancer-setting", wait_for_setting(parts))
 }
 
 /// Runs the balancer on its own thread while it is enabled, because planning or decoding a large response
 /// would block an async worker for too long.
-async fn wait_for_setting(mut parts: BalancerParts) {
+async fn wait_for_setting(mut parts: BalancerContext) {
     while parts.configs.wait_for(|config| config.balance.enable).await.is_ok() {
         let runtime = Handle::current();
         let own = parts.clone();
@@ -76,9 +78,9 @@ async fn wait_for_setting(mut parts: BalancerParts) {
 }
 
 /// Runs until the balancer is disabled and its moves and throttles are gone.
-async fn run(parts: BalancerParts) {
+async fn run(parts: BalancerContext) {
     let mut configs = parts.configs.clone();
-    let mut active: Option<Active> = None;
+    let mut active: Option<ActiveBalancer> = None;
     loop {
         let config = parts.configs.borrow().balance.clone();
         let counts = &parts.counts;
@@ -86,10 +88,10 @@ async fn run(parts: BalancerParts) {
         // Leftover throttles count as work even if the balancer is disabled, because the broker that had to
         // remove them may have failed first.
         let has_work = config.enable || (active.is_none() && parts.sees_throttle());
-        match (parts.own_turn(), &active) {
+        match (parts.client_options_if_active(), &active) {
             (Some(client), None) if has_work => {
                 info!("This broker runs the balancer, because it has the lowest id of all running brokers");
-                active = Some(Active::new(Client::new(client)));
+                active = Some(ActiveBalancer::new(Client::new(client)));
             }
             (None, Some(_)) => {
                 info!("This broker no longer runs the balancer");
@@ -98,36 +100,36 @@ async fn run(parts: BalancerParts) {
             _ => {}
         }
         counts.active.set(active.is_some().into());
-        let rest = match &mut active {
+        let pause = match &mut active {
             Some(running) => {
                 let policy = policy(&config);
-                let rest = run_while(&*parts.has_session, Box::pin(running.turn(&parts, &policy))).await;
-                rest.unwrap_or_else(|| {
+                let pause = run_while(&*parts.has_session, Box::pin(running.turn(&parts, &policy))).await;
+                pause.unwrap_or_else(|| {
                     running.rules.failed();
                     Some(Duration::ZERO)
                 })
             }
             None => {
-                show(counts, &Report::default());
+                update_metrics(counts, &StepReport::default());
                 has_work.then_some(RETRY)
             }
         };
-        let Some(rest) = rest else { return };
+        let Some(pause) = pause else { return };
         tokio::select! {
-            _ = timeout(rest, configs.wait_for(|new| new.balance != config)) => {}
+            _ = timeout(pause, configs.wait_for(|new| new.balance != config)) => {}
             () = turn_ends(&parts), if active.is_some() => {}
         }
     }
 }
 
 /// Waits until the session has ended, or a broker with a lower id is running.
-async fn turn_ends(parts: &BalancerParts) {
-    while parts.own_turn().is_some() {
+async fn turn_ends(parts: &BalancerContext) {
+    while parts.client_options_if_active().is_some() {
         sleep(RETRY).await;
     }
 }
 
-impl BalancerParts {
+impl BalancerContext {
     async fn store_outages(&self, defaults: &Overrides, starts: &OutageStarts) -> Result<(), String> {
         let write = Outages::write(defaults, starts)?;
         self.controller.write_state(&[write], CALL_TIMEOUT).await.map_err(|code| code.to_string())
@@ -136,12 +138,12 @@ impl BalancerParts {
     /// True if a topic has a throttle of the balancer.
     fn sees_throttle(&self) -> bool {
         let image = self.image.get();
-        let mut lists = image.configs.iter().filter_map(|(_, values)| values.get(Throttled::KEYS[1]));
-        lists.any(|list| Throttled::is_own(list))
+        let mut lists = image.configs.iter().filter_map(|(_, values)| values.get(ThrottledReplicas::KEYS[1]));
+        lists.any(|list| ThrottledReplicas::is_own(list))
     }
 
     /// Returns the settings of the balancer's client, if this broker must run the balancer.
-    fn own_turn(&self) -> Option<ClientOptions> {
+    fn client_options_if_active(&self) -> Option<ClientOptions> {
         if !(self.has_session)() {
             return None;
         }
@@ -167,21 +169,21 @@ fn policy(config: &BalanceConfig) -> Policy {
         broker_timeout_ms: config.broker_timeout_ms,
         disk_limit_percent: u8::try_from(config.disk_limit_percent).unwrap_or(100),
         keeps_racks: !config.allow_fewer_racks,
-        limits: Limits { throttle, moves_per_broker: config.moves_per_broker as usize },
+        limits: MoveLimits { throttle, moves_per_broker: config.moves_per_broker as usize },
     }
 }
 
 /// The balancer on the broker that runs it.
-struct Active {
+struct ActiveBalancer {
     client: Client,
-    rules: Continuous,
+    rules: ContinuousBalancer,
     traffic: Traffic,
-    lines: Lines,
+    lines: StateLogger,
     /// Number of finished moves that have already been added to the metric.
     counted: usize,
 }
 
-impl Active {
+impl ActiveBalancer {
     fn new(client: Client) -> Self {
         let (rules, traffic, lines) = Default::default();
         Self { client, rules, traffic, lines, counted: 0 }
@@ -189,17 +191,17 @@ impl Active {
 
     /// Takes a cluster snapshot and acts on it. Returns the time until the next turn, or `None` if none is
     /// needed.
-    async fn turn(&mut self, parts: &BalancerParts, policy: &Policy) -> Option<Duration> {
+    async fn turn(&mut self, parts: &BalancerContext, policy: &Policy) -> Option<Duration> {
         let interval = Duration::from_millis(policy.interval_ms.unsigned_abs());
         let begin = parts.clock.ticks();
         let outcome = self.step(parts, policy).await;
-        let soon = rest_after(Duration::from_millis((parts.clock.ticks().0 - begin.0).unsigned_abs()));
+        let soon = pause_after(Duration::from_millis((parts.clock.ticks().0 - begin.0).unsigned_abs()));
         match outcome {
             Ok(report) => {
-                show(&parts.counts, &report);
+                update_metrics(&parts.counts, &report);
                 self.lines.succeeded();
-                let rest = if report.is_busy { soon } else { interval.max(soon) };
-                (policy.enabled || report.progress.end.is_none()).then_some(rest)
+                let pause = if report.is_busy { soon } else { interval.max(soon) };
+                (policy.enabled || report.progress.end.is_none()).then_some(pause)
             }
             Err(error) => {
                 parts.counts.stuck.set(1);
@@ -209,8 +211,8 @@ impl Active {
         }
     }
 
-    async fn step(&mut self, parts: &BalancerParts, policy: &Policy) -> Result<Report, Error> {
-        let mut cluster = Survey::take(&self.client).await?.cluster;
+    async fn step(&mut self, parts: &BalancerContext, policy: &Policy) -> Result<StepReport, Error> {
+        let mut cluster = BalancerSnapshot::take(&self.client).await?.cluster;
         let now = parts.clock.ticks();
         self.traffic.estimate(&mut cluster, now);
         let defaults = parts.image.get().configs.broker_default().clone();
@@ -219,7 +221,7 @@ impl Active {
         self.lines.report(&report);
         let counted = std::mem::replace(&mut self.counted, report.progress.finished);
         parts.counts.moves.add(self.counted.saturating_sub(counted) as u64);
-        let sent = act(&self.client, &report.actions).await.inspect_err(|_| self.rules.failed());
+        let sent = send_actions(&self.client, &report.actions).await.inspect_err(|_| self.rules.failed());
         if let Some(starts) = &report.outages {
             self.lines.stored(parts.store_outages(&defaults, starts).await);
         }
@@ -227,7 +229,7 @@ impl Active {
     }
 }
 
-fn show(counts: &BalancerCounts, Report { progress, problems, .. }: &Report) {
+fn update_metrics(counts: &BalancerCounts, StepReport { progress, problems, .. }: &StepReport) {
     counts.moves_left.set(progress.moves_left.try_into().unwrap_or(i64::MAX));
     counts.bytes_left.set(progress.bytes_left.try_into().unwrap_or(i64::MAX));
     counts.stuck.set((!problems.is_empty() || (progress.pause.is_some() && progress.moves_left > 0)).into());

@@ -1,6 +1,6 @@
 //! The metrics of the continuous balancer.
 
-use ottla_metrics::{Counter, Gauge, Source, Text};
+use ottla_metrics::{Counter, Gauge, MetricsSource, MetricsWriter};
 
 /// State of the continuous balancer on this broker.
 #[derive(Debug, Default)]
@@ -19,8 +19,8 @@ pub struct BalancerCounts {
     pub stuck: Gauge,
 }
 
-impl Source for BalancerCounts {
-    fn write(&self, text: &mut Text) {
+impl MetricsSource for BalancerCounts {
+    fn write(&self, text: &mut MetricsWriter) {
         if self.enabled.get() == 0 {
             return;
         }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use ottla_balancer_core::{
-    Broker, Cluster, End, Goals, Limits, Mover, Pause, Plan, Progress, Reason, Traffic, plan,
+    Broker, Cluster, Goals, MoveLimits, Mover, Pause, Plan, PlanEnd, Progress, Reason, Traffic, plan,
 };
-use ottla_client::{Client, ConfigScope, Error, Failure as _, Resource};
+use ottla_client::{CallError as _, Client, ConfigScope, Error, Resource};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId};
 
 use crate::{
-    Survey, act,
+    BalancerSnapshot,
     check::{check_goals, is_reached, is_urgent},
-    rest_after,
+    pause_after, send_actions,
 };
 
 /// Maximum number of consecutive steps that the cluster may reject. Some rejections are expected, because a
@@ -53,14 +53,14 @@ pub(crate) fn impossible<T>(why: impl Into<String>) -> Result<T, RunError> {
 }
 
 /// Takes repeated snapshots of a cluster, and estimates the traffic from their differences.
-pub struct Watch<'a> {
+pub struct ClusterWatcher<'a> {
     /// The client of all requests.
     pub client: &'a Client,
     traffic: Traffic,
     clock: &'a dyn Clock,
 }
 
-impl<'a> Watch<'a> {
+impl<'a> ClusterWatcher<'a> {
     /// Begins without knowledge of the traffic.
     pub fn new(client: &'a Client, clock: &'a dyn Clock) -> Self {
         Self { client, traffic: Traffic::default(), clock }
@@ -69,17 +69,17 @@ impl<'a> Watch<'a> {
     /// Takes a snapshot, with the traffic estimated from the earlier ones.
     ///
     /// # Errors
-    /// Those of [`Survey::take`].
-    pub async fn survey(&mut self) -> Result<Survey, Error> {
-        let mut survey = Survey::take(self.client).await?;
-        self.traffic.estimate(&mut survey.cluster, self.clock.ticks());
-        Ok(survey)
+    /// Those of [`BalancerSnapshot::take`].
+    pub async fn snapshot(&mut self) -> Result<BalancerSnapshot, Error> {
+        let mut snapshot = BalancerSnapshot::take(self.client).await?;
+        self.traffic.estimate(&mut snapshot.cluster, self.clock.ticks());
+        Ok(snapshot)
     }
 }
 
 /// How a run ended, if it did not fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum RunOutcome {
     /// The goals were reached, after this number of moves.
     Done(usize),
     /// The operator has ended the run. No move and no throttle is left.
@@ -87,14 +87,14 @@ pub enum Outcome {
 }
 
 /// The moves of one command.
-pub struct Run<'a, O> {
-    watch: Watch<'a>,
+pub struct PlanRun<'a, O> {
+    watch: ClusterWatcher<'a>,
     goals: Goals,
-    limits: Limits,
+    limits: MoveLimits,
     mover: Mover,
     operator: &'a mut O,
     /// The error that ends the run, as soon as its moves are cancelled.
-    fault: Option<RunError>,
+    error: Option<RunError>,
     /// Remaining number of follow-up plans. See [`MAX_FOLLOW_UPS`].
     follow_ups: usize,
     /// The number of finished moves when the last plan began, and the number of plans since that count last
@@ -106,16 +106,16 @@ pub struct Run<'a, O> {
     has_cordons: bool,
 }
 
-impl<'a, O: Operator> Run<'a, O> {
+impl<'a, O: Operator> PlanRun<'a, O> {
     /// Prepares a run without sending a request.
-    pub fn new(watch: Watch<'a>, goals: Goals, limits: Limits, operator: &'a mut O) -> Self {
+    pub fn new(watch: ClusterWatcher<'a>, goals: Goals, limits: MoveLimits, operator: &'a mut O) -> Self {
         Self {
             watch,
             goals,
             limits,
             mover: Mover::default(),
             operator,
-            fault: None,
+            error: None,
             follow_ups: MAX_FOLLOW_UPS,
             idle: (0, 0),
             unconfirmed: 0,
@@ -128,7 +128,7 @@ impl<'a, O: Operator> Run<'a, O> {
     ///
     /// # Errors
     /// The cluster refuses a request, another tool cancels a move, or a broker cannot be drained any more.
-    pub async fn carry_out(mut self, plan: &Plan) -> Result<Outcome, RunError> {
+    pub async fn carry_out(mut self, plan: &Plan) -> Result<RunOutcome, RunError> {
         self.begin(plan);
         let mut refusals = 0;
         let mut stops = false;
@@ -146,7 +146,7 @@ impl<'a, O: Operator> Run<'a, O> {
                     refusals = 0;
                 }
                 Err(error) if is_final(&error) || (!error.is_retriable() && refusals >= MAX_REFUSALS) => {
-                    if let Some(first) = self.fault.replace(error.into()) {
+                    if let Some(first) = self.error.replace(error.into()) {
                         return Err(first);
                     }
                     self.mover.stop();
@@ -157,7 +157,7 @@ impl<'a, O: Operator> Run<'a, O> {
                 }
             }
             let took = Duration::from_millis((self.watch.clock.ticks().0 - begin.0).unsigned_abs());
-            self.operator.wait(rest_after(took)).await;
+            self.operator.wait(pause_after(took)).await;
         }
     }
 
@@ -170,8 +170,8 @@ impl<'a, O: Operator> Run<'a, O> {
     }
 
     async fn step(&mut self, stops: bool) -> Result<(Cluster, Progress), Error> {
-        let cluster = self.watch.survey().await?.cluster;
-        if !stops && self.fault.is_none() && self.has_cordons {
+        let cluster = self.watch.snapshot().await?.cluster;
+        if !stops && self.error.is_none() && self.has_cordons {
             match self.cordon(&cluster).await {
                 Err(error) if error.code() == ErrorCode::INVALID_CONFIG => {
                     self.has_cordons = false;
@@ -182,7 +182,7 @@ impl<'a, O: Operator> Run<'a, O> {
         }
         let (actions, progress) =
             self.mover.step(&cluster, &self.goals, self.limits, self.watch.clock.ticks());
-        act(self.watch.client, &actions).await.inspect_err(|_| self.mover.failed())?;
+        send_actions(self.watch.client, &actions).await.inspect_err(|_| self.mover.failed())?;
         Ok((cluster, progress))
     }
 
@@ -205,7 +205,7 @@ impl<'a, O: Operator> Run<'a, O> {
     }
 
     /// Shows the progress. After the end of a plan, returns the outcome or begins another plan.
-    fn review(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<Outcome>, RunError> {
+    fn review(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<RunOutcome>, RunError> {
         self.operator.show(progress, self.watch.clock.ticks());
         if self.goals.only_leaving && progress.pause.is_some() {
             // Leader changes are not worth keeping a drain waiting.
@@ -213,10 +213,12 @@ impl<'a, O: Operator> Run<'a, O> {
         }
         let is_reached = is_reached(cluster, &self.goals);
         let has_one_goal = self.goals.only_leaving || self.goals.factor.is_some();
-        let done = Ok(Some(Outcome::Done(progress.finished)));
+        let done = Ok(Some(RunOutcome::Done(progress.finished)));
         match progress.end {
-            Some(End::Stopped) => return self.fault.take().map_or(Ok(Some(Outcome::Interrupted)), Err),
-            Some(End::Cancelled) => {
+            Some(PlanEnd::Stopped) => {
+                return self.error.take().map_or(Ok(Some(RunOutcome::Interrupted)), Err);
+            }
+            Some(PlanEnd::Cancelled) => {
                 return impossible("another tool has cancelled a move. Run the same command to continue");
             }
             // The run only ends once a snapshot shows the cordon, because a topic may be created on the
@@ -229,7 +231,7 @@ impl<'a, O: Operator> Run<'a, O> {
                 return Ok(None);
             }
             Some(_) if has_one_goal && is_reached => return done,
-            Some(End::Done) if is_reached && self.follow_ups == 0 => return done,
+            Some(PlanEnd::Done) if is_reached && self.follow_ups == 0 => return done,
             // The remaining moves belong to another command, or to the continuous balancer.
             None if has_one_goal && is_reached && self.mover.is_parked(cluster) => return done,
             None if self.goals.factor.is_some() && is_reached && self.mover.is_blocked(cluster) => {
@@ -248,17 +250,17 @@ impl<'a, O: Operator> Run<'a, O> {
         if let Some(pause @ Pause::NoReplacement(_)) = &progress.pause
             && self.mover.is_parked(cluster)
         {
-            self.fault = Some(RunError::Impossible(format!("all possible copies are made, but {pause}")));
+            self.error = Some(RunError::Impossible(format!("all possible copies are made, but {pause}")));
             self.mover.stop();
         }
         Ok(None)
     }
 
     /// Begins another plan, unless the goals are reached or the moves are paused.
-    fn plan_again(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<Outcome>, RunError> {
+    fn plan_again(&mut self, cluster: &Cluster, progress: &Progress) -> Result<Option<RunOutcome>, RunError> {
         // The drain of a dead broker does not wait for other unhealthy brokers, so that it can end with the
         // list of partitions that cannot move.
-        let pauses = progress.pause.is_some() && self.goals.leaving.iter().all(|id| cluster.runs(*id));
+        let pauses = progress.pause.is_some() && self.goals.leaving.iter().all(|id| cluster.is_running(*id));
         if pauses && self.goals.factor.is_none() && self.goals.failed_dirs.is_empty() {
             return Ok(None);
         }
@@ -280,9 +282,9 @@ impl<'a, O: Operator> Run<'a, O> {
             return Ok(None);
         }
         if next.moves.is_empty() && is_reached(cluster, &self.goals) {
-            return Ok(Some(Outcome::Done(progress.finished)));
+            return Ok(Some(RunOutcome::Done(progress.finished)));
         }
-        self.follow_ups = self.follow_ups.saturating_sub(usize::from(progress.end == Some(End::Done)));
+        self.follow_ups = self.follow_ups.saturating_sub(usize::from(progress.end == Some(PlanEnd::Done)));
         self.idle = (progress.finished, if self.idle.0 == progress.finished { self.idle.1 + 1 } else { 0 });
         if self.idle.1 > MAX_IDLE_PLANS {
             return impossible("no planned move can begin. Check ottla cluster status");

@@ -1,12 +1,12 @@
 //! A node's wall clock, which follows a large jump of the system clock only if other nodes agree (ADR 0049).
 //!
-//! [`Keeper`] contains the rules, and [`NodeClock`] makes the corrected time available to all components of a
+//! [`ClockCorrector`] contains the rules, and [`NodeClock`] makes the corrected time available to all components of a
 //! node.
 
-mod keeper;
+mod corrector;
 mod node_clock;
 mod round;
 
-pub use keeper::Keeper;
+pub use corrector::ClockCorrector;
 pub use node_clock::NodeClock;
-pub use round::{Company, Origin, Reading, Round, TOLERANCE_MS};
+pub use round::{ClockOffset, ClockReading, ClockRound, Connectivity, TOLERANCE_MS};

@@ -5,12 +5,12 @@ use std::{sync::Arc, time::Duration};
 use arc_swap::ArcSwap;
 use ottla_types::{Clock, Millis};
 
-use crate::{Keeper, Origin, Round};
+use crate::{ClockCorrector, ClockOffset, ClockRound};
 
-/// The system clock, as corrected by a [`Keeper`]. Reading it takes no lock.
+/// The system clock, as corrected by a [`ClockCorrector`]. Reading it takes no lock.
 pub struct NodeClock {
     machine: Arc<dyn Clock>,
-    keeper: ArcSwap<Keeper>,
+    keeper: ArcSwap<ClockCorrector>,
 }
 
 impl NodeClock {
@@ -20,26 +20,26 @@ impl NodeClock {
     }
 
     /// Returns a copy of the current state.
-    pub fn keeper(&self) -> Keeper {
+    pub fn corrector(&self) -> ClockCorrector {
         **self.keeper.load()
     }
 
     /// Returns the system clock without any correction.
-    pub fn machine(&self) -> Origin {
-        Origin::of(self.machine.wall(), self.ticks())
+    pub fn machine(&self) -> ClockOffset {
+        ClockOffset::of(self.machine.wall(), self.ticks())
     }
 
-    /// Calls [`Keeper::observe`].
+    /// Calls [`ClockCorrector::observe`].
     pub fn observe(&self) {
-        self.change(Keeper::observe);
+        self.change(ClockCorrector::observe);
     }
 
-    /// Calls [`Keeper::decide`].
-    pub fn decide(&self, round: &Round) {
+    /// Calls [`ClockCorrector::decide`].
+    pub fn decide(&self, round: &ClockRound) {
         self.change(|keeper, now, machine| keeper.decide(now, machine, round));
     }
 
-    fn change(&self, change: impl Fn(&mut Keeper, Millis, Millis)) {
+    fn change(&self, change: impl Fn(&mut ClockCorrector, Millis, Millis)) {
         self.keeper.rcu(|keeper| {
             let mut keeper = **keeper;
             change(&mut keeper, self.ticks(), self.machine.wall());
@@ -66,7 +66,7 @@ impl Clock for NodeClock {
 
     fn file_time(&self, modified: Millis) -> Millis {
         // The system clock may have jumped back since the last periodic call of `observe`.
-        let mut keeper = self.keeper();
+        let mut keeper = self.corrector();
         keeper.observe(self.ticks(), self.machine.wall());
         keeper.file_time(modified)
     }

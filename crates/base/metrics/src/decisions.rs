@@ -13,7 +13,7 @@ const MAX_DECISIONS: usize = 50;
 /// An entry of the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Decision {
+pub struct AuditEntry {
     /// Time of the commit, in milliseconds since 1970.
     pub time: i64,
     /// True if the decision makes data unavailable, or may lose data.
@@ -30,11 +30,11 @@ pub struct Decision {
 
 /// The latest decisions of this controller.
 #[derive(Debug, Default)]
-pub struct Decisions(Mutex<VecDeque<Decision>>);
+pub struct RecentAuditEntries(Mutex<VecDeque<AuditEntry>>);
 
-impl Decisions {
+impl RecentAuditEntries {
     /// Adds a decision.
-    pub fn add(&self, decision: Decision) {
+    pub fn add(&self, decision: AuditEntry) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() == MAX_DECISIONS {
             all.pop_front();
@@ -44,7 +44,7 @@ impl Decisions {
 
     /// Returns the decisions, oldest first.
     #[must_use]
-    pub fn all(&self) -> Vec<Decision> {
+    pub fn all(&self) -> Vec<AuditEntry> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 }

@@ -4,9 +4,9 @@
 //! counts something. Counting takes a few atomic additions and allocates nothing. Most metrics have no
 //! counter here, because the exporter computes them from the state of partitions, topics and groups.
 
+mod auth;
 mod decisions;
 mod histogram;
-mod logins;
 mod memory;
 mod rates;
 mod recent;
@@ -24,16 +24,16 @@ use std::{
     time::Duration,
 };
 
-pub use decisions::{Decision, Decisions};
+pub use auth::{Attempts, AuthCounts};
+pub use decisions::{AuditEntry, RecentAuditEntries};
 pub use histogram::{Histogram, QUANTILES};
-pub use logins::{Attempts, LoginCounts};
 pub use memory::MemoryUse;
 pub use rates::Rates;
 pub use recent::RecentTimes;
-pub use requests::{ApiMetrics, RequestMetrics, Times, Waiting};
-pub use samples::Samples;
-pub use software::{CountedSoftware, Software, SoftwareCounts};
-pub use text::{Family, Labels, Text};
+pub use requests::{ApiMetrics, RequestLatencies, RequestMetrics, WaitingRequestGuard};
+pub use samples::SlidingWindow;
+pub use software::{ClientSoftware, ClientSoftwareGuard, SoftwareCounts};
+pub use text::{Family, Labels, MetricsWriter};
 pub use traffic::{Flow, Traffic};
 
 /// The counters of a node.
@@ -73,21 +73,21 @@ pub struct Metrics {
     /// State of the listeners' certificate revocation lists.
     pub revocation_lists: RevocationState,
     /// Connections to other controllers.
-    pub quorum_channel: Arc<Channel>,
+    pub quorum_channel: Arc<ChannelCounts>,
     /// The latest decisions of this controller.
-    pub decisions: Decisions,
+    pub decisions: RecentAuditEntries,
 }
 
 /// The metrics of one feature. They are defined in the feature's own crate, so that adding a counter rebuilds
 /// few crates.
-pub trait Source: Send + Sync {
+pub trait MetricsSource: Send + Sync {
     /// Writes the metrics. A slow client can block writes to `text`, so do not hold a lock while writing.
-    fn write(&self, text: &mut Text);
+    fn write(&self, text: &mut MetricsWriter);
 }
 
 /// Counters of connections to other nodes.
 #[derive(Debug, Default)]
-pub struct Channel {
+pub struct ChannelCounts {
     /// Sent requests.
     pub requests: Counter,
     /// Bytes of sent requests.

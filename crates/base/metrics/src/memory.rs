@@ -13,20 +13,20 @@ type Measure = Arc<dyn Fn() -> usize + Send + Sync>;
 pub struct MemoryUse(Mutex<Vec<(&'static str, Measure)>>);
 
 impl MemoryUse {
-    /// Registers an owner with the memory pool named `part`. Only a weak reference to the owner is kept.
+    /// Registers an owner with the memory pool named `pool`. Only a weak reference to the owner is kept.
     /// `bytes` must not block on disk I/O.
-    pub fn add<T: Send + Sync + 'static>(&self, part: &'static str, owner: &Arc<T>, bytes: fn(&T) -> usize) {
+    pub fn add<T: Send + Sync + 'static>(&self, pool: &'static str, owner: &Arc<T>, bytes: fn(&T) -> usize) {
         let owner = Arc::downgrade(owner);
         let measure = Arc::new(move || owner.upgrade().map_or(0, |owner| bytes(&owner)));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((part, measure));
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((pool, measure));
     }
 
     /// Returns the total bytes used by the owners of a memory pool, or `None` if the pool has no owner.
     #[must_use]
-    pub fn of(&self, part: &str) -> Option<usize> {
+    pub fn of(&self, pool: &str) -> Option<usize> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         all.iter()
-            .filter(|(name, _)| *name == part)
+            .filter(|(name, _)| *name == pool)
             .map(|(_, measure)| measure())
             .reduce(usize::saturating_add)
     }
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn adds_up_the_living_owners_of_a_part() {
+    fn adds_up_the_living_owners_of_a_pool() {
         let memory = MemoryUse::default();
         let first = Arc::new(vec![0_u8; 3]);
         let second = Arc::new(vec![0_u8; 4]);

@@ -25,7 +25,7 @@ pub struct ApiMetrics {
     /// Requests whose response waits for records, disks or other brokers.
     waiting: Gauge,
     /// Created by the first request, because most APIs are never used.
-    times: OnceLock<Times>,
+    times: OnceLock<RequestLatencies>,
     /// Throttle times in milliseconds. Created by the first response that has one.
     throttles: OnceLock<Histogram>,
     /// Error codes in responses, from -1 on. Created by the first response.
@@ -34,9 +34,9 @@ pub struct ApiMetrics {
 
 /// Counts a request as waiting for its response until this guard is dropped.
 #[derive(Debug)]
-pub struct Waiting(Arc<ApiMetrics>);
+pub struct WaitingRequestGuard(Arc<ApiMetrics>);
 
-impl std::ops::Deref for Waiting {
+impl std::ops::Deref for WaitingRequestGuard {
     type Target = ApiMetrics;
 
     fn deref(&self) -> &ApiMetrics {
@@ -44,7 +44,7 @@ impl std::ops::Deref for Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitingRequestGuard {
     fn drop(&mut self) {
         self.0.waiting.add(-1);
     }
@@ -52,7 +52,7 @@ impl Drop for Waiting {
 
 /// Request latencies in microseconds.
 #[derive(Debug, Default)]
-pub struct Times {
+pub struct RequestLatencies {
     /// From the arrival of the request to its response.
     pub total: Histogram,
     /// Time spent in the handler.
@@ -90,7 +90,7 @@ impl ApiMetrics {
     pub fn answered(&self, version: i16, local: Duration, remote: Duration) {
         let version = usize::try_from(version).unwrap_or(0).min(VERSIONS - 1);
         self.versions[version].add(1);
-        let times = self.times.get_or_init(Times::default);
+        let times = self.times.get_or_init(RequestLatencies::default);
         times.total.record(micros(local + remote));
         times.local.record(micros(local));
         times.remote.record(micros(remote));
@@ -138,9 +138,9 @@ impl ApiMetrics {
 
     /// Counts a request whose response waits.
     #[must_use]
-    pub fn wait(self: &Arc<Self>) -> Waiting {
+    pub fn wait(self: &Arc<Self>) -> WaitingRequestGuard {
         self.waiting.add(1);
-        Waiting(Arc::clone(self))
+        WaitingRequestGuard(Arc::clone(self))
     }
 
     /// Returns the number of requests whose response waits.
@@ -156,7 +156,7 @@ impl ApiMetrics {
 
     /// Returns the times, if the API was used.
     #[must_use]
-    pub fn times(&self) -> Option<&Times> {
+    pub fn times(&self) -> Option<&RequestLatencies> {
         self.times.get()
     }
 }

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 /// One extra sample is kept, because the oldest sample is only partly inside the window. Times are in
 /// milliseconds, and may come from any clock.
 #[derive(Clone, Debug)]
-pub struct Samples {
+pub struct SlidingWindow {
     count: usize,
     sample_ms: i64,
     held: VecDeque<Sample>,
@@ -20,7 +20,7 @@ struct Sample {
     sum: f64,
 }
 
-impl Samples {
+impl SlidingWindow {
     /// Creates an empty window of `count` samples, each `sample_ms` milliseconds long.
     #[must_use]
     pub fn new(count: usize, sample_ms: i64) -> Self {
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn forgets_values_when_samples_leave_window() {
-        let mut samples = Samples::new(3, 1000);
+        let mut samples = SlidingWindow::new(3, 1000);
         samples.add(0, 90.0);
         samples.add(1000, 1.0);
         samples.add(2000, 1.0);
@@ -98,13 +98,13 @@ mod tests {
 
     #[test]
     fn counts_missing_samples_as_empty() {
-        let mut samples = Samples::new(11, 1000);
+        let mut samples = SlidingWindow::new(11, 1000);
         assert_eq!((samples.window_ms(0), samples.span_ms(0)), (10_000, 1000));
         samples.add(0, 1.0);
         assert_eq!((samples.window_ms(500), samples.span_ms(500)), (10_500, 1000));
         assert_eq!((samples.window_ms(1200), samples.span_ms(1200)), (10_200, 1200));
         samples.add(10_500, 1.0);
         assert_eq!((samples.window_ms(10_600), samples.span_ms(10_600)), (10_600, 10_600));
-        assert_eq!(Samples::new(1, 1000).window_ms(0), 1, "never divides by zero");
+        assert_eq!(SlidingWindow::new(1, 1000).window_ms(0), 1, "never divides by zero");
     }
 }

@@ -10,7 +10,7 @@ const MAX_NAME: usize = 100;
 
 /// Software of a client, as the client names it in ApiVersions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Software {
+pub struct ClientSoftware {
     /// Name, for example `librdkafka`.
     pub name: Arc<str>,
     /// Version, for example `2.5.0`.
@@ -19,42 +19,42 @@ pub struct Software {
 
 /// Number of open connections by listener and software.
 #[derive(Debug, Default)]
-pub struct SoftwareCounts(Mutex<BTreeMap<(Arc<str>, Software), usize>>);
+pub struct SoftwareCounts(Mutex<BTreeMap<(Arc<str>, ClientSoftware), usize>>);
 
 /// Counts an open connection under its client's software until this guard is dropped.
 #[derive(Debug)]
-pub struct CountedSoftware {
+pub struct ClientSoftwareGuard {
     counts: Arc<SoftwareCounts>,
-    key: (Arc<str>, Software),
+    key: (Arc<str>, ClientSoftware),
 }
 
 impl SoftwareCounts {
     /// Counts a connection of a listener.
     #[must_use]
-    pub fn count(self: &Arc<Self>, listener: &Arc<str>, name: &str, version: &str) -> CountedSoftware {
-        let software = Software { name: short(name).into(), version: short(version).into() };
+    pub fn count(self: &Arc<Self>, listener: &Arc<str>, name: &str, version: &str) -> ClientSoftwareGuard {
+        let software = ClientSoftware { name: short(name).into(), version: short(version).into() };
         let key = (Arc::clone(listener), software);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(key.clone()).or_default() += 1;
-        CountedSoftware { counts: Arc::clone(self), key }
+        ClientSoftwareGuard { counts: Arc::clone(self), key }
     }
 
     /// Returns listener, software and number of connections.
     #[must_use]
-    pub fn connections(&self) -> Vec<((Arc<str>, Software), usize)> {
+    pub fn connections(&self) -> Vec<((Arc<str>, ClientSoftware), usize)> {
         let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         counts.iter().map(|(key, count)| (key.clone(), *count)).collect()
     }
 }
 
-impl CountedSoftware {
+impl ClientSoftwareGuard {
     /// Returns the software.
     #[must_use]
-    pub fn software(&self) -> &Software {
+    pub fn software(&self) -> &ClientSoftware {
         &self.key.1
     }
 }
 
-impl Drop for CountedSoftware {
+impl Drop for ClientSoftwareGuard {
     fn drop(&mut self) {
         let mut counts = self.counts.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = counts.get_mut(&self.key) {

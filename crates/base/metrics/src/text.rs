@@ -3,13 +3,13 @@
 use std::fmt::{Display, Write as _};
 
 /// Size in bytes at which a chunk of the page is sent.
-const PART: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A writer for a page of metrics. All samples of a metric must be adjacent, so write one [`Family`] after
 /// the other.
 ///
 /// The page is streamed in chunks, because it takes megabytes if there are thousands of partitions.
-pub struct Text {
+pub struct MetricsWriter {
     part: String,
     send: Box<dyn FnMut(String) -> bool>,
     /// False if the reader is gone. Further samples are ignored then.
@@ -18,7 +18,7 @@ pub struct Text {
 
 /// A metric with its samples.
 pub struct Family<'a> {
-    text: &'a mut Text,
+    text: &'a mut MetricsWriter,
     name: &'a str,
     /// Type and help text. The first sample writes them, so a metric without samples is not on the page.
     header: Option<(&'static str, &'a str)>,
@@ -28,7 +28,7 @@ pub struct Family<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Labels(String);
 
-impl Text {
+impl MetricsWriter {
     /// Begins a page whose chunks are passed to `send`, which returns false if the reader is gone.
     #[must_use]
     pub fn new(send: impl FnMut(String) -> bool + 'static) -> Self {
@@ -61,7 +61,7 @@ impl Family<'_> {
 
     /// Adds a sample.
     pub fn sample(&mut self, labels: &Labels, value: impl Display) {
-        let Self { name, text: Text { part, send, is_open }, header } = self;
+        let Self { name, text: MetricsWriter { part, send, is_open }, header } = self;
         if !*is_open {
             return;
         }
@@ -71,8 +71,8 @@ impl Family<'_> {
         part.push_str(name);
         part.push_str(&labels.0);
         writeln!(part, " {value}").expect("cannot fail");
-        if part.len() >= PART {
-            *is_open = send(std::mem::replace(part, String::with_capacity(PART + PART / 8)));
+        if part.len() >= CHUNK_BYTES {
+            *is_open = send(std::mem::replace(part, String::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 8)));
         }
     }
 }
@@ -137,12 +137,12 @@ mod tests {
     #[test]
     fn stops_writing_when_reader_is_gone() {
         let (sender, parts) = std::sync::mpsc::channel();
-        let mut text = Text::new(move |part| {
+        let mut text = MetricsWriter::new(move |part| {
             sender.send(part.len()).expect("the test receives");
             false
         });
         let mut many = text.gauge("many", "Fills several parts");
-        (0..PART).for_each(|value| many.value(value));
+        (0..CHUNK_BYTES).for_each(|value| many.value(value));
         text.finish();
         assert_eq!(parts.iter().count(), 1);
     }
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn writes_families_with_escaped_labels() {
         let (sender, parts) = std::sync::mpsc::channel();
-        let mut text = Text::new(move |part| sender.send(part).is_ok());
+        let mut text = MetricsWriter::new(move |part| sender.send(part).is_ok());
         text.gauge("empty", "Has no samples");
         let mut family = text.counter("requests_total", "Requests");
         family.value(7);
@@ -162,10 +162,13 @@ mod tests {
             requests_total{group=\"a\\\\b\\\"c\\nd\",partition=\"3\"} 0.5\n\
             # HELP up State\n# TYPE up gauge\nup NaN\n";
         let mut many = text.gauge("many", "Fills several parts");
-        (0..PART).for_each(|value| many.value(value));
+        (0..CHUNK_BYTES).for_each(|value| many.value(value));
         text.finish();
         let parts: Vec<String> = parts.iter().collect();
-        assert!(parts.len() > 2 && parts.iter().all(|part| part.len() < PART + 100 && part.ends_with('\n')));
+        assert!(
+            parts.len() > 2
+                && parts.iter().all(|part| part.len() < CHUNK_BYTES + 100 && part.ends_with('\n'))
+        );
         assert!(parts[0].starts_with(expected), "{}", parts[0]);
     }
 }

@@ -8,8 +8,8 @@ pub mod progress;
 use std::collections::BTreeMap;
 
 pub use build::Build;
-pub use ottla_metrics::Decision;
-use progress::{Log, Motion, Place};
+pub use ottla_metrics::AuditEntry;
+use progress::{GroupPosition, OffsetMovement, ProbeResult};
 use serde::{Deserialize, Serialize};
 
 /// Seconds between two samples.
@@ -18,7 +18,7 @@ pub const SAMPLE_SECONDS: u32 = 10;
 pub const HISTORY_SECONDS: u32 = 3600;
 
 /// Maximum number of leaderless partitions whose logs a report describes.
-pub const SHOWN_WAITS: usize = 5;
+pub const MAX_LEADERLESS_REPLICAS: usize = 5;
 
 /// Id prefix of the groups that track which dead letters have been resent.
 pub const RESEND_PREFIX: &str = "ottla-resend.";
@@ -37,12 +37,12 @@ pub mod part {
     /// [`Report::decisions`](super::Report::decisions).
     pub const DECISIONS: i32 = 1 << 4;
     /// [`Report::undecided`](super::Report::undecided).
-    pub const UNDECIDED: i32 = 1 << 5;
+    pub const OPEN_TRANSACTIONS: i32 = 1 << 5;
     /// [`Report::states`](super::Report::states) and each broker's replica and leader counts. Any broker can
     /// report them.
     pub const STATES: i32 = 1 << 6;
     /// With [`GROUPS`]: [`GroupLag::places`](super::GroupLag::places) and the fields after them.
-    pub const PLACES: i32 = 1 << 7;
+    pub const POSITIONS: i32 = 1 << 7;
 }
 
 /// The state of one node that Kafka's APIs do not expose.
@@ -52,19 +52,19 @@ pub struct Report {
     /// Bit flags of the sections that the user is not authorized to see.
     pub denied: i32,
     /// Load samples of the last hour, oldest first.
-    pub samples: Vec<Sample>,
+    pub samples: Vec<LoadSample>,
     /// All topics of the cluster, sorted by name.
     pub states: Vec<TopicState>,
     /// For each broker: its id, its number of replicas, and the number of partitions that it leads.
     pub shares: Vec<(i32, usize, usize)>,
     /// Topics with replicas on this broker.
-    pub topics: Vec<TopicUse>,
+    pub topics: Vec<TopicUsage>,
     /// Groups that this broker coordinates.
     pub groups: Vec<GroupLag>,
     /// True if groups are missing, because one of this broker's coordinators did not respond.
     pub lacks_groups: bool,
     /// Share partitions that this broker leads.
-    pub queues: Vec<Queue>,
+    pub queues: Vec<SharePartitionReport>,
     /// In a report on one group: the dead letter topics of the other share partitions on this broker.
     pub other_letter_topics: Vec<String>,
     /// This broker's contribution to the named group's lag, as pairs of seconds since 1970 and records.
@@ -72,16 +72,16 @@ pub struct Report {
     /// The times in `lag_history` at which the end offset of one of the group's partitions was unknown.
     pub lag_gaps: Vec<u32>,
     /// The log directories.
-    pub disks: Vec<Disk>,
-    /// The first [`SHOWN_WAITS`] leaderless partitions with a replica on this broker, in the order of
-    /// [`Wait::rank`]. They are part of the same section as `disks`.
-    pub waits: Vec<Wait>,
+    pub disks: Vec<LogDirReport>,
+    /// The first [`MAX_LEADERLESS_REPLICAS`] leaderless partitions with a replica on this broker, in the order of
+    /// [`LeaderlessReplica::rank`]. They are part of the same section as `disks`.
+    pub waits: Vec<LeaderlessReplica>,
     /// The latest lines of the active controller's audit log, oldest first.
-    pub decisions: Vec<Decision>,
+    pub decisions: Vec<AuditEntry>,
     /// Partitions that this broker leads, with records of an open transaction.
     pub undecided: Vec<(String, i32)>,
     /// One result for each probe in the request, or `None` if this broker does not lead the partition.
-    pub logs: Vec<Option<Log>>,
+    pub logs: Vec<Option<ProbeResult>>,
     /// True if a partition of `__consumer_offsets` has no leader.
     pub lacks_coordinator: bool,
     /// The brokers that run Apache Kafka.
@@ -99,7 +99,7 @@ pub struct Report {
 /// The load of a broker during [`SAMPLE_SECONDS`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Sample {
+pub struct LoadSample {
     /// End of the interval, in seconds since 1970. It is a multiple of the interval, so brokers agree on it.
     pub time: u32,
     /// Bytes per second from producers.
@@ -131,25 +131,25 @@ pub struct TopicState {
     pub replicas: usize,
     /// The indexes of the partitions with each condition.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub conditions: BTreeMap<Condition, Vec<i32>>,
+    pub conditions: BTreeMap<PartitionCondition, Vec<i32>>,
 }
 
 impl TopicState {
     /// Counts a partition.
-    pub fn add(&mut self, index: i32, conditions: impl Iterator<Item = Condition>) {
+    pub fn add(&mut self, index: i32, conditions: impl Iterator<Item = PartitionCondition>) {
         self.partitions += 1;
         conditions.for_each(|condition| self.conditions.entry(condition).or_default().push(index));
     }
 
     /// Returns the partitions with a condition.
-    pub fn with(&self, condition: Condition) -> &[i32] {
+    pub fn with(&self, condition: PartitionCondition) -> &[i32] {
         self.conditions.get(&condition).map_or(&[], Vec::as_slice)
     }
 }
 
 /// An abnormal state of a partition. The first three are mutually exclusive, and so are the last two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Condition {
+pub enum PartitionCondition {
     /// It has no leader that responds.
     Offline,
     /// It has too few in-sync replicas for a write.
@@ -167,7 +167,7 @@ pub enum Condition {
 /// A replica of a leaderless partition, which is waiting for other replicas or for an operator (ADR 0081).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Wait {
+pub struct LeaderlessReplica {
     /// Name of the topic.
     pub topic: String,
     /// Index of the partition.
@@ -178,7 +178,7 @@ pub struct Wait {
     pub log: String,
 }
 
-impl Wait {
+impl LeaderlessReplica {
     /// Returns the sort key, which puts user topics before internal topics.
     pub fn rank(&self) -> (bool, String, i32) {
         (self.topic.starts_with("__"), self.topic.clone(), self.partition)
@@ -188,7 +188,7 @@ impl Wait {
 /// The size and traffic of a topic on one broker. Rates are one-minute averages.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct TopicUse {
+pub struct TopicUsage {
     /// Name of the topic.
     pub name: String,
     /// Bytes of the replicas on this broker's disks.
@@ -225,7 +225,7 @@ pub struct GroupLag {
     pub hides_topics: bool,
     /// The group's positions, by topic. They cover the partitions with a committed offset, and all partitions
     /// of the topics that members consume.
-    pub places: Vec<(String, Vec<Place>)>,
+    pub places: Vec<(String, Vec<GroupPosition>)>,
     /// True if the coordinator did not return the members' assignments, or they exceed the report's size
     /// limit.
     pub lacks_assignment: bool,
@@ -250,7 +250,7 @@ impl GroupLag {
 /// The state of a share partition: one partition as seen by one share group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Queue {
+pub struct SharePartitionReport {
     /// Group id.
     pub group: String,
     /// Name of the topic.
@@ -294,7 +294,7 @@ pub struct Queue {
     /// True if the group has a dead letter topic that the user may not describe.
     pub hides_dead_letters: bool,
     /// Whether `start` has moved recently.
-    pub motion: Motion,
+    pub motion: OffsetMovement,
     /// True if this broker's contribution to the group's lag keeps growing.
     pub grows: bool,
 }
@@ -329,7 +329,7 @@ pub enum QueueLimit {
 /// The state of a log directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Disk {
+pub struct LogDirReport {
     /// Path of the directory.
     pub path: String,
     /// Size of the volume and its free space in bytes, if they are known.
@@ -352,7 +352,7 @@ pub struct Disk {
     pub is_cordoned: bool,
 }
 
-impl Disk {
+impl LogDirReport {
     /// Returns the used fraction of the volume, from 0 to 1.
     pub fn used(&self) -> Option<f64> {
         self.space.filter(|(total, _)| *total > 0).map(|(total, free)| 1.0 - free as f64 / total as f64)

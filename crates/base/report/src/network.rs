@@ -21,13 +21,13 @@ pub struct NodeView {
     /// True if the skew exceeds the tolerance.
     pub is_skewed: bool,
     /// The peers that have not responded for several seconds.
-    pub unreachable: Vec<Unreachable>,
+    pub unreachable: Vec<UnreachablePeer>,
 }
 
 /// A peer that a node cannot reach.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Unreachable {
+pub struct UnreachablePeer {
     /// Node id. `None` for a bootstrap address.
     pub id: Option<i32>,
     /// `broker` or `controller`.
@@ -42,9 +42,9 @@ pub struct Unreachable {
 
 /// A network or clock problem, described for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
+pub struct NetworkProblem {
     /// The problem, as a sentence.
-    pub fact: String,
+    pub evidence: String,
     /// The remedy, as a sentence.
     pub remedy: &'static str,
     /// True if the unreachable peer did not report its own view either, which means that it may simply be
@@ -53,13 +53,13 @@ pub struct Finding {
 }
 
 /// Returns the problems found in the views of all nodes that responded.
-pub fn findings(views: &[NodeView]) -> Vec<Finding> {
+pub fn findings(views: &[NodeView]) -> Vec<NetworkProblem> {
     let mut found = Vec::new();
     for view in views {
-        for Unreachable { id, role, address, cause, seconds } in &view.unreachable {
+        for UnreachablePeer { id, role, address, cause, seconds } in &view.unreachable {
             let peer = id.map_or_else(|| format!("the {role}"), |id| format!("{role} {id}"));
-            found.push(Finding {
-                fact: format!(
+            found.push(NetworkProblem {
+                evidence: format!(
                     "Node {} cannot reach {peer} at {address} (for {seconds} s): {cause}.",
                     view.id
                 ),
@@ -67,8 +67,12 @@ pub fn findings(views: &[NodeView]) -> Vec<Finding> {
                 may_be_down: views.iter().all(|other| Some(other.id) != *id),
             });
         }
-        found.extend(view.is_skewed.then(|| Finding {
-            fact: format!("The clock of node {} is {} the other nodes.", view.id, skew_text(view.skew_ms)),
+        found.extend(view.is_skewed.then(|| NetworkProblem {
+            evidence: format!(
+                "The clock of node {} is {} the other nodes.",
+                view.id,
+                skew_text(view.skew_ms)
+            ),
             remedy: "Check the time service (NTP) of its machine.",
             may_be_down: false,
         }));

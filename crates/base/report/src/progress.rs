@@ -14,7 +14,7 @@ pub type Probe = (String, i32, i64);
 
 /// Whether a group's offset has moved recently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Motion {
+pub enum OffsetMovement {
     /// The broker has not watched the offset for long enough.
     #[default]
     Unknown,
@@ -27,7 +27,7 @@ pub enum Motion {
 /// A group's position in one partition. It is serialized as an array, because a report has many of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Packed", into = "Packed")]
-pub struct Place {
+pub struct GroupPosition {
     /// Index of the partition.
     pub partition: i32,
     /// Its leader; -1 if there is none.
@@ -37,19 +37,19 @@ pub struct Place {
     /// True if the partition is assigned to a member.
     pub is_assigned: bool,
     /// Whether the offset has moved recently.
-    pub motion: Motion,
+    pub motion: OffsetMovement,
 }
 
-type Packed = (i32, i32, i64, bool, Motion);
+type Packed = (i32, i32, i64, bool, OffsetMovement);
 
-impl From<Packed> for Place {
+impl From<Packed> for GroupPosition {
     fn from((partition, leader, offset, is_assigned, motion): Packed) -> Self {
         Self { partition, leader, offset, is_assigned, motion }
     }
 }
 
-impl From<Place> for Packed {
-    fn from(place: Place) -> Self {
+impl From<GroupPosition> for Packed {
+    fn from(place: GroupPosition) -> Self {
         (place.partition, place.leader, place.offset, place.is_assigned, place.motion)
     }
 }
@@ -57,7 +57,7 @@ impl From<Place> for Packed {
 /// The state of a partition's log, with which its leader responds to a [`Probe`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Log {
+pub struct ProbeResult {
     /// The log start offset.
     pub start: i64,
     /// The last stable offset.
@@ -67,12 +67,12 @@ pub struct Log {
     /// Records after the high watermark, while there are fewer in-sync replicas than `min.insync.replicas`.
     pub stalled: i64,
     /// The first record at or after the probe's offset.
-    pub next: Next,
+    pub next: NextRecord,
 }
 
 /// The next record that a group will consume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Next {
+pub enum NextRecord {
     /// The leader had no time to look it up, or cannot read the batch.
     #[default]
     Unknown,

@@ -17,7 +17,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::{
     rescue::Rescue,
-    wakeups::{Polling, is_polling},
+    wakeups::{PollingGuard, is_polling},
 };
 
 thread_local! {
@@ -59,7 +59,7 @@ fn hand_over_and_run(work: &mut dyn FnMut()) {
     // While this thread blocks it is not a worker, so its call must not be counted. Otherwise the remaining
     // workers would hand over their tasks even for fast calls.
     let interrupted = WATCHED_BY.take().inspect(|rescue| rescue.end_call());
-    let polling = Polling::set(false);
+    let polling = PollingGuard::set(false);
     if several {
         tokio::task::block_in_place(work);
     } else {

@@ -55,9 +55,7 @@ pub fn abort_on_panic() {
         let thread = thread::current();
         let name = NAME.try_with(|name| *name).ok().or(thread.name()).unwrap_or("A thread");
         let problem = panic.to_string().replace('\n', " ");
-        error!(
-            "{name} {problem}. Aborting. Restart the node, and report this bug with the following lines"
-        );
+        error!("{name} {problem}. Aborting. Restart the node, and report this bug with the following lines");
         for line in Backtrace::force_capture().to_string().lines() {
             error!("{line}");
         }

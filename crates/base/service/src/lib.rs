@@ -1,6 +1,6 @@
 //! Runs the background services of a node (ADR 0036).
 //!
-//! A service is a named [`Task`] or [`Thread`] that outlives requests. A [`Worker`] is a thread that sleeps
+//! A service is a named [`Task`] or [`Thread`] that outlives requests. A [`BackgroundThread`] is a thread that sleeps
 //! between rounds of work. Short-lived work that ends by itself is not a service, and is started with
 //! [`spawn_job`].
 //!
@@ -31,4 +31,4 @@ pub use task::{Task, spawn_job, spawn_job_on};
 pub use task_thread::TaskThread;
 pub use thread::Thread;
 pub use wakeups::yield_now;
-pub use worker::{Alarm, Worker};
+pub use worker::{Alarm, BackgroundThread};

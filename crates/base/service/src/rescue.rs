@@ -21,7 +21,7 @@ use rustix::time::{
 };
 use tokio::{runtime::Handle, time::Instant};
 
-use crate::{Thread, wakeups::TaskThread};
+use crate::{Thread, wakeups::WorkerState};
 
 /// Duration of the timer in µs. This is roughly the longest time for which a slow call delays other tasks.
 const TIMER_US: u32 = 10_000;
@@ -97,7 +97,7 @@ impl Rescue {
     }
 
     pub(crate) fn end_call(&self) {
-        TaskThread::with_own(|own| own.call_began.store(0, SeqCst));
+        WorkerState::with_own(|own| own.call_began.store(0, SeqCst));
         self.calls.fetch_sub(1, SeqCst);
     }
 
@@ -106,7 +106,7 @@ impl Rescue {
     fn watch_call(&self, others: usize) {
         let now = self.now();
         // Either the rescue thread sees this call, or this thread sees that the timer has fired.
-        TaskThread::with_own(|own| own.call_began.store(now, SeqCst));
+        WorkerState::with_own(|own| own.call_began.store(now, SeqCst));
         let age = now.saturating_sub(self.started.load(SeqCst));
         if !self.is_running.load(SeqCst) {
             STOPS_TIMER.set(age > RESTART_US);
@@ -158,7 +158,7 @@ impl Rescue {
         self.is_running.store(false, SeqCst);
         drop(changing);
         let now = self.now();
-        for thread in TaskThread::all() {
+        for thread in WorkerState::all() {
             match thread.call_began.load(SeqCst) {
                 0 => {}
                 began if now.saturating_sub(began) < SLOW_US => self.start_timer(now),

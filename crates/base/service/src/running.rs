@@ -14,9 +14,9 @@ pub fn running() -> BTreeMap<String, usize> {
 }
 
 /// Counts one task or thread until it is dropped.
-pub(crate) struct Counted(String);
+pub(crate) struct ServiceCountGuard(String);
 
-impl Counted {
+impl ServiceCountGuard {
     pub(crate) fn new(name: &str) -> Self {
         debug!("Service {name} starts");
         *COUNTS.lock().entry(name.to_owned()).or_default() += 1;
@@ -24,7 +24,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for ServiceCountGuard {
     fn drop(&mut self) {
         debug!("Service {} has ended", self.0);
         *COUNTS.lock().get_mut(&self.0).expect("names are never removed") -= 1;

@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use tokio::{runtime::Handle, task::JoinHandle};
 
-use crate::{running::Counted, wakeups::Rescuable};
+use crate::{running::ServiceCountGuard, wakeups::Rescuable};
 
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -34,7 +34,7 @@ impl Task {
     }
 
     fn start_boxed(runtime: &Handle, name: &'static str, work: Work) -> Self {
-        let counted = Counted::new(name);
+        let counted = ServiceCountGuard::new(name);
         Self(Some(runtime.spawn(async move {
             NAME.scope(name, Rescuable::new(work)).await;
             drop(counted);

@@ -69,7 +69,7 @@ fn flushes_the_log_when_it_halts() {
 #[test]
 fn aborts_when_a_thread_panics() {
     let log = log_of_child("aborts_when_a_thread_panics", || {
-        Worker::default().start("log-retention", || panic!("a bug")).expect("starts");
+        BackgroundThread::default().start("log-retention", || panic!("a bug")).expect("starts");
     });
     assert!(log.contains("log-retention panicked at"), "{log}");
 }

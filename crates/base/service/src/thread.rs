@@ -2,7 +2,7 @@
 
 use std::{io, thread};
 
-use crate::running::Counted;
+use crate::running::ServiceCountGuard;
 
 /// A service on its own thread. A thread cannot be interrupted, so its owner must ask it to return.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ impl Thread {
     }
 
     fn start_boxed(name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<Self> {
-        let counted = Counted::new(name);
+        let counted = ServiceCountGuard::new(name);
         let run = move || {
             work();
             drop(counted);

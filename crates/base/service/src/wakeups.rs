@@ -22,19 +22,19 @@ use crate::{rescue, task::Work};
 const YIELDS: usize = 64;
 
 /// The threads that run tasks.
-static THREADS: Mutex<Vec<Weak<TaskThread>>> = Mutex::new(Vec::new());
+static THREADS: Mutex<Vec<Weak<WorkerState>>> = Mutex::new(Vec::new());
 
 thread_local! {
-    static OWN: Arc<TaskThread> = TaskThread::register();
+    static CURRENT: Arc<WorkerState> = WorkerState::register();
     /// True while this thread polls a task, and has not handed its other tasks over.
     static IS_POLLING: Cell<bool> = const { Cell::new(false) };
     /// True if this thread may have deferred wake-ups. Checking it avoids taking a lock after every poll.
-    static HOLDS: Cell<bool> = const { Cell::new(false) };
+    static HAS_DEFERRED_WAKEUPS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// State of a thread that runs tasks.
 #[derive(Default)]
-pub(crate) struct TaskThread {
+pub(crate) struct WorkerState {
     /// Start time of the thread's disk call, on the clock of [`rescue`]. 0 if there is no call, or if the
     /// thread's tasks have already been moved.
     pub(crate) call_began: AtomicU64,
@@ -43,7 +43,7 @@ pub(crate) struct TaskThread {
     yielded: Mutex<VecDeque<Waker>>,
 }
 
-impl TaskThread {
+impl WorkerState {
     fn register() -> Arc<Self> {
         let own = Arc::default();
         let mut threads = THREADS.lock();
@@ -54,7 +54,7 @@ impl TaskThread {
 
     /// Calls `f` with the state of the calling thread.
     pub(crate) fn with_own<R>(f: impl FnOnce(&Self) -> R) -> R {
-        OWN.with(|own| f(own))
+        CURRENT.with(|own| f(own))
     }
 
     pub(crate) fn all() -> Vec<Arc<Self>> {
@@ -83,26 +83,26 @@ pub(crate) fn is_polling() -> bool {
 }
 
 /// Sets [`is_polling`] until it is dropped. Each change passes the deferred wake-ups on to Tokio.
-pub(crate) struct Polling(bool);
+pub(crate) struct PollingGuard(bool);
 
-impl Polling {
+impl PollingGuard {
     pub(crate) fn set(is_polling: bool) -> Self {
-        Self(switch(is_polling))
+        Self(set_polling(is_polling))
     }
 }
 
-impl Drop for Polling {
+impl Drop for PollingGuard {
     fn drop(&mut self) {
-        switch(self.0);
+        set_polling(self.0);
     }
 }
 
 /// Returns the value that [`is_polling`] had before.
-fn switch(is_polling: bool) -> bool {
+fn set_polling(is_polling: bool) -> bool {
     let before = IS_POLLING.replace(is_polling);
     if before {
-        if HOLDS.take() {
-            OWN.with(|own| own.woken.lock().drain(..).for_each(Waker::wake));
+        if HAS_DEFERRED_WAKEUPS.take() {
+            CURRENT.with(|own| own.woken.lock().drain(..).for_each(Waker::wake));
         }
         rescue::poll_ends();
     }
@@ -110,17 +110,17 @@ fn switch(is_polling: bool) -> bool {
 }
 
 /// A task's waker that defers the wake-up while the calling thread is polling a task.
-struct Holding(Waker);
+struct DeferringWaker(Waker);
 
-impl Wake for Holding {
+impl Wake for DeferringWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
         if IS_POLLING.get() {
-            HOLDS.set(true);
-            OWN.with(|own| own.woken.lock().push(self.0.clone()));
+            HAS_DEFERRED_WAKEUPS.set(true);
+            CURRENT.with(|own| own.woken.lock().push(self.0.clone()));
         } else {
             self.0.wake_by_ref();
         }
@@ -145,12 +145,12 @@ impl Future for Rescuable {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let Self { work, waker } = self.get_mut();
-        let waker = waker.get_or_insert_with(|| Arc::new(Holding(context.waker().clone())).into());
-        let _polling = Polling::set(true);
+        let waker = waker.get_or_insert_with(|| Arc::new(DeferringWaker(context.waker().clone())).into());
+        let _polling = PollingGuard::set(true);
         let poll = work.as_mut().poll(&mut Context::from_waker(waker));
         // Tokio forces a task to yield once it has used up its cooperative scheduling budget.
         if poll.is_pending() && !tokio::task::coop::has_budget_remaining() {
-            OWN.with(|own| own.note_yield(waker));
+            CURRENT.with(|own| own.note_yield(waker));
         }
         poll
     }
@@ -160,7 +160,7 @@ impl Future for Rescuable {
 /// behind their disk calls.
 pub async fn yield_now() {
     poll_fn(|context| {
-        OWN.with(|own| own.note_yield(context.waker()));
+        CURRENT.with(|own| own.note_yield(context.waker()));
         Poll::Ready(())
     })
     .await;

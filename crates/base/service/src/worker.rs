@@ -54,13 +54,13 @@ impl Alarm {
 
 /// A background thread.
 #[derive(Default)]
-pub struct Worker {
+pub struct BackgroundThread {
     /// Wakes the thread, and tells it when to end.
     pub alarm: Arc<Alarm>,
     thread: Mutex<Option<Thread>>,
 }
 
-impl Worker {
+impl BackgroundThread {
     /// Starts the thread, unless it runs already or was stopped. `work` must return when [`Alarm::sleep`]
     /// returns false.
     pub fn start(&self, name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use ottla_types::Millis;
 
-use crate::{Ctx, Decision, Token};
+use crate::{Ctx, Decision, RequestToken};
 
 /// A decision of the core `C`.
 pub type DecisionOf<C> = Decision<<C as Core>::Record, <C as Core>::Answer>;
@@ -22,7 +22,7 @@ pub trait Core {
     /// Decides on one command. This cannot fail, because a rejection is also a response.
     ///
     /// Only [`accept`](Self::accept) changes the state that the log's records describe.
-    fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Self::Command) -> DecisionOf<Self>;
+    fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Self::Command) -> DecisionOf<Self>;
 
     /// Applies records that the log accepted.
     fn accept(&mut self, records: &[Self::Record]);
@@ -42,18 +42,18 @@ pub(crate) struct Leader<C: Core> {
     pub(crate) core: C,
     accepted: u64,
     committed: u64,
-    waiting: VecDeque<Waiting<C::Answer>>,
+    waiting: VecDeque<PendingResponse<C::Answer>>,
     /// Responses to reads that also wait for a future record, whose commit proves that this node is still the
     /// leader.
-    unconfirmed: VecDeque<Waiting<C::Answer>>,
+    unconfirmed: VecDeque<PendingResponse<C::Answer>>,
 }
 
-struct Waiting<A> {
+struct PendingResponse<A> {
     /// Position up to which the log must be committed before the response is sent.
     position: u64,
     /// Time after which the requester gets an error instead.
     deadline: Millis,
-    to: Token,
+    to: RequestToken,
     answer: A,
 }
 
@@ -97,16 +97,21 @@ impl<C: Core> Leader<C> {
             self.unconfirmed.front().is_none_or(|first| first.position == position + 1),
             "only the next record confirms a read"
         );
-        let answers = decision.answers.into_iter();
-        self.waiting.extend(answers.map(|(to, answer)| Waiting { position, deadline, to, answer }));
+        let answers = decision.responses.into_iter();
+        self.waiting.extend(answers.map(|(to, answer)| PendingResponse { position, deadline, to, answer }));
     }
 
     /// Holds responses back until the next record is committed, or until `deadline`. This prevents stale
     /// reads, because a deposed leader cannot commit that record.
-    pub(crate) fn hold_until_confirmed(&mut self, answers: Vec<(Token, C::Answer)>, deadline: Millis) {
+    pub(crate) fn hold_until_confirmed(&mut self, answers: Vec<(RequestToken, C::Answer)>, deadline: Millis) {
         let position = self.accepted + 1;
         let answers = answers.into_iter();
-        self.unconfirmed.extend(answers.map(|(to, answer)| Waiting { position, deadline, to, answer }));
+        self.unconfirmed.extend(answers.map(|(to, answer)| PendingResponse {
+            position,
+            deadline,
+            to,
+            answer,
+        }));
     }
 
     /// True if responses are waiting for a record that the log has not accepted yet.
@@ -115,7 +120,7 @@ impl<C: Core> Leader<C> {
     }
 
     /// Takes the responses that wait for a record that the log has not accepted yet.
-    pub(crate) fn take_unconfirmed(&mut self) -> Vec<(Token, C::Answer)> {
+    pub(crate) fn take_unconfirmed(&mut self) -> Vec<(RequestToken, C::Answer)> {
         self.unconfirmed.drain(..).map(|held| (held.to, held.answer)).collect()
     }
 
@@ -125,14 +130,14 @@ impl<C: Core> Leader<C> {
     }
 
     /// Takes the next response whose records are committed, in the order of the decisions.
-    pub(crate) fn poll_answer(&mut self) -> Option<(Token, C::Answer)> {
+    pub(crate) fn poll_answer(&mut self) -> Option<(RequestToken, C::Answer)> {
         let committed = self.committed;
         pop_if(&mut self.waiting, |first| first.position <= committed)
     }
 
     /// Takes the next response whose deadline has passed.
-    pub(crate) fn poll_overdue(&mut self, now: Millis) -> Option<(Token, C::Answer)> {
-        let is_overdue = |first: &Waiting<C::Answer>| first.deadline <= now;
+    pub(crate) fn poll_overdue(&mut self, now: Millis) -> Option<(RequestToken, C::Answer)> {
+        let is_overdue = |first: &PendingResponse<C::Answer>| first.deadline <= now;
         pop_if(&mut self.waiting, is_overdue).or_else(|| pop_if(&mut self.unconfirmed, is_overdue))
     }
 
@@ -143,8 +148,8 @@ impl<C: Core> Leader<C> {
 }
 
 fn pop_if<A>(
-    queue: &mut VecDeque<Waiting<A>>,
-    ready: impl FnOnce(&Waiting<A>) -> bool,
-) -> Option<(Token, A)> {
+    queue: &mut VecDeque<PendingResponse<A>>,
+    ready: impl FnOnce(&PendingResponse<A>) -> bool,
+) -> Option<(RequestToken, A)> {
     queue.pop_front_if(|first| ready(first)).map(|first| (first.to, first.answer))
 }

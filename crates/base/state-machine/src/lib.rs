@@ -9,21 +9,21 @@
 //!
 //! - [`Shard`] runs a [`Coordinator`] on one partition of an internal topic. A broker that loses the
 //!   partition drops the state, and the next leader loads it from the log.
-//! - [`Replicated`] runs a [`Machine`] on the metadata quorum. Followers apply committed records too, so the
+//! - [`Replicated`] runs a [`StateMachine`] on the metadata quorum. Followers apply committed records too, so the
 //!   state outlives leadership.
 
-mod ask;
 mod audit;
 mod leader;
 mod replicated;
+mod request;
 mod shard;
 mod timers;
 
-pub use ask::{Ask, Rules};
 pub use audit::AuditLine;
 pub use leader::{Core, DecisionOf};
-pub use replicated::{Machine, Replicated};
-pub use shard::{Coordinator, Marker, RecordError, Refusal, Shard, ShardState, Transactional};
+pub use replicated::{Replicated, StateMachine};
+pub use request::{CoreRequest, CoreTypes};
+pub use shard::{AppendFailure, Coordinator, Marker, RecordError, Shard, ShardState, Transactional};
 pub use timers::TimerQueue;
 
 use ottla_types::Millis;
@@ -31,7 +31,7 @@ use ottla_types::Millis;
 /// Identifies the client that waits for a response. The driver chooses the number, and maps it to the
 /// client's connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(pub u64);
+pub struct RequestToken(pub u64);
 
 /// Time and randomness for one decision.
 pub struct Ctx<'a> {
@@ -63,23 +63,23 @@ pub struct Decision<R, A> {
     /// The records, in order.
     pub records: Vec<R>,
     /// The responses, each with its requester.
-    pub answers: Vec<(Token, A)>,
+    pub responses: Vec<(RequestToken, A)>,
 }
 
 impl<R, A> Decision<R, A> {
     /// Returns a decision without records or responses.
     pub fn nothing() -> Self {
-        Self { records: Vec::new(), answers: Vec::new() }
+        Self { records: Vec::new(), responses: Vec::new() }
     }
 
     /// Returns a decision with a response but no records. The response still waits for the records of earlier
     /// decisions.
-    pub fn answer(to: Token, answer: A) -> Self {
-        Self { records: Vec::new(), answers: vec![(to, answer)] }
+    pub fn answer(to: RequestToken, answer: A) -> Self {
+        Self { records: Vec::new(), responses: vec![(to, answer)] }
     }
 
     /// Returns a decision with records, and one response to send once they are durable.
-    pub fn with(records: Vec<R>, to: Token, answer: A) -> Self {
-        Self { records, answers: vec![(to, answer)] }
+    pub fn with(records: Vec<R>, to: RequestToken, answer: A) -> Self {
+        Self { records, responses: vec![(to, answer)] }
     }
 }

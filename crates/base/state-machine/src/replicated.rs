@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 
 use ottla_types::Millis;
 
-use crate::{AuditLine, Core, Ctx, Decision, DecisionOf, Token, leader::Leader};
+use crate::{AuditLine, Core, Ctx, Decision, DecisionOf, RequestToken, leader::Leader};
 
 /// A deterministic state machine that is replicated to every member of a quorum.
 ///
 /// The functions take the state as an argument, because a leader has two states: one reflects only committed
 /// records, and the other also includes uncommitted ones.
-pub trait Machine {
+pub trait StateMachine {
     /// Replicated state: a pure function of the log.
     type State: Clone;
     /// State that exists only on the leader and is not replicated, such as sessions, timers and waiting
@@ -31,7 +31,7 @@ pub trait Machine {
         state: &Self::State,
         soft: &mut Self::SoftState,
         ctx: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         command: Self::Command,
     ) -> Decision<Self::Record, Self::Answer>;
 
@@ -62,19 +62,19 @@ pub trait Machine {
 }
 
 /// The leader's state, which includes records that the log has accepted but not committed.
-struct Ahead<M: Machine> {
+struct LeaderState<M: StateMachine> {
     state: M::State,
     soft: M::SoftState,
     /// Lines of the audit log, each with the position up to which the log must be committed first.
     audit: VecDeque<(u64, AuditLine)>,
 }
 
-impl<M: Machine> Core for Ahead<M> {
+impl<M: StateMachine> Core for LeaderState<M> {
     type Command = M::Command;
     type Record = M::Record;
     type Answer = M::Answer;
 
-    fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: M::Command) -> DecisionOf<Self> {
+    fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: M::Command) -> DecisionOf<Self> {
         M::decide(&self.state, &mut self.soft, ctx, from, command)
     }
 
@@ -96,13 +96,13 @@ impl<M: Machine> Core for Ahead<M> {
 /// For each command, the driver calls [`draft`](Self::draft), proposes the records, and calls
 /// [`accept`](Self::accept) once the log has accepted them. It calls [`commit`](Self::commit) for each
 /// committed record, and then [`poll_answer`](Self::poll_answer) until no response is left.
-pub struct Replicated<M: Machine> {
+pub struct Replicated<M: StateMachine> {
     committed: M::State,
     applied: u64,
-    leader: Option<Leader<Ahead<M>>>,
+    leader: Option<Leader<LeaderState<M>>>,
 }
 
-impl<M: Machine> Replicated<M> {
+impl<M: StateMachine> Replicated<M> {
     /// Returns a follower with the state of the log's committed records.
     pub fn new(committed: M::State) -> Self {
         Self { committed, applied: 0, leader: None }
@@ -124,7 +124,7 @@ impl<M: Machine> Replicated<M> {
     /// state may be incomplete.
     pub fn lead(&mut self, now: Millis) {
         let soft = M::lead(&self.committed, now);
-        let ahead = Ahead { soft, state: self.committed.clone(), audit: VecDeque::new() };
+        let ahead = LeaderState { soft, state: self.committed.clone(), audit: VecDeque::new() };
         self.leader = Some(Leader::new(ahead, self.applied));
     }
 
@@ -146,7 +146,7 @@ impl<M: Machine> Replicated<M> {
     pub fn draft(
         &mut self,
         ctx: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         command: M::Command,
     ) -> Option<Decision<M::Record, M::Answer>> {
         Some(self.leader.as_mut()?.core.decide(ctx, from, command))
@@ -188,7 +188,7 @@ impl<M: Machine> Replicated<M> {
     }
 
     /// Takes the next response whose records are committed, in the order of the decisions.
-    pub fn poll_answer(&mut self) -> Option<(Token, M::Answer)> {
+    pub fn poll_answer(&mut self) -> Option<(RequestToken, M::Answer)> {
         self.leader.as_mut()?.poll_answer()
     }
 

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, ProducerEpoch, ProducerId};
 
-use crate::{Core, Ctx, Decision, DecisionOf, Token, leader::Leader};
+use crate::{Core, Ctx, Decision, DecisionOf, RequestToken, leader::Leader};
 
 /// Shortened request timeout in milliseconds, used while earlier records have already missed their deadline.
 const STALLED_WAIT_MS: i64 = 1_000;
@@ -51,7 +51,7 @@ pub trait Coordinator: Core {
 
     /// Estimates the size in bytes of the group or id that a command creates. A command for which this is 0
     /// needs no free memory.
-    fn growth(&self, command: &Self::Command) -> usize;
+    fn memory_needed(&self, command: &Self::Command) -> usize;
 
     /// Returns the event that expires idle state while memory is short, if any state may expire early.
     fn on_memory_shortage() -> Option<Self::Command> {
@@ -139,7 +139,7 @@ pub struct RecordError(pub &'static str);
 
 /// Reports that the log refused some or all of a decision's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct AppendFailure {
     /// Number of records that the log accepted before the refused ones.
     pub accepted: usize,
     /// The error of the log.
@@ -272,15 +272,15 @@ impl<C: Coordinator> Shard<C> {
     pub fn decide(
         &mut self,
         ctx: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         command: C::Command,
     ) -> Result<DecisionOf<C>, ErrorCode> {
         let deadline = self.answer_deadline(ctx.now);
         match &mut self.stage {
             Stage::Leading(leader) if C::needs_confirmation(&command) => {
-                let Decision { records, answers } = leader.core.decide(ctx, from, command);
+                let Decision { records, responses: answers } = leader.core.decide(ctx, from, command);
                 leader.hold_until_confirmed(answers, deadline);
-                Ok(Decision { records, answers: Vec::new() })
+                Ok(Decision { records, responses: Vec::new() })
             }
             Stage::Leading(leader) => Ok(leader.core.decide(ctx, from, command)),
             Stage::Loading { failed: true, .. } => Err(ErrorCode::NOT_COORDINATOR),
@@ -290,7 +290,12 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Decides on an event that no client waits for. While loading, the event is kept for later.
-    pub fn notify(&mut self, ctx: &mut Ctx<'_>, from: Token, command: C::Command) -> Option<DecisionOf<C>> {
+    pub fn notify(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        command: C::Command,
+    ) -> Option<DecisionOf<C>> {
         if let Stage::Loading { kept, .. } = &mut self.stage {
             if !kept.iter_mut().any(|earlier| C::merge(earlier, &command)) {
                 kept.push(command);
@@ -317,7 +322,7 @@ impl<C: Coordinator> Shard<C> {
         } else {
             return None;
         };
-        Some(Decision { records, answers: leader.take_unconfirmed() })
+        Some(Decision { records, responses: leader.take_unconfirmed() })
     }
 
     /// Returns the deadline of a response that begins to wait at `now`.
@@ -327,13 +332,18 @@ impl<C: Coordinator> Shard<C> {
 
     /// Applies the latest decision after the driver has passed its records to the log. If the log refused
     /// some of them, the coordinator undoes those.
-    pub fn appended(&mut self, ctx: &mut Ctx<'_>, mut decision: DecisionOf<C>, result: Result<(), Refusal>) {
+    pub fn appended(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        mut decision: DecisionOf<C>,
+        result: Result<(), AppendFailure>,
+    ) {
         let deadline = self.answer_deadline(ctx.now);
         let Stage::Leading(leader) = &mut self.stage else { return };
-        if let Err(Refusal { accepted, error }) = result {
+        if let Err(AppendFailure { accepted, error }) = result {
             let refused = decision.records.split_off(accepted);
-            leader.accept(Decision { records: decision.records, answers: Vec::new() }, deadline);
-            let refused = Decision { records: refused, answers: decision.answers };
+            leader.accept(Decision { records: decision.records, responses: Vec::new() }, deadline);
+            let refused = Decision { records: refused, responses: decision.responses };
             decision = leader.core.refused(ctx, refused, error_for_client(error));
             // The log would refuse the records of this new decision, too. No client waits for them.
             decision.records.clear();
@@ -365,7 +375,7 @@ impl<C: Coordinator> Shard<C> {
 
     /// Takes the next response to send. A response whose deadline has passed gets
     /// `COORDINATOR_NOT_AVAILABLE`.
-    pub fn poll_answer(&mut self, now: Millis) -> Option<(Token, C::Answer)> {
+    pub fn poll_answer(&mut self, now: Millis) -> Option<(RequestToken, C::Answer)> {
         let Stage::Leading(leader) = &mut self.stage else { return None };
         if let Some(answer) = leader.poll_answer() {
             return Some(answer);

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn cuts_a_name_when_it_is_too_long() {
+    fn truncates_a_name_when_it_is_too_long() {
         let mut list = FirstFew::default();
         list.push("€".repeat(5000));
         assert_eq!(list.to_string(), "€".repeat(333) + "...");

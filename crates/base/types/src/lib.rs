@@ -26,7 +26,7 @@ pub use internal_topics::{
     METADATA_TOPIC, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
     fixed_topic_configs, is_internal_topic, is_protected_topic,
 };
-pub use mirror_state::{FinishedSwitch, MirrorState};
+pub use mirror_state::{FinishedCutover, MirrorState};
 pub use shared_sort::{CollectTree, SharedSort};
 pub use tls::{ClientAuth, KeyStoreConfig, REVOCATION_LISTS, TlsConfig};
 pub use warning_limit::{WarnEachMinute, WarnOnce, WarningLimit};

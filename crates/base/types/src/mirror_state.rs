@@ -38,12 +38,12 @@ impl MirrorState {
     }
 
     /// True if the source cluster assigns the next offset of each partition.
-    pub fn is_copy(self) -> bool {
+    pub fn follows_source(self) -> bool {
         matches!(self, Self::Mirroring | Self::Paused)
     }
 
     /// True if the topic is a mirror topic or is becoming one, and its cutover has not begun.
-    pub fn precedes_switch(self) -> bool {
+    pub fn precedes_cutover(self) -> bool {
         self < Self::Stopping
     }
 
@@ -55,12 +55,12 @@ impl MirrorState {
 
 /// The last completed cutover of a topic. It has what a leader needs to rewrite the cutover's markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FinishedSwitch {
+pub struct FinishedCutover {
     /// Batches with this or a higher leader epoch were written in this cluster.
     pub own_epoch: LeaderEpoch,
     /// Number of partitions at the cutover. Partitions added later have no mirrored batches, although their
     /// epochs are lower than `own_epoch`.
     pub partitions: i32,
     /// Producer ids below this one may have been issued by both clusters.
-    pub old_ids: ProducerId,
+    pub old_producer_id_limit: ProducerId,
 }

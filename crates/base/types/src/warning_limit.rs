@@ -48,7 +48,7 @@ impl<const SUBJECTS: usize, const QUIET_MS: i64> WarningLimit<SUBJECTS, QUIET_MS
 
     /// Records that the problem is gone, and returns true if there was a warning, so that the caller can log
     /// the recovery. If `QUIET_MS` is 0, all subjects may be warned about again.
-    pub fn ends(&self) -> bool {
+    pub fn resolve(&self) -> bool {
         let mut warned = self.lock();
         if QUIET_MS == 0 {
             warned.subjects.clear();
@@ -89,7 +89,7 @@ mod tests {
         let admits = |subject: u8| limit.admits(subject, Millis(0));
         assert!((0..16).all(admits));
         assert!(!(0..16).any(admits));
-        assert!(limit.ends() && admits(0));
+        assert!(limit.resolve() && admits(0));
     }
 
     #[test]
@@ -106,8 +106,8 @@ mod tests {
     #[test]
     fn stays_quiet_when_problem_comes_and_goes() {
         let limit = WarnEachMinute::default();
-        assert!(!limit.ends() && limit.warns(Millis(0)) && limit.ends());
-        assert!(!limit.warns(Millis(1)) && !limit.ends());
+        assert!(!limit.resolve() && limit.warns(Millis(0)) && limit.resolve());
+        assert!(!limit.warns(Millis(1)) && !limit.resolve());
         assert!(limit.warns(Millis(60_000)));
     }
 }

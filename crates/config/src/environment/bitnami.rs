@@ -7,17 +7,17 @@
 use std::{collections::BTreeMap, path::Path};
 
 use super::{
-    CFG, endpoints, entries, error, filled, refuse,
+    CFG, endpoints, entries, error, non_blank, refuse,
     tables::{BITNAMI, CERTIFICATES},
 };
 use crate::{
+    credentials::PasswordCredentials,
     error::ConfigErrors,
+    flat_source::FlatSource,
     jaas::JAAS,
-    login::PasswordLogin,
     mechanism::SaslMechanism,
     origin::Origin,
     placeholders::ReadFile,
-    provider::Flat,
     sasl::{BETWEEN_BROKERS, ENABLED, TO_CONTROLLERS},
     settings::Settings,
 };
@@ -81,14 +81,18 @@ impl Bitnami {
     /// # Errors
     /// If client passwords are set but listeners are not. Old Bitnami images then require authentication on
     /// their default listeners.
-    pub(crate) fn add_defaults(&self, given: &Settings, variables: &mut Flat) -> Result<(), ConfigErrors> {
+    pub(crate) fn add_defaults(
+        &self,
+        given: &Settings,
+        variables: &mut FlatSource,
+    ) -> Result<(), ConfigErrors> {
         let mut default = |key: &str, text: &str| {
             if given.get(key).is_none() && !variables.settings.contains_key(key) {
                 variables.set(key, text, Origin::ZeroConfig);
             }
         };
-        let roles = filled(given, "process.roles").unwrap_or_default();
-        if filled(given, "listeners").or(filled(given, "advertised.listeners")).is_none() {
+        let roles = non_blank(given, "process.roles").unwrap_or_default();
+        if non_blank(given, "listeners").or(non_blank(given, "advertised.listeners")).is_none() {
             if self.get(CLIENT_PASSWORDS).is_some() {
                 let remedy = "set KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092 and \
                               KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SASL_PLAINTEXT";
@@ -151,7 +155,8 @@ impl Bitnami {
                     users.extend(user);
                 }
             }
-            let logins = users.iter().map(|(name, password)| PasswordLogin::new(mechanism, name, password));
+            let logins =
+                users.iter().map(|(name, password)| PasswordCredentials::new(mechanism, name, password));
             settings.first_users.extend(logins);
         }
         Ok(warnings)
@@ -194,7 +199,7 @@ impl Bitnami {
             set_default(settings, BETWEEN_BROKERS, "PLAIN");
             // If no inter-broker user is set, brokers authenticate as the first client user. This is not done
             // with an authorizer, because that user would then need the permissions of a broker.
-            let may_borrow = filled(settings, "authorizer.class.name").is_none();
+            let may_borrow = non_blank(settings, "authorizer.class.name").is_none();
             let own = self.broker().or(if may_borrow { clients.first().cloned() } else { None });
             ("KAFKA_INTER_BROKER_PASSWORD", own, clients.to_vec())
         } else {
@@ -318,8 +323,8 @@ fn is_controller(settings: &Settings, listener: &str) -> bool {
 }
 
 fn is_between_brokers(settings: &Settings, listener: &str) -> bool {
-    let name =
-        filled(settings, "inter.broker.listener.name").or(filled(settings, "security.inter.broker.protocol"));
+    let name = non_blank(settings, "inter.broker.listener.name")
+        .or(non_blank(settings, "security.inter.broker.protocol"));
     name.unwrap_or("PLAINTEXT").eq_ignore_ascii_case(listener)
 }
 

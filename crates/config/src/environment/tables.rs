@@ -40,7 +40,7 @@ pub(super) const NOT_KEYS: &[&str] = &[
 
 /// Substrings of the variables that Kubernetes injects for the addresses of services, such as
 /// `KAFKA_SERVICE_PORT_TLS`. A listener name may contain them too.
-pub(super) const OF_SERVICES: &[&str] = &["_SERVICE_HOST", "_SERVICE_PORT", "_TCP"];
+pub(super) const KUBERNETES_SERVICE_MARKERS: &[&str] = &["_SERVICE_HOST", "_SERVICE_PORT", "_TCP"];
 
 /// Variables whose name does not correspond to the key that they set. They override the variable that does
 /// correspond to it.
@@ -88,7 +88,7 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
 
 /// Words that mark a key as relevant to security, identity or storage. If a variable sets an unknown key with
 /// such a word, startup fails instead of only warning.
-pub(super) const GUARDED: &[&str] = &[
+pub(super) const SENSITIVE_WORDS: &[&str] = &[
     // Security.
     "acl",
     "acls",
@@ -130,7 +130,7 @@ pub(super) const GUARDED: &[&str] = &[
 
 /// Prefixes of keys that belong to clients and other programs. Kafka's broker ignores them too, so they only
 /// cause a warning.
-pub(super) const OF_OTHERS: &[&str] = &[
+pub(super) const NON_BROKER_PREFIXES: &[&str] = &[
     "clusters",
     "config.providers",
     "connect",

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use super::{kerberos_config, key_of, login_file, variable_of};
-use crate::{ClientAuth, FileText, Inputs, Loaded, ReadFile, SaslLogin, SecurityProtocol, load};
+use crate::{
+    ClientAuth, ConfigSources, FileText, LoadedConfig, ReadFile, SaslCredentials, SecurityProtocol, load,
+};
 
 #[test]
 fn finds_key_of_its_own_variable() {
@@ -58,10 +60,10 @@ fn read(path: &Path) -> Result<String, String> {
 }
 
 /// Loads a configuration from whitespace-separated `NAME=VALUE` variables.
-fn start(variables: &str) -> Result<Loaded, String> {
+fn start(variables: &str) -> Result<LoadedConfig, String> {
     let pairs = variables.split_whitespace().filter_map(|variable| variable.split_once('='));
     let environment: Vec<_> = pairs.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
-    load(&Inputs { environment: &environment, files: ReadFile(read), ..Inputs::default() })
+    load(&ConfigSources { environment: &environment, files: ReadFile(read), ..ConfigSources::default() })
         .map_err(|errors| errors.to_string())
 }
 
@@ -74,7 +76,7 @@ fn value(variables: &str, key: &str) -> String {
 }
 
 /// Returns `NAME:PASSWORD` for each SASL/PLAIN user of a listener.
-fn users(loaded: &Loaded, listener: &str) -> Vec<String> {
+fn users(loaded: &LoadedConfig, listener: &str) -> Vec<String> {
     let users = &loaded.broker.sasl.listeners[listener].mechanism("PLAIN").unwrap().users;
     users.iter().map(|(name, password)| format!("{name}:{}", password.0)).collect()
 }
@@ -106,7 +108,7 @@ fn gives_each_of_bitnamis_users_only_its_listeners() {
     assert_eq!(users(&loaded, "OUT"), ["a:1", r#"b@c:"\2"#]);
     assert_eq!(users(&loaded, "IN"), ["a:1", r#"b@c:"\2"#, "user:3"]);
     assert_eq!(users(&loaded, "CONTROLLER"), ["controller_user:from-file"]);
-    let first = loaded.settings.first_users().iter();
+    let first = loaded.settings.initial_scram_users().iter();
     let first: Vec<_> = first.map(|user| format!("{} {}", user.mechanism.name(), user.username)).collect();
     assert_eq!(first, ["SCRAM-SHA-256 a", "SCRAM-SHA-256 b@c", "SCRAM-SHA-512 a", "SCRAM-SHA-512 b@c"]);
     assert_eq!(loaded.warnings, Vec::<String>::new());
@@ -125,9 +127,11 @@ fn keeps_users_of_a_login_file_when_a_password_is_set() {
     ];
     let environment = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
     let logins = Some(FileText { path: "jaas.conf", text });
-    let loaded = load(&Inputs { environment: &environment, logins, ..Inputs::default() }).unwrap();
+    let loaded =
+        load(&ConfigSources { environment: &environment, jaas_file: logins, ..ConfigSources::default() })
+            .unwrap();
     assert_eq!(users(&loaded, "SASL_PLAINTEXT"), ["admin:1"]);
-    assert!(loaded.settings.first_users().is_empty());
+    assert!(loaded.settings.initial_scram_users().is_empty());
     let warning = "KAFKA_CLIENT_PASSWORDS has no effect: the JAAS file has the users".to_owned();
     assert!(loaded.warnings.contains(&warning), "{:?}", loaded.warnings);
 }
@@ -145,8 +149,10 @@ fn has_no_default_password() {
     let loaded =
         start(&bitnami("SASL_PLAINTEXT", "KAFKA_CLIENT_PASSWORDS=1 KAFKA_CONTROLLER_PASSWORD=2")).unwrap();
     assert_eq!(users(&loaded, "IN"), ["user:1"]);
-    let login = loaded.broker.sasl.to_brokers.as_deref();
-    assert!(matches!(login, Some(SaslLogin::Password(login)) if login.password.0 == "1"));
+    let credentials = loaded.broker.sasl.to_brokers.as_deref();
+    assert!(
+        matches!(credentials, Some(SaslCredentials::Password(credentials)) if credentials.password.0 == "1")
+    );
 }
 
 #[test]
@@ -209,7 +215,9 @@ fn only_warns_when_unknown_key_is_harmless_or_in_a_file() {
     assert_eq!(start(of_kubernetes).unwrap().warnings, Vec::<String>::new());
     let text = "process.roles=broker\nnode.id=1\ncontroller.listener.names=C\ncontroller.quorum.voters=2@a:1\n\
                 ssl.unknown=1";
-    let loaded = load(&Inputs { file: Some(FileText { path: "f", text }), ..Inputs::default() }).unwrap();
+    let loaded =
+        load(&ConfigSources { file: Some(FileText { path: "f", text }), ..ConfigSources::default() })
+            .unwrap();
     assert_eq!(loaded.warnings, ["f:5: unknown key ssl.unknown has no effect"]);
 }
 

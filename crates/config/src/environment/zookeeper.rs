@@ -4,8 +4,10 @@
 //! broker, but the brokers of a larger cluster would each form a separate cluster. Startup therefore fails if
 //! the configuration suggests that there are other brokers.
 
-use super::{CFG, endpoints, error, filled};
-use crate::{error::ConfigErrors, listeners::Endpoint, origin::Origin, provider::Flat, settings::Settings};
+use super::{CFG, endpoints, error, non_blank};
+use crate::{
+    error::ConfigErrors, flat_source::FlatSource, listeners::Endpoint, origin::Origin, settings::Settings,
+};
 
 /// Keys whose value cannot exceed 1 on a single broker.
 const REPLICAS: &[&str] = &[
@@ -28,8 +30,8 @@ const CONTROLLER_PORT: u16 = 9190;
 ///
 /// # Errors
 /// If the broker seems to be one of several. The message lists the variables that set up a KRaft quorum.
-pub(crate) fn adapt(given: &Settings, variables: &mut Flat) -> Result<(), ConfigErrors> {
-    if filled(given, "process.roles").is_some() {
+pub(crate) fn adapt(given: &Settings, variables: &mut FlatSource) -> Result<(), ConfigErrors> {
+    if non_blank(given, "process.roles").is_some() {
         return Ok(());
     }
     let mut given = given.clone();
@@ -47,7 +49,7 @@ pub(crate) fn adapt(given: &Settings, variables: &mut Flat) -> Result<(), Config
     // With -1, ZooKeeper chooses the id.
     variables.settings.retain(|key, setting| key != "broker.id" || setting.text.trim() != "-1");
     let quorum = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
-    if quorum.iter().any(|key| filled(&given, key).is_some()) {
+    if quorum.iter().any(|key| non_blank(&given, key).is_some()) {
         return Ok(());
     }
     let Some(sign) = sign_of_cluster(&given) else { return Ok(()) };
@@ -69,7 +71,7 @@ fn is_default(given: &Settings, key: &str) -> bool {
 /// Returns the listeners that Kafka 2 derived from `host.name`, `port`, `advertised.host.name` and
 /// `advertised.port`.
 fn old_addresses(given: &Settings) -> Vec<(&'static str, String)> {
-    let text = |key| filled(given, key);
+    let text = |key| non_blank(given, key);
     let mut found = Vec::new();
     if text("advertised.listeners").is_some() {
         return found;
@@ -91,12 +93,12 @@ fn old_addresses(given: &Settings) -> Vec<(&'static str, String)> {
 }
 
 fn broker_id(given: &Settings) -> Option<i64> {
-    filled(given, "broker.id").or(filled(given, "node.id"))?.parse().ok().filter(|id| *id >= 0)
+    non_blank(given, "broker.id").or(non_blank(given, "node.id"))?.parse().ok().filter(|id| *id >= 0)
 }
 
 /// Returns the advertised host under which other containers probably reach this broker.
 fn own_host(given: &Settings) -> Option<String> {
-    let between_brokers = filled(given, "inter.broker.listener.name").unwrap_or("PLAINTEXT");
+    let between_brokers = non_blank(given, "inter.broker.listener.name").unwrap_or("PLAINTEXT");
     let mut advertised = endpoints(given, "advertised.listeners");
     advertised.sort_by_key(|endpoint| !endpoint.name.eq_ignore_ascii_case(between_brokers));
     let is_name = |host: &String| host.starts_with(char::is_alphabetic) && host != "localhost";
@@ -107,7 +109,9 @@ fn own_host(given: &Settings) -> Option<String> {
 /// broker, because one broker that refuses to start is enough to alert the operator.
 fn sign_of_cluster(given: &Settings) -> Option<String> {
     for key in REPLICAS {
-        if let Some(count) = filled(given, key).and_then(|text| text.parse::<i64>().ok()).filter(|n| *n > 1) {
+        if let Some(count) =
+            non_blank(given, key).and_then(|text| text.parse::<i64>().ok()).filter(|n| *n > 1)
+        {
             return Some(format!("{key} is {count}"));
         }
     }
@@ -135,7 +139,7 @@ fn remedy(given: &Settings, connect: &str) -> String {
         listeners.extend(endpoints(given, "advertised.listeners").into_iter().map(on_all));
     }
     let own_map: Vec<_> = listeners.iter().map(|listener| format!("{0}:{0}", listener.name)).collect();
-    let map = filled(given, MAP).map_or(own_map.join(","), str::to_owned);
+    let map = non_blank(given, MAP).map_or(own_map.join(","), str::to_owned);
     let listeners = listeners.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let advertised = match given.get("advertised.listeners") {
         Some(made) if made.origin == Origin::ZeroConfig => {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    Overrides, SaslLogin, SecurityProtocol, TokenSource, inherited_refusals, validate_topic_overrides,
+    Overrides, SaslCredentials, SecurityProtocol, TokenSource, inherited_refusals, validate_topic_overrides,
 };
 
 const BASE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
@@ -23,15 +23,15 @@ fn signed() -> String {
     )
 }
 
-fn start(text: &str, variables: &[(&str, &str)]) -> Result<Loaded, String> {
+fn start(text: &str, variables: &[(&str, &str)]) -> Result<LoadedConfig, String> {
     let text = format!("{BASE}{text}");
     let environment: Vec<_> = variables.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
     let file = Some(FileText { path: "f", text: &text });
-    load(&Inputs { file, environment: &environment, ..Inputs::default() })
+    load(&ConfigSources { file, environment: &environment, ..ConfigSources::default() })
         .map_err(|errors| errors.to_string())
 }
 
-fn with_options(text: &str, options: &str) -> Result<Loaded, String> {
+fn with_options(text: &str, options: &str) -> Result<LoadedConfig, String> {
     start(text, &[("KAFKA_OPTS", options)])
 }
 
@@ -93,8 +93,8 @@ fn uses_javas_trust_store_when_no_other_is_set() {
         with_options(&format!("{}ssl.truststore.location=/own", signed()), options).unwrap().broker.sasl;
     let keys = sasl.listeners["IN"].mechanisms[0].bearer.as_ref().unwrap().keys.as_ref().unwrap();
     assert_eq!(keys.tls.trust_store.location.as_deref(), Some("/java"));
-    let Some(SaslLogin::Bearer(login)) = sasl.to_brokers.as_deref() else { panic!("no token") };
-    let TokenSource::Provider(provider) = &login.source else { panic!("no provider") };
+    let Some(SaslCredentials::Bearer(credentials)) = sasl.to_brokers.as_deref() else { panic!("no token") };
+    let TokenSource::Provider(provider) = &credentials.source else { panic!("no provider") };
     assert_eq!(provider.tls.trust_store, keys.tls.trust_store);
 }
 
@@ -102,8 +102,10 @@ fn uses_javas_trust_store_when_no_other_is_set() {
 fn reads_timeouts_and_backoff_of_the_token_endpoint() {
     let millis = |text: &str| {
         let sasl = start(&format!("{}{text}", signed()), &[]).unwrap().broker.sasl;
-        let Some(SaslLogin::Bearer(login)) = sasl.to_brokers.as_deref() else { panic!("no token") };
-        let TokenSource::Provider(provider) = &login.source else { panic!("no provider") };
+        let Some(SaslCredentials::Bearer(credentials)) = sasl.to_brokers.as_deref() else {
+            panic!("no token")
+        };
+        let TokenSource::Provider(provider) = &credentials.source else { panic!("no provider") };
         let timeouts = provider.timeouts;
         let backoff = provider.backoff;
         [timeouts.connect, timeouts.read, backoff.wait(0), backoff.wait(u32::MAX)]
@@ -177,7 +179,7 @@ fn refuses_tiered_topic_when_the_switch_is_off() {
 #[test]
 fn refuses_foreign_class_that_kafka_has_stored() {
     let dynamic = Overrides::from([("listener.name.in.principal.builder.class".into(), "a.B".into())]);
-    let config = start("", &[]).unwrap().broker.start_with(&Overrides::new(), &dynamic);
+    let config = start("", &[]).unwrap().broker.with_dynamic_configs(&Overrides::new(), &dynamic);
     let refused = inherited_refusals(&config.layers, std::iter::empty()).concat();
     assert!(refused.contains("principal.builder.class is refused: Java class a.B"), "{refused}");
 }
@@ -187,7 +189,8 @@ fn inspects_rules_too_when_all_values_are_invalid() {
     for value in ["", "?", "-7"] {
         let lines = table::of(crate::Scope::Broker).map(|key| format!("{}={value}\n", key.name));
         let text = lines.collect::<Vec<_>>().concat() + "create.topic.policy.class.name=a.B";
-        let inputs = Inputs { file: Some(FileText { path: "f", text: &text }), ..Inputs::default() };
+        let inputs =
+            ConfigSources { file: Some(FileText { path: "f", text: &text }), ..ConfigSources::default() };
         let (_, all) = inspect(&inputs).unwrap();
         assert!(load(&inputs).unwrap_err().0.iter().all(|error| all.contains(error)), "{value}");
         assert!(all.iter().any(|error| error.to_string().contains("Java class a.B")), "{value}");

@@ -10,28 +10,28 @@ const BASE: &str = "process.roles=broker,controller\n\
                     controller.listener.names=CONTROLLER\n\
                     controller.quorum.voters=1@127.0.0.1:9093\n";
 
-fn with(text: &str) -> Result<Loaded, String> {
+fn with(text: &str) -> Result<LoadedConfig, String> {
     let text = format!("{BASE}{text}");
     let file = Some(FileText { path: "server.properties", text: &text });
-    load(&Inputs { file, ..Inputs::default() }).map_err(|errors| errors.to_string())
+    load(&ConfigSources { file, ..ConfigSources::default() }).map_err(|errors| errors.to_string())
 }
 
 fn error(text: &str) -> String {
     with(text).map(|loaded| loaded.broker).expect_err(text)
 }
 
-fn bare(environment: &[(&str, &str)], overrides: &[&str]) -> Result<Loaded, String> {
+fn bare(environment: &[(&str, &str)], overrides: &[&str]) -> Result<LoadedConfig, String> {
     let environment: Vec<_> = environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
     let overrides: Vec<_> = overrides.iter().map(|text| (*text).to_owned()).collect();
-    load(&Inputs { environment: &environment, overrides: &overrides, ..Inputs::default() })
+    load(&ConfigSources { environment: &environment, overrides: &overrides, ..ConfigSources::default() })
         .map_err(|errors| errors.to_string())
 }
 
-fn listeners(loaded: &Loaded) -> Vec<String> {
+fn listeners(loaded: &LoadedConfig) -> Vec<String> {
     loaded.broker.listeners.listeners.iter().map(|listener| listener.endpoint.to_string()).collect()
 }
 
-fn advertised(loaded: &Loaded) -> Vec<String> {
+fn advertised(loaded: &LoadedConfig) -> Vec<String> {
     loaded.broker.listeners.advertised.iter().map(ToString::to_string).collect()
 }
 
@@ -219,11 +219,11 @@ fn derives_listeners_of_broker_from_advertised_ones() {
 #[test]
 fn prefers_arguments_to_environment_to_file() {
     let text = format!("{BASE}num.partitions=2\nlog.dir=/a\nlog.dir=/b\n");
-    let inputs = Inputs {
+    let inputs = ConfigSources {
         file: Some(FileText { path: "s.properties", text: &text }),
         environment: &[("KAFKA_NUM_PARTITIONS".into(), "3".into()), ("KAFKA_BROKER_RACK".into(), "r".into())],
         overrides: &["num.partitions=4".into()],
-        ..Inputs::default()
+        ..ConfigSources::default()
     };
     let loaded = load(&inputs).unwrap();
     assert_eq!(loaded.broker.new_topics.num_partitions, 4);
@@ -407,7 +407,8 @@ fn refuses_keys_that_contradict_each_other() {
         assert!(errors.lines().all(|error| error.contains("; ")), "every error has a remedy: {errors}");
     }
     let errors =
-        load(&Inputs { file: Some(FileText { path: "f", text: "" }), ..Inputs::default() }).unwrap_err();
+        load(&ConfigSources { file: Some(FileText { path: "f", text: "" }), ..ConfigSources::default() })
+            .unwrap_err();
     let errors = errors.to_string();
     for key in ["process.roles", "node.id", "controller.listener.names"] {
         assert!(errors.contains(&format!("Missing required configuration \"{key}\"")), "{errors}");
@@ -472,8 +473,10 @@ fn reports_no_consequences_of_an_error() {
     }
     let unnumbered = BASE.replace("node.id=1\n", "");
     let file = Some(FileText { path: "server.properties", text: &unnumbered });
-    let errors =
-        load(&Inputs { file, ..Inputs::default() }).map(|loaded| loaded.broker).unwrap_err().to_string();
+    let errors = load(&ConfigSources { file, ..ConfigSources::default() })
+        .map(|loaded| loaded.broker)
+        .unwrap_err()
+        .to_string();
     assert!(errors.contains("\"node.id\" which has no default") && errors.lines().count() == 1, "{errors}");
 }
 
@@ -484,10 +487,10 @@ fn replaces_placeholders_of_config_providers() {
     let text = file("message.max.bytes=${env:SIZE}00");
     let whole = format!("{BASE}{text}");
     let environment = [("SIZE".to_owned(), "77".to_owned())];
-    let inputs = Inputs {
+    let inputs = ConfigSources {
         file: Some(FileText { path: "f", text: &whole }),
         environment: &environment,
-        ..Inputs::default()
+        ..ConfigSources::default()
     };
     assert_eq!(load(&inputs).unwrap().broker.topic_defaults.max_message_bytes, 7700);
     let refused = error(&file("ssl.key.password=${env:SECRET}"));
@@ -524,8 +527,8 @@ fn ignores_dynamic_values_of_the_authorizer() {
     let fixed = with("super.users=User:a").unwrap().broker;
     let dynamic = [("super.users", "User:b"), ("allow.everyone.if.no.acl.found", "true")];
     let dynamic: Overrides = dynamic.map(|(key, value)| (key.into(), value.into())).into();
-    assert_eq!(fixed.start_with(&dynamic, &Overrides::new()).authorizer, fixed.authorizer);
-    assert_eq!(fixed.start_with(&Overrides::new(), &dynamic).authorizer, fixed.authorizer);
+    assert_eq!(fixed.with_dynamic_configs(&dynamic, &Overrides::new()).authorizer, fixed.authorizer);
+    assert_eq!(fixed.with_dynamic_configs(&Overrides::new(), &dynamic).authorizer, fixed.authorizer);
 }
 
 #[test]
@@ -535,7 +538,9 @@ fn maps_controller_listener_only_without_ssl_and_sasl() {
     let read = |client: &str| {
         let text = format!("{}\nlisteners={client}://:9092,CONTROLLER://:9093", base.join("\n"));
         let file = Some(FileText { path: "server.properties", text: &text });
-        load(&Inputs { file, ..Inputs::default() }).map(drop).map_err(|errors| errors.to_string())
+        load(&ConfigSources { file, ..ConfigSources::default() })
+            .map(drop)
+            .map_err(|errors| errors.to_string())
     };
     for client in ["SSL", "SASL_PLAINTEXT", "SASL_SSL"] {
         let refused = read(client).expect_err(client);
@@ -555,7 +560,7 @@ fn hides_secrets_in_warnings() {
 fn accepts_shipped_file_without_warnings() {
     let text = include_str!("../../../../server.properties");
     let file = Some(FileText { path: "server.properties", text });
-    let loaded = load(&Inputs { file, ..Inputs::default() }).unwrap();
+    let loaded = load(&ConfigSources { file, ..ConfigSources::default() }).unwrap();
     assert_eq!(loaded.warnings, Vec::<String>::new());
     assert_eq!(advertised(&loaded), ["PLAINTEXT://localhost:9092"]);
 }
@@ -573,14 +578,18 @@ fn keeps_addresses_of_open_listeners() {
         config.listeners.advertised.iter().map(|endpoint| endpoint.port).collect::<Vec<_>>()
     };
     let running = fixed.reconfigure(&Overrides::new(), &dynamic);
-    assert_eq!((ports(&running), running.broken.len()), (vec![9092, 8], 0));
-    assert_eq!(ports(&fixed.start_with(&Overrides::new(), &dynamic)), [7, 8]);
+    assert_eq!((ports(&running), running.violations.len()), (vec![9092, 8], 0));
+    assert_eq!(ports(&fixed.with_dynamic_configs(&Overrides::new(), &dynamic)), [7, 8]);
     assert!(Arc::ptr_eq(&running, &running.reconfigure(&Overrides::new(), &dynamic)));
     // The static protocol map has no entry for the new listener.
     let broken =
         Overrides::from([("listeners".into(), more.into()), ("message.max.bytes".into(), "5".into())]);
-    let config = fixed.start_with(&Overrides::new(), &broken);
+    let config = fixed.with_dynamic_configs(&Overrides::new(), &broken);
     assert_eq!(config.listeners, fixed.listeners);
-    assert!(config.broken.iter().any(|rule| rule.problem.contains("listener NEW")), "{:?}", config.broken);
+    assert!(
+        config.violations.iter().any(|rule| rule.problem.contains("listener NEW")),
+        "{:?}",
+        config.violations
+    );
     assert_eq!(config.topic_defaults.max_message_bytes, 5);
 }

@@ -14,7 +14,7 @@ use crate::{
 
 /// Returns all warnings, one line each.
 pub(super) fn all(config: &BrokerConfig) -> Vec<String> {
-    let settings = &config.layers.fixed;
+    let settings = &config.layers.static_config;
     let own = settings.iter().filter(|(name, setting)| {
         !settings.providers.has_key(name)
             && !matches!(setting.origin, Origin::ZeroConfig | Origin::Derived(_))
@@ -46,8 +46,8 @@ fn of_prefix(name: &str, config: &BrokerConfig) -> Option<String> {
 fn of_key(name: &str, setting: &Setting, settings: &Settings) -> Option<String> {
     if let Some(key) = table::find_broker(name) {
         return match key.status {
-            Status::Implemented | Status::Refused => None,
-            Status::Needless => (Value::parse(key, &setting.text).ok() != default_of(key))
+            Status::Implemented | Status::Unsupported => None,
+            Status::NoEffect => (Value::parse(key, &setting.text).ok() != default_of(key))
                 .then(|| format!("{name} has no effect: {}", key.doc)),
         };
     }

@@ -3,7 +3,7 @@
 //!
 //! Any client can create such state, and it stays for days, so without a limit one application could exhaust
 //! the memory of a node. All three kinds share one limit, against which each partition accounts its state in
-//! a [`Holding`].
+//! a [`StateReservation`].
 //!
 //! | Total usage | Effect on a large holding |
 //! |---|---|
@@ -33,7 +33,7 @@ const MAX_NAME: usize = 255;
 
 /// Who is creating new state, for use in warnings.
 #[derive(Clone, Copy, Debug)]
-pub enum Creator<'a> {
+pub enum StateCreator<'a> {
     /// A client's request.
     Client {
         /// The principal, such as `User:ann`.
@@ -49,7 +49,7 @@ pub enum Creator<'a> {
     Mirror(&'a str),
 }
 
-impl fmt::Display for Creator<'_> {
+impl fmt::Display for StateCreator<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Client { principal, id, address } => {
@@ -67,7 +67,7 @@ fn short(name: &str) -> &str {
 
 /// The decision whether new state may be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Growth {
+pub struct StateAdmission {
     /// False if the client must get a retriable error.
     pub is_admitted: bool,
     /// A warning that the caller must log.
@@ -87,7 +87,7 @@ pub enum StateKind {
 
 /// Tracks the memory that client state uses on a node.
 #[derive(Debug)]
-pub struct StateMemory {
+pub struct ClientStateMemory {
     limit: usize,
     used: AtomicUsize,
     /// Number of holdings that are not empty, by [`StateKind`].
@@ -95,7 +95,7 @@ pub struct StateMemory {
     warnings: WarningLimit<8, WARNING_MS>,
 }
 
-impl StateMemory {
+impl ClientStateMemory {
     /// Creates a tracker with a limit of `limit` bytes and no usage.
     pub fn new(limit: usize) -> Arc<Self> {
         let warnings = WarningLimit::default();
@@ -114,17 +114,17 @@ impl StateMemory {
 
     /// True if usage is high enough that idle state of this kind may expire early. Producers have the lowest
     /// threshold, because their expiry only harms a client that retries for too long.
-    pub fn is_short_for(&self, kind: StateKind) -> bool {
+    pub fn is_under_pressure_for(&self, kind: StateKind) -> bool {
         let eighths = if kind == StateKind::Producers { 6 } else { 7 };
         self.used() > self.limit / 8 * eighths
     }
 
     /// Returns an empty holding, for one partition.
-    pub fn holding(self: &Arc<Self>, kind: StateKind) -> Holding {
-        Holding { memory: Arc::clone(self), kind, bytes: 0 }
+    pub fn holding(self: &Arc<Self>, kind: StateKind) -> StateReservation {
+        StateReservation { memory: Arc::clone(self), kind, bytes: 0 }
     }
 
-    fn warning(&self, kind: StateKind, creator: &Creator<'_>, is_admitted: bool) -> String {
+    fn warning(&self, kind: StateKind, creator: &StateCreator<'_>, is_admitted: bool) -> String {
         let (state, remedy) = match kind {
             StateKind::Producers => ("producer ids", "Make the client reuse its producers"),
             StateKind::Groups => ("groups", "Delete unused groups, lower offsets.retention.minutes"),
@@ -140,15 +140,15 @@ impl StateMemory {
     }
 }
 
-/// One partition's reservation in a [`StateMemory`]. Dropping it releases the reserved bytes.
+/// One partition's reservation in a [`ClientStateMemory`]. Dropping it releases the reserved bytes.
 #[derive(Debug)]
-pub struct Holding {
-    memory: Arc<StateMemory>,
+pub struct StateReservation {
+    memory: Arc<ClientStateMemory>,
     kind: StateKind,
     bytes: usize,
 }
 
-impl Holding {
+impl StateReservation {
     /// Returns the bytes of this holding.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -185,7 +185,7 @@ impl Holding {
 
     /// True if the idle state of this holding must expire early.
     pub fn must_shrink(&self) -> bool {
-        self.memory.is_short_for(self.kind) && self.is_large()
+        self.memory.is_under_pressure_for(self.kind) && self.is_large()
     }
 
     /// True if this holding may grow by `bytes`.
@@ -195,16 +195,19 @@ impl Holding {
 
     /// Decides whether `creator` may add `bytes` of state. If so, the caller must add them to this holding.
     /// `now` comes from the monotonic clock.
-    pub fn admit(&self, creator: &Creator<'_>, bytes: usize, now: Millis) -> Growth {
+    pub fn admit(&self, creator: &StateCreator<'_>, bytes: usize, now: Millis) -> StateAdmission {
         let is_admitted = self.has_room_for(bytes);
         let is_near = self.memory.used() > self.memory.limit / 8 * 7 && self.is_large();
         let subject = (self.kind, is_admitted, now.0 / WARNING_MS);
         let warns = (is_near || !is_admitted) && self.memory.warnings.admits(subject, now);
-        Growth { is_admitted, warning: warns.then(|| self.memory.warning(self.kind, creator, is_admitted)) }
+        StateAdmission {
+            is_admitted,
+            warning: warns.then(|| self.memory.warning(self.kind, creator, is_admitted)),
+        }
     }
 }
 
-impl Drop for Holding {
+impl Drop for StateReservation {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -215,11 +218,11 @@ mod tests {
     use super::*;
 
     /// Adds units of ten bytes until one is refused. Returns the warnings.
-    fn fill(holding: &mut Holding) -> Vec<String> {
+    fn fill(holding: &mut StateReservation) -> Vec<String> {
         let mut warnings = Vec::new();
         for port in 1.. {
             let address = SocketAddr::from(([10, 0, 0, 1], port));
-            let creator = Creator::Client { principal: "User:ann", id: &format!("job-{port}"), address };
+            let creator = StateCreator::Client { principal: "User:ann", id: &format!("job-{port}"), address };
             let growth = holding.admit(&creator, 10, Millis(0));
             warnings.extend(growth.warning);
             if !growth.is_admitted {
@@ -232,7 +235,7 @@ mod tests {
 
     #[test]
     fn lets_one_kind_use_the_whole_limit_and_warns_before() {
-        let memory = StateMemory::new(8000);
+        let memory = ClientStateMemory::new(8000);
         let mut holding = memory.holding(StateKind::Transactions);
         let warnings = fill(&mut holding);
         assert_eq!(memory.used(), 8000);
@@ -245,7 +248,7 @@ mod tests {
 
     #[test]
     fn spares_small_holdings_when_another_one_is_flooded() {
-        let memory = StateMemory::new(8000);
+        let memory = ClientStateMemory::new(8000);
         let mut flooded = memory.holding(StateKind::Producers);
         fill(&mut flooded);
         assert!(flooded.must_shrink());

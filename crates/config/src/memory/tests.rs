@@ -2,24 +2,25 @@
 
 use super::*;
 use crate::{
-    BrokerResource, ConfigSource, Inputs, Loaded, Overrides, describe_broker, load, validate_broker_change,
+    BrokerResource, ConfigSource, ConfigSources, LoadedConfig, Overrides, describe_broker, load,
+    validate_broker_change,
 };
 
-fn in_container(mib: usize, overrides: &[&str]) -> Loaded {
+fn in_container(mib: usize, overrides: &[&str]) -> LoadedConfig {
     let overrides: Vec<String> = overrides.iter().map(ToString::to_string).collect();
     let memory = MemoryLimit { bytes: mib * MIB, origin: MemoryOrigin::Cgroup };
-    load(&Inputs { overrides: &overrides, memory, ..Inputs::default() }).unwrap()
+    load(&ConfigSources { overrides: &overrides, memory, ..ConfigSources::default() }).unwrap()
 }
 
-fn described(loaded: &Loaded, key: &str) -> (String, ConfigSource) {
+fn described(loaded: &LoadedConfig, key: &str) -> (String, ConfigSource) {
     let entry = describe_broker(&loaded.broker.layers).into_iter().find(|entry| entry.name == key).unwrap();
     (entry.value.unwrap(), entry.source)
 }
 
 #[test]
-fn lists_parts_in_the_order_of_their_numbers() {
-    for (number, part) in MemoryPart::ALL.into_iter().enumerate() {
-        assert_eq!(part as usize, number);
+fn lists_pools_in_the_order_of_their_numbers() {
+    for (number, pool) in MemoryPool::ALL.into_iter().enumerate() {
+        assert_eq!(pool as usize, number);
     }
 }
 
@@ -27,10 +28,10 @@ fn lists_parts_in_the_order_of_their_numbers() {
 fn leaves_room_for_the_program_in_each_budget() {
     for mib in [64, 100, 128, 512, 2048, 8191, 8192, 1 << 20] {
         let loaded = in_container(mib, &[]);
-        let sum: usize = loaded.broker.memory.parts().map(|(_, bytes)| bytes).sum();
+        let sum: usize = loaded.broker.memory.pools().map(|(_, bytes)| bytes).sum();
         assert!(sum <= mib * MIB * 4 / 5, "{sum} bytes of {mib} MiB");
         let tiered = in_container(mib, &["ottla.remote.storage.url=s3://b/p"]).broker.memory;
-        let all: usize = MemoryPart::ALL.map(|part| tiered.of(part)).iter().sum();
+        let all: usize = MemoryPool::ALL.map(|pool| tiered.of(pool)).iter().sum();
         assert!(all < mib * MIB, "{all} bytes of {mib} MiB with tiered storage");
         assert_eq!(loaded.warnings, [""; 0]);
     }
@@ -40,14 +41,14 @@ fn leaves_room_for_the_program_in_each_budget() {
 fn gives_the_rest_of_the_budget_to_the_state_of_clients() {
     for mib in [512, 2048, 8192, 1 << 16] {
         let memory = in_container(mib, &[]).broker.memory;
-        assert_eq!(memory.parts().map(|(_, bytes)| bytes).sum::<usize>(), mib * MIB * 4 / 5);
+        assert_eq!(memory.pools().map(|(_, bytes)| bytes).sum::<usize>(), mib * MIB * 4 / 5);
     }
 }
 
 #[test]
 fn keeps_kafkas_defaults_when_memory_is_ample() {
     let loaded = in_container(8192, &[]);
-    for key in MemoryPart::ALL.into_iter().filter_map(MemoryPart::key).chain([REQUEST_MAX]) {
+    for key in MemoryPool::ALL.into_iter().filter_map(MemoryPool::key).chain([REQUEST_MAX]) {
         let default = table::find(Scope::Broker, key).unwrap().default_text().unwrap();
         assert_eq!(described(&loaded, key).0, default, "{key}");
     }
@@ -67,18 +68,18 @@ fn lowers_and_describes_defaults_in_a_small_container() {
 #[test]
 fn prefers_the_key_and_warns_when_it_exceeds_the_limit() {
     let loaded = in_container(128, &["ottla.memory.bytes=536870912"]);
-    assert_eq!(loaded.broker.memory.of(MemoryPart::Requests), 64 * MIB);
+    assert_eq!(loaded.broker.memory.of(MemoryPool::Requests), 64 * MIB);
     assert!(loaded.warnings[0].contains("more than 128 MiB (the limit of the cgroup)"));
 }
 
 #[test]
-fn obeys_set_parts_and_warns_when_they_do_not_fit() {
+fn obeys_configured_pools_and_warns_when_they_do_not_fit() {
     let loaded = in_container(128, &["log.cleaner.dedupe.buffer.size=134217728"]);
     assert_eq!(loaded.broker.cleaner.dedupe_buffer_size, 128 << 20);
     assert!(loaded.warnings[0].starts_with("With log.cleaner.dedupe.buffer.size, the memory pools"));
     let cluster = Overrides::from([("log.cleaner.dedupe.buffer.size".into(), "1000".into())]);
-    let changed = in_container(128, &[]).broker.start_with(&cluster, &Overrides::new());
-    assert_eq!(changed.memory.of(MemoryPart::Compaction), 1000);
+    let changed = in_container(128, &[]).broker.with_dynamic_configs(&cluster, &Overrides::new());
+    assert_eq!(changed.memory.of(MemoryPool::Compaction), 1000);
 }
 
 #[test]

@@ -130,15 +130,15 @@ fn count(text: &str, is_provider: impl Fn(&str) -> bool) -> usize {
 mod tests {
     use super::*;
     use crate::{
-        BrokerConfig, BrokerResource, Inputs, Loaded, ReadFile, SecurityProtocol, describe_broker, load,
-        validate_broker_change,
+        BrokerConfig, BrokerResource, ConfigSources, LoadedConfig, ReadFile, SecurityProtocol,
+        describe_broker, load, validate_broker_change,
     };
 
     const PASSWORD: &str = "listener.name.s.ssl.keystore.password";
     const JAAS: &str = "listener.name.s.plain.sasl.jaas.config";
     const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 
-    fn started() -> Loaded {
+    fn started() -> LoadedConfig {
         let overrides = [
             "config.providers=file",
             "config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider",
@@ -151,8 +151,13 @@ mod tests {
         .map(str::to_owned);
         let environment = [("HOME".to_owned(), "/home/ann".to_owned())];
         let files = ReadFile(|_| Ok("pw=se\"cret".to_owned()));
-        load(&Inputs { overrides: &overrides, environment: &environment, files, ..Inputs::default() })
-            .unwrap()
+        load(&ConfigSources {
+            overrides: &overrides,
+            environment: &environment,
+            files,
+            ..ConfigSources::default()
+        })
+        .unwrap()
     }
 
     fn values(pairs: &[(&str, &str)]) -> Overrides {
@@ -160,7 +165,7 @@ mod tests {
     }
 
     fn with(pairs: &[(&str, &str)]) -> BrokerConfig {
-        started().broker.start_with(&Overrides::new(), &values(pairs))
+        started().broker.with_dynamic_configs(&Overrides::new(), &values(pairs))
     }
 
     fn password(config: &BrokerConfig) -> String {
@@ -192,7 +197,7 @@ mod tests {
         let wider =
             with(&[("config.providers.file.param.allowed.paths", "/"), (PASSWORD, "${file:/etc/a:pw}")]);
         assert_eq!(password(&wider), "${file:/etc/a:pw}");
-        assert!(wider.layers.unfilled()[0].contains("allowed.paths"));
+        assert!(wider.layers.placeholder_errors()[0].contains("allowed.paths"));
     }
 
     #[test]
@@ -203,7 +208,7 @@ mod tests {
         assert_eq!(module.unwrap().option("user_ann"), Some("se\"cret"));
         let config = with(&[(JAAS, &jaas("missing"))]);
         assert_eq!(config.sasl, started().broker.sasl);
-        assert!(config.layers.unfilled()[0].contains("has no key missing"));
+        assert!(config.layers.placeholder_errors()[0].contains("has no key missing"));
     }
 
     #[test]
@@ -230,6 +235,6 @@ mod tests {
     #[test]
     fn reads_no_file_when_there_are_too_many_placeholders() {
         let config = with(&[(PASSWORD, &"${file:/run/a:pw}".repeat(MAX_PLACEHOLDERS + 1))]);
-        assert!(config.layers.unfilled()[0].contains("at most"));
+        assert!(config.layers.placeholder_errors()[0].contains("at most"));
     }
 }

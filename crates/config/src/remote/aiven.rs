@@ -3,9 +3,9 @@
 
 use super::{
     PlugIn, PlugInKey,
-    store_config::{StoreConfig, StorePlace, is_prefix},
+    store_config::{StoreConfig, StoreLocation, is_prefix},
 };
-use crate::rule::Rule;
+use crate::rule::RuleViolation;
 
 /// The plug-in's class.
 pub(super) const CLASS: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
@@ -116,15 +116,15 @@ pub(super) fn key(name: &str) -> Option<PlugInKey> {
 ///
 /// # Errors
 /// The first setting that is missing, invalid or unsupported.
-pub(super) fn store(keys: PlugIn<'_>, request_timeout_ms: i64) -> Result<StoreConfig, Rule> {
+pub(super) fn store(keys: PlugIn<'_>, request_timeout_ms: i64) -> Result<StoreConfig, RuleViolation> {
     refuse_restrictions(keys)?;
     let name = |key| keys.required(key).map(str::to_owned);
     let (place, options) = match keys.required(BACKEND)?.strip_prefix(BACKEND_PACKAGE) {
-        Some("filesystem.FileSystemStorage") => (StorePlace::Directory(name(ROOT)?.into()), Vec::new()),
-        Some("s3.S3Storage") => (StorePlace::S3 { bucket: name(S3_BUCKET)? }, s3(keys)?),
-        Some("gcs.GcsStorage") => (StorePlace::Google { bucket: name(GOOGLE_BUCKET)? }, google(keys)?),
+        Some("filesystem.FileSystemStorage") => (StoreLocation::Directory(name(ROOT)?.into()), Vec::new()),
+        Some("s3.S3Storage") => (StoreLocation::S3 { bucket: name(S3_BUCKET)? }, s3(keys)?),
+        Some("gcs.GcsStorage") => (StoreLocation::Google { bucket: name(GOOGLE_BUCKET)? }, google(keys)?),
         Some("azure.AzureBlobStorage") => {
-            (StorePlace::Azure { container: name(AZURE_CONTAINER)? }, azure(keys)?)
+            (StoreLocation::Azure { container: name(AZURE_CONTAINER)? }, azure(keys)?)
         }
         _ => {
             let remedy = "use the plug-in's FileSystemStorage, S3Storage, GcsStorage or AzureBlobStorage";
@@ -140,13 +140,17 @@ pub(super) fn store(keys: PlugIn<'_>, request_timeout_ms: i64) -> Result<StoreCo
 }
 
 /// Refuses the settings that Ottla can neither honor nor safely ignore.
-fn refuse_restrictions(keys: PlugIn<'_>) -> Result<(), Rule> {
-    let start_over = "turn tiering off for all topics while still on Kafka, then remove this setting";
+fn refuse_restrictions(keys: PlugIn<'_>) -> Result<(), RuleViolation> {
+    let disable_tiering = "turn tiering off for all topics while still on Kafka, then remove this setting";
     if keys.flag(ENCRYPTION)? == Some(true) {
-        return Err(keys.rule(ENCRYPTION, "is true, but Ottla lacks the plug-in's encryption", start_over));
+        return Err(keys.rule(
+            ENCRYPTION,
+            "is true, but Ottla lacks the plug-in's encryption",
+            disable_tiering,
+        ));
     }
     if keys.text(FORMAT).is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
-        return Err(keys.rule(FORMAT, "is not kafka, the only format that Ottla reads", start_over));
+        return Err(keys.rule(FORMAT, "is not kafka, the only format that Ottla reads", disable_tiering));
     }
     if keys.flag(MASK)? == Some(true) {
         return Err(keys.rule(
@@ -178,7 +182,7 @@ fn copy(keys: PlugIn<'_>, copied: Copied) -> Options {
     copied.iter().filter_map(|(key, name)| Some(option(name, keys.text(key)?))).collect()
 }
 
-fn s3(keys: PlugIn<'_>) -> Result<Options, Rule> {
+fn s3(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
     let is_usual = |class: &str| {
         let short = class.strip_prefix("software.amazon.awssdk.auth.credentials.");
         let short = short.and_then(|short| short.strip_suffix("CredentialsProvider"));
@@ -210,7 +214,7 @@ fn s3(keys: PlugIn<'_>) -> Result<Options, Rule> {
     Ok(options)
 }
 
-fn google(keys: PlugIn<'_>) -> Result<Options, Rule> {
+fn google(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
     let mut options = copy(keys, GOOGLE);
     let has_credentials = options.iter().any(|(name, _)| name != "base_url");
     if keys.flag(GOOGLE_DEFAULT)? == Some(false) && !has_credentials {
@@ -219,7 +223,7 @@ fn google(keys: PlugIn<'_>) -> Result<Options, Rule> {
     Ok(options)
 }
 
-fn azure(keys: PlugIn<'_>) -> Result<Options, Rule> {
+fn azure(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
     let mut options = copy(keys, AZURE);
     let Some(connection) = keys.text(AZURE_CONNECTION) else { return Ok(options) };
     let part = |wanted: &str| {

@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf};
 
 /// The kind and the name of an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StorePlace {
+pub enum StoreLocation {
     /// A directory that all brokers share.
     Directory(PathBuf),
     /// Amazon S3, or a compatible server.
@@ -28,7 +28,7 @@ pub enum StorePlace {
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoreConfig {
     /// The bucket.
-    pub place: StorePlace,
+    pub place: StoreLocation,
     /// Prefix of the names of this cluster's objects. It may be empty, and need not end with a slash.
     pub prefix: String,
     /// Names and values of settings of the `object_store` crate. Later ones win. `Debug` hides the values.
@@ -41,12 +41,12 @@ impl fmt::Display for StoreConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = &self.prefix;
         match &self.place {
-            StorePlace::Directory(path) => {
+            StoreLocation::Directory(path) => {
                 write!(f, "file://{}/{prefix}", path.to_string_lossy().trim_end_matches('/'))
             }
-            StorePlace::S3 { bucket } => write!(f, "s3://{bucket}/{prefix}"),
-            StorePlace::Google { bucket } => write!(f, "gs://{bucket}/{prefix}"),
-            StorePlace::Azure { container } => write!(f, "az://{container}/{prefix}"),
+            StoreLocation::S3 { bucket } => write!(f, "s3://{bucket}/{prefix}"),
+            StoreLocation::Google { bucket } => write!(f, "gs://{bucket}/{prefix}"),
+            StoreLocation::Azure { container } => write!(f, "az://{container}/{prefix}"),
         }
     }
 }

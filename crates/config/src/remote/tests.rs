@@ -1,7 +1,9 @@
 //! Tests of the settings of tiered storage.
 
 use super::*;
-use crate::{Inputs, Loaded, Overrides, TopicTiering, describe_broker, environment::variable_of, load};
+use crate::{
+    ConfigSources, LoadedConfig, Overrides, TopicTiering, describe_broker, environment::variable_of, load,
+};
 
 const AIVEN: &str = "remote.log.storage.system.enable=true \
     remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager \
@@ -9,10 +11,11 @@ const AIVEN: &str = "remote.log.storage.system.enable=true \
 const BUCKET: &str = "ottla.remote.storage.url=s3://b/p";
 
 /// Loads `key=value key=value` as environment variables.
-fn start(text: &str) -> Result<Loaded, String> {
+fn start(text: &str) -> Result<LoadedConfig, String> {
     let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
     let environment: Vec<_> = pairs.map(|(key, value)| (variable_of(key), value.to_owned())).collect();
-    load(&Inputs { environment: &environment, ..Inputs::default() }).map_err(|errors| errors.to_string())
+    load(&ConfigSources { environment: &environment, ..ConfigSources::default() })
+        .map_err(|errors| errors.to_string())
 }
 
 /// Returns the URL and the options of the store.
@@ -39,7 +42,10 @@ fn turns_tiering_on_when_the_url_is_set() {
     assert_eq!(store(&format!("{BUCKET} {OPTIONS}=region=r,token=a==,")), "s3://b/p/ region=r token=a==");
     assert_eq!(start(BUCKET).unwrap().warnings, Vec::<String>::new());
     assert_eq!(start("").unwrap().broker.remote.store, None);
-    assert_eq!(start(&format!("{BUCKET} {SWITCH}=false")).unwrap().broker.remote.store, None);
+    assert_eq!(
+        start(&format!("{BUCKET} {REMOTE_STORAGE_SYSTEM_ENABLE}=false")).unwrap().broker.remote.store,
+        None
+    );
 }
 
 #[test]
@@ -84,15 +90,15 @@ fn keeps_the_store_when_dynamic_values_name_another() {
         ("rsm.config.storage.s3.bucket.name".into(), "other".into()),
         ("ottla.remote.cache.bytes".into(), "5000000000".into()),
     ]);
-    let remote = config.start_with(&dynamic, &Overrides::new()).remote;
+    let remote = config.with_dynamic_configs(&dynamic, &Overrides::new()).remote;
     assert_eq!((remote.store, remote.cache_bytes), (config.remote.store, 5_000_000_000));
 }
 
 #[test]
 fn refuses_start_without_showing_a_secret() {
     for (text, reason) in [
-        (format!("{SWITCH}=true"), "has no store"),
-        (format!("{URL}=s3://a:hunter2/x@b/p {SWITCH}=false"), "must not have a user"),
+        (format!("{REMOTE_STORAGE_SYSTEM_ENABLE}=true"), "has no store"),
+        (format!("{URL}=s3://a:hunter2/x@b/p {REMOTE_STORAGE_SYSTEM_ENABLE}=false"), "must not have a user"),
         (format!("{URL}=az://c/p?sig=hunter2"), "must not have a user"),
         (format!("{URL}=s3://host:9000/b"), "no valid bucket name"),
         (format!("{URL}=s3://b/../p"), "has an empty path segment"),
@@ -120,7 +126,8 @@ fn refuses_start_without_showing_a_secret() {
 
 #[test]
 fn needs_no_store_when_the_node_is_only_a_controller() {
-    let controller = format!("process.roles=controller listeners=CONTROLLER://:9093 {SWITCH}=true");
+    let controller =
+        format!("process.roles=controller listeners=CONTROLLER://:9093 {REMOTE_STORAGE_SYSTEM_ENABLE}=true");
     assert_eq!(start(&controller).unwrap().broker.remote.store, None);
 }
 
@@ -128,7 +135,7 @@ fn needs_no_store_when_the_node_is_only_a_controller() {
 fn hides_credentials_when_the_config_is_shown() {
     let text = s3(&format!("rsm.config.storage.aws.secret.access.key=hunter2 {OPTIONS}=token=hunter2"));
     assert_eq!(store(&text), "s3://b/ secret_access_key=hunter2 token=hunter2");
-    let Loaded { broker, warnings, .. } = start(&text).unwrap();
+    let LoadedConfig { broker, warnings, .. } = start(&text).unwrap();
     let shown = format!("{:?} {:?} {warnings:?}", broker.remote, describe_broker(&broker.layers));
     assert!(!shown.contains("hunter2"));
 }
@@ -150,7 +157,7 @@ fn tiering(broker: &str, topic: &str) -> Option<TopicTiering> {
 
 #[test]
 fn tiers_a_topic_only_when_the_broker_can() {
-    assert!(tiering(BUCKET, "").is_some_and(|tiering| tiering.copies));
+    assert!(tiering(BUCKET, "").is_some_and(|tiering| tiering.uploads_enabled));
     assert_eq!(tiering("", ""), None);
     assert_eq!(tiering(BUCKET, "remote.storage.enable=false"), None);
     assert!(tiering(BUCKET, "cleanup.policy=compact").is_some());

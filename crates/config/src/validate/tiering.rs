@@ -3,8 +3,8 @@
 
 use crate::{
     overrides::Overrides,
-    remote::SWITCH,
-    rule::Rule,
+    remote::REMOTE_STORAGE_SYSTEM_ENABLE,
+    rule::RuleViolation,
     settings::Layers,
     topic::{Retention, TopicValues},
 };
@@ -15,7 +15,7 @@ pub(super) fn check(overrides: &Overrides, layers: &Layers) -> Result<(), String
     if !values.wants_tiering() {
         return Ok(());
     }
-    if !layers.flag(SWITCH) {
+    if !layers.flag(REMOTE_STORAGE_SYSTEM_ENABLE) {
         return Err("Tiered Storage functionality is disabled in the broker. \
                     Topic cannot be configured with remote log storage."
             .into());
@@ -64,14 +64,18 @@ pub(crate) fn check_changed_defaults(layers: &Layers) -> Result<(), String> {
 }
 
 /// Returns the constraints that the broker's topic defaults violate, for the validation at startup.
-pub(crate) fn rules_of_defaults(layers: &Layers) -> Vec<Rule> {
+pub(crate) fn violations_in_defaults(layers: &Layers) -> Vec<RuleViolation> {
     let values = TopicValues { overrides: &Overrides::new(), layers };
     let rule = |(unit, key): (&'static str, &'static str)| {
         let problem = check_local(&values.retention(unit), "log.").err()?;
-        Some(Rule::new(key, problem, "lower it, or write -2 for the same as the total retention"))
+        Some(RuleViolation::new(key, problem, "lower it, or write -2 for the same as the total retention"))
     };
     let keys = [("bytes", "log.local.retention.bytes"), ("ms", "log.local.retention.ms")];
-    if layers.flag(SWITCH) { keys.into_iter().filter_map(rule).collect() } else { Vec::new() }
+    if layers.flag(REMOTE_STORAGE_SYSTEM_ENABLE) {
+        keys.into_iter().filter_map(rule).collect()
+    } else {
+        Vec::new()
+    }
 }
 
 /// Checks that local retention does not exceed total retention. `start` is the prefix of the setting names in
@@ -114,8 +118,8 @@ mod tests {
 
     fn change(before: &str, after: &str) -> Result<(), String> {
         let mut settings = Settings::default();
-        settings.set(SWITCH, "true", Origin::Argument);
-        validate_topic_change(&overrides(before), &overrides(after), &Layers::fixed_only(settings))
+        settings.set(REMOTE_STORAGE_SYSTEM_ENABLE, "true", Origin::Argument);
+        validate_topic_change(&overrides(before), &overrides(after), &Layers::static_only(settings))
     }
 
     #[test]

@@ -44,7 +44,7 @@ fn as_kafka_answers([path]: [&Path; 1]) {
 
 #[test]
 fn lists_own_keys_of_a_group_when_they_are_set() {
-    let layers = Layers::fixed_only(Settings::default());
+    let layers = Layers::static_only(Settings::default());
     let set = [("ottla.share.key.order.enable", "true"), ("share.release.backoff.max.ms", "7")];
     let overrides: Overrides = set.iter().map(|&(key, value)| (key.into(), value.into())).collect();
     let is_own = |entry: &&ConfigEntry| entry.name.starts_with("ottla.") || entry.name.contains("backoff");
@@ -56,7 +56,7 @@ fn lists_own_keys_of_a_group_when_they_are_set() {
 }
 
 #[derive(Default)]
-struct Situation {
+struct Scenario {
     fixed: Settings,
     cluster: Overrides,
     broker: Overrides,
@@ -65,8 +65,8 @@ struct Situation {
     metrics: Overrides,
 }
 
-fn read(text: &str) -> (Situation, Vec<(&str, Vec<&str>)>) {
-    let mut situation = Situation::default();
+fn read(text: &str) -> (Scenario, Vec<(&str, Vec<&str>)>) {
+    let mut situation = Scenario::default();
     let mut sections: Vec<(&str, Vec<&str>)> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(title) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {

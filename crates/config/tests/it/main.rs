@@ -1,4 +1,4 @@
 //! The integration tests of this crate, combined into one binary to save link time.
 
 mod describe;
-mod verdicts;
+mod validation;

@@ -22,21 +22,21 @@ pub(crate) fn rate(bytes_per_second: f32) -> String {
 }
 
 /// Returns milliseconds since 1970 as a date and a time in UTC.
-pub(crate) fn moment(ms: i64) -> String {
+pub(crate) fn format_timestamp(ms: i64) -> String {
     match OffsetDateTime::from_unix_timestamp(ms / 1000) {
         Ok(at) if ms >= 0 => format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second()),
         _ => super::UNKNOWN.to_owned(),
     }
 }
 
-/// Same as [`moment`], with milliseconds.
-pub(crate) fn exact_moment(ms: i64) -> String {
-    let seconds = moment(ms);
+/// Same as [`format_timestamp`], with milliseconds.
+pub(crate) fn format_timestamp_ms(ms: i64) -> String {
+    let seconds = format_timestamp(ms);
     if seconds == super::UNKNOWN { seconds } else { format!("{seconds}.{:03}", ms % 1000) }
 }
 
 /// Parses a date in UTC, optionally followed by a partial or full time. Returns milliseconds since 1970.
-pub(crate) fn parse_moment(text: &str) -> Result<i64> {
+pub(crate) fn parse_timestamp(text: &str) -> Result<i64> {
     let parse = || {
         let text = text.trim().trim_end_matches(" UTC").trim_end_matches('Z');
         let (text, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -82,17 +82,17 @@ mod tests {
         for (text, shown) in
             [("2026-01-31", "2026-01-31 00:00:00"), ("2026-01-31T14:30:05Z", "2026-01-31 14:30:05")]
         {
-            assert_eq!(parse_moment(text).map(moment).ok().as_deref(), Some(shown));
+            assert_eq!(parse_timestamp(text).map(format_timestamp).ok().as_deref(), Some(shown));
         }
         assert!(
             ["", "2026-02-30", "1969-12-31", "2026-01-01 25", "now"]
                 .iter()
-                .all(|text| parse_moment(text).is_err())
+                .all(|text| parse_timestamp(text).is_err())
         );
-        let exact = |text| parse_moment(text).map(exact_moment).ok();
+        let exact = |text| parse_timestamp(text).map(format_timestamp_ms).ok();
         assert_eq!(exact("2026-01-01T00:00:00.05").as_deref(), Some("2026-01-01 00:00:00.050"));
         assert_eq!([exact("2026-01-01 14.30"), exact("2026-01-01T00:00:00.000+01:00")], [None, None]);
-        assert_eq!([moment(-1), moment(i64::MAX)], ["–", "–"]);
+        assert_eq!([format_timestamp(-1), format_timestamp(i64::MAX)], ["–", "–"]);
     }
 
     #[test]

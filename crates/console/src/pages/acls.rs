@@ -5,7 +5,7 @@ use ottla_client::{Client, text};
 use ottla_codec::messages::{create_acls_request::AclCreation, delete_acls_request::DeleteAclsFilter};
 use ottla_security_core::{
     Principal,
-    acl::{Operation, Resource, ResourceKind, Rule},
+    acl::{AuthorizationReason, Operation, Resource, ResourceKind},
 };
 use ottla_types::SharedSort as _;
 
@@ -57,9 +57,9 @@ fn kind_of(code: i8) -> ResourceKind {
 }
 
 impl Acl {
-    fn given(request: &Request) -> Result<Self> {
+    fn from_request(request: &Request) -> Result<Self> {
         let kind = kind_of(request.number("kind")?.unwrap_or(0));
-        let principal = request.or("principal", "NAME");
+        let principal = request.param_or("principal", "NAME");
         Ok(Self {
             principal: if principal.contains(':') {
                 principal.to_owned()
@@ -76,7 +76,7 @@ impl Acl {
             is_prefix: request.is_checked("prefix"),
             operation: request.number("operation")?.unwrap_or(Operation::Read as i8),
             allows: request.text("permission") != "deny",
-            host: request.or("host", "*").into(),
+            host: request.param_or("host", "*").into(),
         })
     }
 
@@ -89,7 +89,7 @@ impl Acl {
         (if self.is_prefix { PREFIXED } else { LITERAL }, if self.allows { ALLOW } else { DENY })
     }
 
-    fn words(&self) -> String {
+    fn description(&self) -> String {
         let operation = operation_name(self.operation);
         let prefix = if self.is_prefix { " with the prefix" } else { "" };
         format!(
@@ -163,7 +163,7 @@ async fn describe(client: &Client) -> Result<Vec<Acl>> {
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let found = match request.shared.parts.authorizer {
-        Some(_) => describe(request.client()).await.map_err(|fault| fault.text),
+        Some(_) => describe(request.client()).await.map_err(|error| error.text),
         None => Err(NO_AUTHORIZER.to_owned()),
     };
     let mut acls = match found {
@@ -172,7 +172,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     };
     let matches = html::matcher(request);
     acls.retain(|acl| matches(&acl.principal) || matches(&acl.name));
-    let (shown, pages) = html::pages(request, acls.len());
+    let (shown, pages) = html::paginate(request, acls.len());
     let rows = html! {
         @for acl in &acls[shown] {
             tr {
@@ -181,7 +181,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
                 td { (operation_name(acl.operation)) }
                 td.name { (acl.kind.name()) " " code { (acl.name) } @if acl.is_prefix { " " (html::badge(Tone::Plain, "prefix")) } }
                 td.name { (acl.host) }
-                td { @if request.may_change() { a href=(acl.removal_url()) aria-label={ "Remove: " (acl.words()) } { "Remove" } } }
+                td { @if request.may_change() { a href=(acl.removal_url()) aria-label={ "Remove: " (acl.description()) } { "Remove" } } }
             }
         }
     };
@@ -223,10 +223,10 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
         Some(authorizer) => {
             // The result reveals as much as the ACLs themselves, so the user must be allowed to read them.
             describe(request.client()).await?;
-            let asked = Acl::given(request)?;
+            let asked = Acl::from_request(request)?;
             let authorizer = authorizer.load();
             let host = request
-                .or("host", "127.0.0.1")
+                .param_or("host", "127.0.0.1")
                 .trim()
                 .parse()
                 .map_err(|_| PageError::invalid("Enter an IP address as the host."))?;
@@ -240,13 +240,13 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
                 Resource { kind: asked.kind, name: &asked.name },
             );
             let reason = match verdict.rule {
-                Rule::SuperUser => "The setting super.users names this principal.".to_owned(),
-                Rule::NotReady => "This node does not know all ACLs yet.".into(),
-                Rule::Default if verdict.allowed => {
+                AuthorizationReason::SuperUser => "The setting super.users names this principal.".to_owned(),
+                AuthorizationReason::NotReady => "This node does not know all ACLs yet.".into(),
+                AuthorizationReason::Default if verdict.allowed => {
                     "The resource has no ACL, and allow.everyone.if.no.acl.found is true.".into()
                 }
-                Rule::Default => "No ACL allows it.".into(),
-                Rule::Acl(it) => {
+                AuthorizationReason::Default => "No ACL allows it.".into(),
+                AuthorizationReason::Acl(it) => {
                     let acl = Acl {
                         principal: it.principal.to_string(),
                         kind: asked.kind,
@@ -256,7 +256,7 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
                         allows: verdict.allowed,
                         host: it.host.to_string(),
                     };
-                    format!("The rule is: {}.", acl.words())
+                    format!("The rule is: {}.", acl.description())
                 }
             };
             let (tone, answer) = if verdict.allowed { (Tone::Good, "Yes.") } else { (Tone::Warn, "No.") };
@@ -271,7 +271,7 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
             @if request.shared.parts.authorizer.is_some() {
                 form.card.narrow action="/access/check" {
                     (fields(request, false))
-                    (field("Host", "host", request.or("host", "127.0.0.1"), "The IP address of the client."))
+                    (field("Host", "host", request.param_or("host", "127.0.0.1"), "The IP address of the client."))
                     div.actions { button.primary { "May this user do that?" } }
                 }
             }
@@ -280,7 +280,7 @@ pub(crate) async fn check(request: &Request) -> Result<Reply> {
 }
 
 pub(crate) async fn add(request: &Request) -> Result<Reply> {
-    let acl = Acl::given(request)?;
+    let acl = Acl::from_request(request)?;
     let change = Change {
         title: "Add an ACL".into(),
         action: "Add ACL",
@@ -291,14 +291,14 @@ pub(crate) async fn add(request: &Request) -> Result<Reply> {
             (field("Host", "host", &acl.host, "The IP address of the client, or * for all."))
         },
         command: acl.command(request, &["--add"]),
-        done: format!("Added the ACL: {}.", acl.words()),
+        success_message: format!("Added the ACL: {}.", acl.description()),
         back: "/access".into(),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             request
-                .given("principal")
+                .param("principal")
                 .filter(|it| !it.is_empty())
                 .ok_or_else(|| PageError::invalid("Enter a principal."))?;
             let creation =
@@ -315,22 +315,22 @@ pub(crate) async fn add(request: &Request) -> Result<Reply> {
 }
 
 pub(crate) async fn remove(request: &Request) -> Result<Reply> {
-    let acl = Acl::given(request)?;
+    let acl = Acl::from_request(request)?;
     if acl.operation <= ANY {
         return Err(PageError::invalid("The link names no operation. Choose the ACL from the list."));
     }
     let change = Change {
         title: "Remove an ACL".into(),
         action: "Remove ACL",
-        fields: html! { p { "This removes the ACL: " (acl.words()) "." } },
+        fields: html! { p { "This removes the ACL: " (acl.description()) "." } },
         command: acl.command(request, &["--remove", "--force"]),
         confirm: Some(acl.principal.clone()),
-        done: format!("Removed the ACL: {}.", acl.words()),
+        success_message: format!("Removed the ACL: {}.", acl.description()),
         back: "/access".into(),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let filter = DeleteAclsFilter::default()
                 .with_resource_type_filter(acl.kind as i8)
                 .with_resource_name_filter(Some(text(&acl.name)));

@@ -4,8 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use maud::{Markup, html};
-use ottla_balancer_core::{Goals, Limits, Load, Plan, Progress, plan, with_program};
-use ottla_balancer_manager::{CALL_TIMEOUT, Operator, Outcome, Run, Survey, Watch, check_plan};
+use ottla_balancer_core::{Goals, Load, MoveLimits, Plan, Progress, plan, with_program};
+use ottla_balancer_manager::{
+    BalancerSnapshot, CALL_TIMEOUT, ClusterWatcher, Operator, PlanRun, RunOutcome, check_plan,
+};
 use ottla_security_core::Principal;
 use ottla_types::{Millis, NodeId};
 
@@ -35,15 +37,15 @@ pub(crate) struct Job {
 }
 
 /// Records the progress of a balancer run in the [`Job`].
-struct Onlooker(Arc<ConsoleState>);
+struct JobReporter(Arc<ConsoleState>);
 
-impl Onlooker {
+impl JobReporter {
     fn with<T>(&self, change: impl FnOnce(&mut Job) -> T) -> T {
         change(self.0.job.lock().get_or_insert_default())
     }
 }
 
-impl Operator for Onlooker {
+impl Operator for JobReporter {
     fn note(&mut self, text: &str) {
         tracing::info!("Replica moves started in the console: {text}");
     }
@@ -108,8 +110,8 @@ pub(crate) fn progress(request: &Request) -> Markup {
 
 pub(crate) async fn start(request: &Request) -> Result<Reply> {
     let drained = request.number::<NodeId>("drain")?;
-    let throttle = request.given("throttle").unwrap_or("50MiB").trim();
-    let limit = request.given("limit").unwrap_or("85").trim();
+    let throttle = request.param("throttle").unwrap_or("50MiB").trim();
+    let limit = request.param("limit").unwrap_or("85").trim();
     let percent = limit.parse().ok().filter(|percent| (1..=100).contains(percent));
     let mut goals = Goals {
         disk_limit_percent: percent.unwrap_or(85),
@@ -119,7 +121,7 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
     };
     let image = request.shared.parts.image.get();
     let is_large = image.topics.iter().flat_map(|topic| topic.iter()).nth(MANY_PARTITIONS).is_some();
-    let is_late = is_large && !request.is_post && request.given("plan").is_none();
+    let is_late = is_large && !request.is_post && request.param("plan").is_none();
     let (planned, obstacle) =
         if is_late { Default::default() } else { make_plan(request, &mut goals).await? };
     let id = drained.map(|id| id.to_string());
@@ -142,19 +144,19 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
             input type="hidden" name="fewer_racks" value="";
         },
         preview: html! {
-            @if is_late { p #late role="status" { "The cluster is large, so " a href=(request.with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
+            @if is_late { p #late role="status" { "The cluster is large, so " a href=(request.url_with(&[("plan", "now")])) { "the plan" } " takes a moment." } }
             @else if let Some(why) = &obstacle { (html::alert(Tone::Bad, &html! { (why) })) }
             @else { (preview(&planned, &request.command("cluster", &[]))) }
         },
         command: request
             .command("cluster", &[&job[..], &["--throttle", throttle, "--disk-limit", limit]].concat()),
         confirm: id.clone(),
-        done: format!("Started {}: {}.", count(planned.moves.len(), "move"), title.to_lowercase()),
+        success_message: format!("Started {}: {}.", count(planned.moves.len(), "move"), title.to_lowercase()),
         back: "/brokers".into(),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             obstacle.map_or(Ok(()), |why| Err(PageError::invalid(why)))?;
             if goals.keeps_racks && planned.fewer_racks.is_some() {
                 return Err(PageError::invalid(
@@ -168,21 +170,21 @@ pub(crate) async fn start(request: &Request) -> Result<Reply> {
                 return Err(PageError::invalid("Enter a throttle of at least 1kB, such as 50MB, or none."));
             }
             // An empty request shows whether the user may move replicas at all.
-            request.client().reassign(&Default::default(), ottla_client::Refuse::Invalid).await?;
-            spawn(request, title, goals, Limits { throttle: rate, moves_per_broker: 4 }, planned)
+            request.client().reassign(&Default::default(), ottla_client::ReassignmentCheck::Invalid).await?;
+            spawn(request, title, goals, MoveLimits { throttle: rate, moves_per_broker: 4 }, planned)
         })
         .await
 }
 
 /// Returns the plan and, if it cannot be executed, the reason.
 async fn make_plan(request: &Request, goals: &mut Goals) -> Result<(Plan, Option<String>)> {
-    let survey = Survey::take(request.client()).await?;
-    if goals.leaving.iter().any(|id| survey.cluster.broker(*id).is_none()) {
+    let snapshot = BalancerSnapshot::take(request.client()).await?;
+    if goals.leaving.iter().any(|id| snapshot.cluster.broker(*id).is_none()) {
         return Err(PageError::missing("The cluster has no such broker. Choose one from the list."));
     }
-    goals.failed_dirs = survey.cluster.with_offline_dirs();
-    let planned = plan(&survey.cluster, goals);
-    let obstacle = check_plan(&survey.cluster, &planned, goals).err();
+    goals.failed_dirs = snapshot.cluster.with_offline_dirs();
+    let planned = plan(&snapshot.cluster, goals);
+    let obstacle = check_plan(&snapshot.cluster, &planned, goals).err();
     Ok((
         planned,
         obstacle.map(|why| with_program(html::sentence(&why.to_string()), &request.command("cluster", &[]))),
@@ -209,7 +211,7 @@ fn preview(plan: &Plan, program: &str) -> Markup {
     }
 }
 
-fn spawn(request: &Request, title: String, goals: Goals, limits: Limits, plan: Plan) -> Result<()> {
+fn spawn(request: &Request, title: String, goals: Goals, limits: MoveLimits, plan: Plan) -> Result<()> {
     let mut job = request.shared.job.lock();
     if job.as_ref().is_some_and(|job| job.end.is_none()) {
         return Err(PageError::busy("Other moves are running. Wait until they finish, or stop them."));
@@ -220,9 +222,10 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: Limits, plan: P
     let client = request.new_client(CALL_TIMEOUT);
     let drained = goals.leaving.first().copied();
     tokio::task::spawn_blocking(move || {
-        let mut onlooker = Onlooker(shared.clone());
-        let watch = Watch::new(&client, &*shared.parts.clock);
-        let Some(outcome) = shared.run(Run::new(watch, goals, limits, &mut onlooker).carry_out(&plan)) else {
+        let mut onlooker = JobReporter(shared.clone());
+        let watch = ClusterWatcher::new(&client, &*shared.parts.clock);
+        let Some(outcome) = shared.run(PlanRun::new(watch, goals, limits, &mut onlooker).carry_out(&plan))
+        else {
             return;
         };
         let cordon = if drained.is_some() {
@@ -231,12 +234,14 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: Limits, plan: P
             ""
         };
         let end = match (outcome, drained) {
-            (Ok(Outcome::Done(_)), Some(id)) => (
+            (Ok(RunOutcome::Done(_)), Some(id)) => (
                 Tone::Good,
                 format!("Broker {id} has no replicas. Before you stop it, run: ottla cluster can-stop {id}"),
             ),
-            (Ok(Outcome::Done(moves)), None) => (Tone::Good, format!("Finished {}.", count(moves, "move"))),
-            (Ok(Outcome::Interrupted), _) => {
+            (Ok(RunOutcome::Done(moves)), None) => {
+                (Tone::Good, format!("Finished {}.", count(moves, "move")))
+            }
+            (Ok(RunOutcome::Interrupted), _) => {
                 (Tone::Plain, format!("The moves were stopped. Finished ones stay.{cordon}"))
             }
             (Err(error), _) => (
@@ -255,12 +260,12 @@ pub(crate) async fn stop(request: &Request) -> Result<Reply> {
         action: "Stop the moves",
         fields: html! { p { "This cancels the running moves, and removes their throttle. Finished moves stay." } },
         command: "# Press Ctrl-C while ottla cluster runs.".into(),
-        done: "Asked the moves to stop.".into(),
+        success_message: "Asked the moves to stop.".into(),
         back: "/brokers".into(),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let mut job = request.shared.job.lock();
             let own = job.as_mut().filter(|job| job.end.is_none() && job.owner == request.user);
             own.map(|job| job.stops = true)

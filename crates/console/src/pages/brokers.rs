@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use ottla_balancer_core::{Load, Quorum};
 use ottla_client::Node;
-use ottla_diagnosis::{BrokerState, Controllers, Diagnosis, Facts, disk_finding};
+use ottla_diagnosis::{BrokerState, ClusterSnapshot, Diagnosis, QuorumState, disk_finding};
 use ottla_gatherer::{CLUSTER, controllers, gather};
 use ottla_report::{network::NodeView, part};
 use ottla_types::{CollectTree as _, NodeId};
@@ -17,21 +17,21 @@ use crate::{
 };
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
-    let (nodes, mut facts) = gather(request.client(), CLUSTER | part::TOPICS, None).await?;
-    facts.controllers = controllers(request.client()).await;
-    let is_denied = facts.reports.values().any(|report| report.denied != 0);
-    let views = &facts.network;
+    let (nodes, mut snapshot) = gather(request.client(), CLUSTER | part::TOPICS, None).await?;
+    snapshot.controllers = controllers(request.client()).await;
+    let is_denied = snapshot.reports.values().any(|report| report.denied != 0);
+    let views = &snapshot.network;
     let live = html! {
-        (findings::all(request, &Diagnosis::of(&facts).cluster, None))
-        @if !is_denied && !facts.reports.is_empty() { (balance::progress(request)) }
-        (brokers(request, &nodes, &facts))
+        (findings::all(request, &Diagnosis::of(&snapshot).cluster, None))
+        @if !is_denied && !snapshot.reports.is_empty() { (balance::progress(request)) }
+        (brokers(request, &nodes, &snapshot))
         h2 { "Disks" }
-        @if is_denied { (html::empty("Disks need the permission Describe on the cluster.")) } @else { (disks(&facts)) }
+        @if is_denied { (html::empty("Disks need the permission Describe on the cluster.")) } @else { (disks(&snapshot)) }
         h2 { "Metadata quorum" }
-        @match &facts.controllers {
-            Controllers::Known(quorum) => (voters(quorum)),
-            Controllers::Denied => (html::empty("The quorum needs the permission Describe on the cluster.")),
-            Controllers::Silent => (html::empty("The quorum is unknown without an active controller.")),
+        @match &snapshot.controllers {
+            QuorumState::Known(quorum) => (voters(quorum)),
+            QuorumState::Denied => (html::empty("The quorum needs the permission Describe on the cluster.")),
+            QuorumState::Silent => (html::empty("The quorum is unknown without an active controller.")),
         }
         @if views.len() > 1 || views.iter().any(|view| !view.unreachable.is_empty()) {
             h2 { "Network and clocks" }
@@ -44,14 +44,14 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     )
 }
 
-fn loads(facts: &Facts) -> BTreeMap<NodeId, Load> {
-    let shares = facts
+fn loads(snapshot: &ClusterSnapshot) -> BTreeMap<NodeId, Load> {
+    let shares = snapshot
         .layout
         .iter()
         .flat_map(|layout| &layout.shares)
         .map(|&(id, replicas, leaders)| (id, Load { replicas, leaders, ..Load::default() }));
     let mut loads: BTreeMap<NodeId, Load> = shares.collect_tree();
-    for (id, report) in &facts.reports {
+    for (id, report) in &snapshot.reports {
         let load = loads.entry(*id).or_default();
         load.bytes = report.topics.iter().map(|topic| topic.bytes).sum();
         load.traffic = report.topics.iter().map(|topic| topic.bytes_in).sum::<f32>() as u64;
@@ -59,8 +59,8 @@ fn loads(facts: &Facts) -> BTreeMap<NodeId, Load> {
     loads
 }
 
-fn brokers(request: &Request, nodes: &[Node], facts: &Facts) -> Markup {
-    let loads = loads(facts);
+fn brokers(request: &Request, nodes: &[Node], snapshot: &ClusterSnapshot) -> Markup {
+    let loads = loads(snapshot);
     type Column = (fn(&Load) -> u64, fn(u64) -> String);
     let columns: [Column; 4] = [
         (|it| it.replicas as u64, number),
@@ -72,9 +72,9 @@ fn brokers(request: &Request, nodes: &[Node], facts: &Facts) -> Markup {
         @for node in nodes {
             @let id = node.id.to_string();
             @let load = loads.get(&node.id).copied().unwrap_or_default();
-            @let answers = facts.reports.contains_key(&node.id);
-            @let state = BrokerState::of(facts, node.id);
-            @let replicas = facts.replicas_on(node.id);
+            @let answers = snapshot.reports.contains_key(&node.id);
+            @let state = BrokerState::of(snapshot, node.id);
+            @let replicas = snapshot.replicas_on(node.id);
             tr {
                 td.tight {
                     "Broker " (id)
@@ -86,7 +86,7 @@ fn brokers(request: &Request, nodes: &[Node], facts: &Facts) -> Markup {
                         @if (at < 2 || answers) && replicas.is_some() {
                             @let total: u64 = loads.values().map(value).sum();
                             (show(value(&load)))
-                            @if value(&load) > 0 && nodes.len() > 1 && (at < 2 || facts.reports.len() == nodes.len()) {
+                            @if value(&load) > 0 && nodes.len() > 1 && (at < 2 || snapshot.reports.len() == nodes.len()) {
                                 div.hint { (format!("{:.0} % of all", value(&load) as f64 * 100.0 / total as f64)) }
                             }
                         } @else { (UNKNOWN) }
@@ -104,9 +104,9 @@ fn brokers(request: &Request, nodes: &[Node], facts: &Facts) -> Markup {
     html::table("Brokers", &["Broker", "State", "#Replicas", "#Leaders", "#Size", "#In", "_Actions"], &rows)
 }
 
-fn disks(facts: &Facts) -> Markup {
+fn disks(snapshot: &ClusterSnapshot) -> Markup {
     let rows = html! {
-        @for (id, report) in &facts.reports {
+        @for (id, report) in &snapshot.reports {
             @for disk in &report.disks {
                 tr {
                     td.name { "Broker " (id) div.hint { (disk.path) } }

@@ -5,7 +5,7 @@ use ottla_report::{Report, part};
 use ottla_types::CollectTree as _;
 
 use crate::{
-    cluster::Answers,
+    cluster::BrokerResponses,
     history::History,
     html::{
         self,
@@ -23,7 +23,7 @@ fn records(lag: f32) -> String {
 }
 
 /// Draws traffic, latency and lag. The reports need [`part::SAMPLES`].
-pub(super) fn of_cluster(request: &Request, reports: &Answers<Report>) -> Markup {
+pub(super) fn of_cluster(request: &Request, reports: &BrokerResponses<Report>) -> Markup {
     // The cached samples may have been fetched for other users, so a broker must confirm that this user may
     // see them.
     if reports.by_node.is_empty() || reports.denies(part::SAMPLES) {
@@ -65,7 +65,7 @@ pub(super) fn of_cluster(request: &Request, reports: &Answers<Report>) -> Markup
 /// partitions.
 pub(super) fn of_group(
     request: &Request,
-    reports: &Answers<Report>,
+    reports: &BrokerResponses<Report>,
     is_queue: bool,
     lag: Option<i64>,
 ) -> Markup {
@@ -91,7 +91,7 @@ pub(super) fn of_group(
 
 /// Returns the coverage of the times in `lags`. A time is complete if every broker that was running then
 /// still has its history.
-fn coverage_of_queue(reports: &Answers<Report>, lags: &Series, now: u32) -> Coverage {
+fn coverage_of_queue(reports: &BrokerResponses<Report>, lags: &Series, now: u32) -> Coverage {
     let mut history = History::default();
     for (broker, report) in &reports.by_node {
         history.add(*broker, &report.samples, now);

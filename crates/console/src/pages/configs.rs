@@ -7,7 +7,7 @@ use futures::future::join_all;
 use maud::{Markup, html};
 use ottla_client::{ConfigScope, Resource, text};
 use ottla_codec::messages::describe_configs_response::DescribeConfigsResourceResult as Entry;
-use ottla_config::{Key, Scope, Unit, Update, java_trim, table};
+use ottla_config::{Key, Scope, Unit, UpdateMode, java_trim, table};
 use ottla_types::SharedSort as _;
 
 use super::{group, topics};
@@ -26,7 +26,7 @@ const ALL_BROKERS: i8 = 3;
 const DEFAULT: i8 = 5;
 
 /// The topic, group or broker whose settings a page shows.
-struct Owner<'a> {
+struct ConfigResource<'a> {
     resource: Resource,
     scope: Scope,
     /// The name of the URL parameter, and of the `kafka-configs` option, that selects the resource.
@@ -37,7 +37,7 @@ struct Owner<'a> {
 
 pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
-    let owner = Owner {
+    let owner = ConfigResource {
         resource: Resource::new(ConfigScope::Topic, name),
         scope: Scope::Topic,
         noun: "topic",
@@ -48,7 +48,7 @@ pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
 
 pub(crate) async fn of_group(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let owner = Owner {
+    let owner = ConfigResource {
         resource: Resource::new(ConfigScope::Group, id),
         scope: Scope::Group,
         noun: "group",
@@ -60,7 +60,7 @@ pub(crate) async fn of_group(request: &Request) -> Result<Reply> {
 pub(crate) async fn of_broker(request: &Request) -> Result<Reply> {
     let id = request.required::<i32>("broker")?.to_string();
     let head = html::heading(&format!("Settings of broker {id}"), &html! {});
-    let owner = Owner {
+    let owner = ConfigResource {
         resource: Resource::new(ConfigScope::Broker, id),
         scope: Scope::Broker,
         noun: "broker",
@@ -69,7 +69,7 @@ pub(crate) async fn of_broker(request: &Request) -> Result<Reply> {
     show(request, &owner, head).await
 }
 
-impl Owner<'_> {
+impl ConfigResource<'_> {
     fn key(&self, entry: &Entry) -> Option<&'static Key> {
         if self.scope == Scope::Broker {
             table::find_broker(&entry.name)
@@ -85,11 +85,11 @@ impl Owner<'_> {
     }
 }
 
-async fn show(request: &Request, owner: &Owner<'_>, head: Markup) -> Result<Reply> {
+async fn show(request: &Request, owner: &ConfigResource<'_>, head: Markup) -> Result<Reply> {
     let config = request.client().configs(std::slice::from_ref(&owner.resource), true).await?.pop();
     let mut entries = config.unwrap_or_default().0;
     add_own_keys(&mut entries, owner.scope);
-    if let Some(key) = request.given("key") {
+    if let Some(key) = request.param("key") {
         let entry = entries.iter().find(|entry| entry.name.as_str() == key);
         return change(
             request,
@@ -103,7 +103,7 @@ async fn show(request: &Request, owner: &Owner<'_>, head: Markup) -> Result<Repl
     entries.shared_sort_by_key(|entry| {
         (entry.config_source != owner.source, entry.config_source == DEFAULT, entry.name.to_string())
     });
-    let (shown, pages) = html::pages(request, entries.len());
+    let (shown, pages) = html::paginate(request, entries.len());
     let rows = html! {
         @for entry in &entries[shown] {
             tr {
@@ -133,7 +133,7 @@ async fn show(request: &Request, owner: &Owner<'_>, head: Markup) -> Result<Repl
 
 /// Adds the settings that Kafka does not have, because DescribeConfigs only returns them once they are set.
 fn add_own_keys(entries: &mut Vec<Entry>, scope: Scope) {
-    for key in table::of(scope).filter(|key| key.is_own() && key.is_dynamic()) {
+    for key in table::of(scope).filter(|key| key.is_missing_in_kafka() && key.is_dynamic()) {
         if entries.iter().all(|entry| entry.name.as_str() != key.name) {
             let entry = Entry::default().with_name(text(key.name)).with_config_source(DEFAULT);
             entries.push(
@@ -143,7 +143,7 @@ fn add_own_keys(entries: &mut Vec<Entry>, scope: Scope) {
     }
 }
 
-fn source(entry: &Entry, owner: &Owner<'_>) -> Markup {
+fn source(entry: &Entry, owner: &ConfigResource<'_>) -> Markup {
     match entry.config_source {
         own if own == owner.source => html::badge(Tone::Good, "set here"),
         ONE_BROKER => html::badge(Tone::Plain, "broker"),
@@ -153,9 +153,9 @@ fn source(entry: &Entry, owner: &Owner<'_>) -> Markup {
     }
 }
 
-async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<Reply> {
+async fn change(request: &Request, owner: &ConfigResource<'_>, entry: &Entry) -> Result<Reply> {
     let name = entry.name.as_str();
-    let typed = java_trim(request.given("value").or(entry.value.as_deref()).unwrap_or_default().trim());
+    let typed = java_trim(request.param("value").or(entry.value.as_deref()).unwrap_or_default().trim());
     let removes = request.is_checked("remove");
     let value = if removes { Ok(None) } else { units::plain(name, typed).map(Some) };
     let for_all = owner.scope == Scope::Broker && request.is_checked("all");
@@ -175,7 +175,7 @@ async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<R
         action: "Save",
         fields: fields(request, owner, entry, typed),
         preview: html! {
-            @if let Err(fault) = &new { p.hint { (fault.text) } }
+            @if let Err(error) = &new { p.hint { (error.text) } }
             @else if let Some(new) = units::with_unit(name, shown) { p { "New value: " strong { (new) } } }
             @if old.contains(&None) && !harms.is_empty() { p { "The current value of a broker is unknown. The change may have this effect:" } }
             @if needs_preview(request, confirm) { (preview::describe(request, &resource, key, &harms).await) }
@@ -183,12 +183,12 @@ async fn change(request: &Request, owner: &Owner<'_>, entry: &Entry) -> Result<R
         command: command(request, owner, for_all, name, (!removes).then_some(shown)),
         confirm: Some(confirm.into()),
         is_harmless: harms.is_empty(),
-        done: format!("{} {name} of {subject}.", if removes { "Removed" } else { "Set" }),
+        success_message: format!("{} {name} of {subject}.", if removes { "Removed" } else { "Set" }),
         back: owner.url(request, None),
         ..Change::default()
     };
     let alter = async { Ok(request.client().alter_configs(&resource, &[(name.to_owned(), value?)]).await?) };
-    change.offer(request, alter).await
+    change.show_or_apply(request, alter).await
 }
 
 /// Returns the values that a change replaces. There can be several, because each broker's configuration file
@@ -231,7 +231,7 @@ fn inherited(entry: &Entry, source: i8) -> String {
     }
 }
 
-fn fields(request: &Request, owner: &Owner<'_>, entry: &Entry, value: &str) -> Markup {
+fn fields(request: &Request, owner: &ConfigResource<'_>, entry: &Entry, value: &str) -> Markup {
     let key = owner.key(entry);
     html! {
         @if let Some(key) = key { p { (key.doc) } }
@@ -239,7 +239,7 @@ fn fields(request: &Request, owner: &Owner<'_>, entry: &Entry, value: &str) -> M
         @if entry.is_sensitive { label.field { span { "Value" } input type="password" name="value" autocomplete="off"; } }
         @else { (html::field("Value", "value", value, &key.map(help).unwrap_or_default())) }
         (html::check_box(request, "Remove the value, and use the default", "remove"))
-        @if owner.scope == Scope::Broker && key.is_some_and(|key| key.update == Update::ClusterWide) {
+        @if owner.scope == Scope::Broker && key.is_some_and(|key| key.update == UpdateMode::ClusterWide) {
             (html::check_box(request, "For all brokers", "all"))
         }
     }
@@ -250,7 +250,13 @@ fn with_unit(entry: &Entry) -> Option<String> {
 }
 
 /// Returns the command that sets a value, or removes it.
-fn command(request: &Request, owner: &Owner<'_>, for_all: bool, name: &str, value: Option<&str>) -> String {
+fn command(
+    request: &Request,
+    owner: &ConfigResource<'_>,
+    for_all: bool,
+    name: &str,
+    value: Option<&str>,
+) -> String {
     let (action, setting) = match value {
         None => ("--delete-config", name.to_owned()),
         Some(list) if list.contains([',', '=']) || list.is_empty() => {

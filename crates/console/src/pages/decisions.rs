@@ -19,7 +19,7 @@ pub(super) fn latest(report: &Report, now_ms: i64) -> Markup {
                         @if decision.is_warning { (html::badge(Tone::Warn, "warning")) " " }
                         (summary(&decision.change))
                     }
-                    p.hint { (html::moment(decision.time)) " UTC: " (decision.message) }
+                    p.hint { (html::format_timestamp(decision.time)) " UTC: " (decision.message) }
                 } }
                 // A forwarding node with the same name as the user is only shown in the expanded row.
                 @let through = decision.through.as_ref().filter(|it| it.rsplit_once(" at ").is_none_or(|(name, _)| name != decision.principal));

@@ -8,7 +8,10 @@ use serde_json::json;
 
 use super::records::{choose, readers, selection, write_cursor};
 use crate::{
-    records::{Decoder, Fate, Item, MAX_WINDOW_BYTES, Part, Texts, Wanted, show::as_text},
+    records::{
+        DecodedRecord, Decoder, KeyOrValue, MAX_WINDOW_BYTES, RecordFilter, ScannedRecord,
+        TransactionOutcome, show::as_text,
+    },
     request::{PageError, Reply, Request, Result},
 };
 
@@ -22,10 +25,10 @@ pub(crate) fn file_limit(record_limit: usize) -> usize {
 }
 
 pub(crate) async fn file(request: &Request) -> Result<Reply> {
-    let wanted = Wanted::of(request)?;
+    let wanted = RecordFilter::of(request)?;
     let decoder = Decoder::of(request);
     let chosen = choose(request, decoder.as_ref()).await?;
-    if let Some(partition) = chosen.silent().next() {
+    if let Some(partition) = chosen.unreachable().next() {
         let text = format!("No leader answers for partition {partition}. Export another one, or try again.");
         return Err(PageError::busy(text));
     }
@@ -40,8 +43,8 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
         let mut offsets = reader.left();
         while !offsets.is_empty() && !file.is_full && has_time() {
             let mut bytes = 0;
-            let mut add = |item: &Item<'_>| {
-                let texts = Texts::of(decoder.as_ref(), item.record);
+            let mut add = |item: &ScannedRecord<'_>| {
+                let texts = DecodedRecord::of(decoder.as_ref(), item.record);
                 bytes += item.bytes + texts.bytes;
                 if item.record.is_none_or(|record| wanted.matches(&record, &texts)) {
                     file.add(partition, item, &texts);
@@ -58,7 +61,7 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
     let mut bytes = file.finish();
     let name = format!("{}{}.jsonl", request.text("topic"), if is_whole { "" } else { "-incomplete" });
     if !left.is_empty() {
-        let next = request.with(&[("cursor", &write_cursor(left.into_iter()))]);
+        let next = request.url_with(&[("cursor", &write_cursor(left.into_iter()))]);
         let line = format!("{}\n", json!({ "next": format!("{}{next}", request.shared.prefix) }));
         bytes.reserve_exact(line.len());
         bytes.extend_from_slice(line.as_bytes());
@@ -80,14 +83,14 @@ impl File {
         Self { out: Cursor::new(vec![0; limit].into()), is_full: false, omits: false }
     }
 
-    fn add(&mut self, partition: i32, item: &Item<'_>, texts: &Texts) {
+    fn add(&mut self, partition: i32, item: &ScannedRecord<'_>, texts: &DecodedRecord) {
         let start = self.out.position();
         self.omits |= item.record.is_none();
         if line(&mut self.out, partition, item, texts).is_err() {
             self.out.set_position(start);
             self.omits |= start == 0;
-            self.is_full =
-                start > 0 || line(&mut self.out, partition, &Item { record: None, ..*item }, texts).is_err();
+            self.is_full = start > 0
+                || line(&mut self.out, partition, &ScannedRecord { record: None, ..*item }, texts).is_err();
         }
     }
 
@@ -99,18 +102,23 @@ impl File {
     }
 }
 
-fn line(out: &mut dyn Write, partition: i32, item: &Item<'_>, texts: &Texts) -> io::Result<()> {
+fn line(
+    out: &mut dyn Write,
+    partition: i32,
+    item: &ScannedRecord<'_>,
+    texts: &DecodedRecord,
+) -> io::Result<()> {
     write!(out, r#"{{"partition":{partition},"offset":{},"timestamp":{},"#, item.offset, item.timestamp)?;
     match item.fate {
-        Fate::Committed => {}
-        Fate::Aborted => write!(out, r#""transaction":"aborted","#)?,
-        Fate::Undecided => write!(out, r#""transaction":"undecided","#)?,
+        TransactionOutcome::Committed => {}
+        TransactionOutcome::Aborted => write!(out, r#""transaction":"aborted","#)?,
+        TransactionOutcome::Undecided => write!(out, r#""transaction":"undecided","#)?,
     }
     let Some(RecordView { key, value, headers, .. }) = item.record else {
         return writeln!(out, r#""omitted":"too large"}}"#);
     };
     pair(out, key, value)?;
-    for (part, json) in Part::BOTH.iter().zip(&texts.json) {
+    for (part, json) in KeyOrValue::BOTH.iter().zip(&texts.json) {
         json.iter().try_for_each(|json| write!(out, r#","{}_decoded":{json}"#, part.name()))?;
     }
     write!(out, r#","headers":["#)?;

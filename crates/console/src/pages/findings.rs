@@ -1,7 +1,7 @@
 //! Shows the findings of the diagnosis. All rules are in `ottla-diagnosis`.
 
 use maud::{Markup, html};
-use ottla_diagnosis::{Finding, Group, Severity, Step};
+use ottla_diagnosis::{Finding, GroupDiagnosis, Severity, SuggestedAction};
 
 use crate::{
     html::{self, Tone},
@@ -27,7 +27,7 @@ pub(crate) fn all(request: &Request, findings: &[Finding], reader: Option<&str>)
     html! {
         @for finding in findings {
             (html::alert(tone(finding.severity), &html! {
-                strong { (finding.fact) } " " (finding.remedy)
+                strong { (finding.evidence) } " " (finding.remedy)
                 @if let Some((text, url)) = finding.step.as_ref().and_then(|step| link(request, step, reader)) {
                     " " a href=(url) { (text) }
                 }
@@ -37,10 +37,9 @@ pub(crate) fn all(request: &Request, findings: &[Finding], reader: Option<&str>)
 }
 
 /// Returns an alert box with the main finding about a group, for pages that cover more than this group.
-pub(crate) fn of_group(group: &Group) -> Markup {
-    let Finding { severity, kind, fact, remedy, .. } = group.verdict();
-    let text =
-        html! { strong { "Group " (html::group_link(&group.id)) ": " (kind) "." } " " (fact) " " (remedy) };
+pub(crate) fn of_group(group: &GroupDiagnosis) -> Markup {
+    let Finding { severity, kind, evidence, remedy, .. } = group.verdict();
+    let text = html! { strong { "Group " (html::group_link(&group.id)) ": " (kind) "." } " " (evidence) " " (remedy) };
     html::alert(tone(*severity), &text)
 }
 
@@ -51,16 +50,22 @@ pub(crate) fn record_url(topic: &str, partition: i32, offset: i64, reader: Optio
     html::record_url(topic, partition, offset) + &group.unwrap_or_default()
 }
 
-fn link(request: &Request, step: &Step, reader: Option<&str>) -> Option<(&'static str, String)> {
+fn link(request: &Request, step: &SuggestedAction, reader: Option<&str>) -> Option<(&'static str, String)> {
     let change = |text, url| request.may_change().then_some((text, url));
     match step {
-        Step::Drain(id) => change("Drain it", format!("/brokers/balance?drain={id}")),
-        Step::Unregister(id) => change("Unregister it", format!("/brokers/unregister?broker={id}")),
-        Step::Balance => change("Plan the moves", "/brokers/balance".into()),
-        Step::Resend(group) => change("Send again", html::url("/topics/resend", &[("group", group)])),
-        Step::Topic(name) => Some(("Show the topic", html::url("/topics/show", &[("topic", name)]))),
-        Step::Transactions => Some(("Show the transactions", "/transactions".into())),
-        Step::Record(at, offset) => {
+        SuggestedAction::Drain(id) => change("Drain it", format!("/brokers/balance?drain={id}")),
+        SuggestedAction::Unregister(id) => {
+            change("Unregister it", format!("/brokers/unregister?broker={id}"))
+        }
+        SuggestedAction::Balance => change("Plan the moves", "/brokers/balance".into()),
+        SuggestedAction::Resend(group) => {
+            change("Send again", html::url("/topics/resend", &[("group", group)]))
+        }
+        SuggestedAction::Topic(name) => {
+            Some(("Show the topic", html::url("/topics/show", &[("topic", name)])))
+        }
+        SuggestedAction::Transactions => Some(("Show the transactions", "/transactions".into())),
+        SuggestedAction::Record(at, offset) => {
             Some(("Show the waiting record", record_url(&at.topic, at.partition, *offset, reader)))
         }
     }

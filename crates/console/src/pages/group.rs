@@ -1,11 +1,11 @@
 //! One group: the reason for its lag, its partitions and its members.
 
-mod facts;
+mod details;
 mod queue;
 
 use std::collections::HashMap;
 
-pub(crate) use facts::{Facts, Position};
+pub(crate) use details::{GroupDetails, Position};
 use maud::{Markup, html};
 
 use super::findings;
@@ -25,32 +25,32 @@ pub(crate) fn head(request: &Request, id: &str) -> Markup {
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let facts = Facts::gather_with(request.client(), id, ottla_report::part::SAMPLES).await?;
-    let group = &facts.judged;
-    let (shown, pages) = html::pages(request, facts.positions.len());
+    let details = GroupDetails::gather_with(request.client(), id, ottla_report::part::SAMPLES).await?;
+    let group = &details.diagnosis;
+    let (shown, pages) = html::paginate(request, details.positions.len());
     // A share group cannot skip a single record.
-    let reader = (!facts.is_queue()).then_some(id);
+    let reader = (!details.is_queue()).then_some(id);
     let live = html! {
-        (facts.reports.warning())
+        (details.reports.warning())
         (findings::all(request, group.findings(), reader))
         (html::tiles(&[
             ("Lag in records", group.lag_text()), ("Lag in time", group.age.to_string()),
             ("Members", number(group.members)), ("Type", group.kind.clone()),
         ]))
-        @if facts.is_queue() { (queue::show(request, &facts).await) }
-        (super::charts::of_group(request, &facts.reports, facts.is_queue(), group.is_lag_whole.then_some(group.lag)))
+        @if details.is_queue() { (queue::show(request, &details).await) }
+        (super::charts::of_group(request, &details.reports, details.is_queue(), group.is_lag_complete.then_some(group.lag)))
         h2 { "Partitions" }
         @if shown.is_empty() { (html::empty("The group has no offsets and no partitions.")) }
-        @else { (partitions(&facts, &facts.positions[shown], reader)) (pages) }
-        h2 { "Members " (html::badge(Tone::Plain, &facts.listed.state)) }
-        (members(&facts))
+        @else { (partitions(&details, &details.positions[shown], reader)) (pages) }
+        h2 { "Members " (html::badge(Tone::Plain, &details.listed.state)) }
+        (members(&details))
     };
     Reply::page(format!("Group {id}"), html! { (head(request, id)) (html::live(&live)) })
 }
 
-fn partitions(facts: &Facts, positions: &[Position], reader: Option<&str>) -> Markup {
+fn partitions(details: &GroupDetails, positions: &[Position], reader: Option<&str>) -> Markup {
     let owners: HashMap<_, _> =
-        facts.members.iter().flat_map(|it| it.partitions.iter().map(move |at| (at, it))).collect();
+        details.members.iter().flat_map(|it| it.partitions.iter().map(move |at| (at, it))).collect();
     let known = |value: Option<i64>| value.map_or(UNKNOWN.into(), number);
     let rows = html! {
         @for position in positions {
@@ -75,15 +75,15 @@ fn partitions(facts: &Facts, positions: &[Position], reader: Option<&str>) -> Ma
     )
 }
 
-fn members(facts: &Facts) -> Markup {
+fn members(details: &GroupDetails) -> Markup {
     let rows = html! {
-        @for member in facts.members.iter().take(ROWS) {
+        @for member in details.members.iter().take(ROWS) {
             tr { td.name { (member.client_id) div.hint { (member.id) } } td { (member.host) } td.wide { (html::list(&member.partitions)) } }
         }
     };
     html! {
-        @if facts.members.is_empty() { (html::empty("No member reads a partition.")) }
+        @if details.members.is_empty() { (html::empty("No member reads a partition.")) }
         @else { (html::table("Members", &["Client", "Host", "Partitions"], &rows)) }
-        @if facts.members.len() > ROWS { p.hint { "These are the first " (ROWS) ". " code { (facts.tool()) } " lists all." } }
+        @if details.members.len() > ROWS { p.hint { "These are the first " (ROWS) ". " code { (details.tool()) } " lists all." } }
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
-use ottla_client::{Error, Spec, by_topic};
+use ottla_client::{Error, OffsetSpec, by_topic};
 use ottla_types::{CollectTree as _, TopicPartition};
 
-use super::group::{Facts, Position};
+use super::group::{GroupDetails, Position};
 use crate::{
     change::Change,
     cluster,
@@ -21,9 +21,9 @@ fn page_of(id: &str) -> String {
 pub(crate) async fn reset(request: &Request) -> Result<Reply> {
     let client = request.client();
     let id = request.text("group");
-    let facts = Facts::gather(client, id).await?;
-    let plan = plan(request, &facts).await;
-    let topics = BTreeSet::from_iter(facts.positions.iter().map(|position| &*position.at.topic));
+    let details = GroupDetails::gather(client, id).await?;
+    let plan = plan(request, &details).await;
+    let topics = BTreeSet::from_iter(details.positions.iter().map(|position| &*position.at.topic));
     let topics: Vec<_> = [("", "All topics of the group")]
         .into_iter()
         .chain(topics.into_iter().map(|name| (name, name)))
@@ -38,22 +38,22 @@ pub(crate) async fn reset(request: &Request) -> Result<Reply> {
         title: format!("Reset the offsets of {id}"),
         action: "Reset offsets",
         fields: html! {
-            @if facts.listed.members > 0 {
-                (html::alert(Tone::Warn, &html! { "The group has " (count(facts.listed.members, "member")) ". A reset needs a group without members." }))
+            @if details.listed.members > 0 {
+                (html::alert(Tone::Warn, &html! { "The group has " (count(details.listed.members, "member")) ". A reset needs a group without members." }))
             }
             (html::choice(request, "Topic", "topic", &topics))
             // The tool for share groups has no option for a partition or an offset.
-            @if !facts.is_queue() { (html::field("Partition", "partition", request.text("partition"), "Empty for all.")) }
-            (html::choice(request, "Continue at", "to", &targets[..if facts.is_queue() { 3 } else { 4 }]))
+            @if !details.is_queue() { (html::field("Partition", "partition", request.text("partition"), "Empty for all.")) }
+            (html::choice(request, "Continue at", "to", &targets[..if details.is_queue() { 3 } else { 4 }]))
             (html::field("Time or offset", "at", request.text("at"), "A time is in UTC, such as 2026-01-31 14:30."))
         },
         preview: plan.as_ref().map_or_else(
-            |fault| html::alert(Tone::Warn, &html! { (fault.text) }),
-            |plan| preview(&facts, plan),
+            |error| html::alert(Tone::Warn, &html! { (error.text) }),
+            |plan| preview(&details, plan),
         ),
-        command: command(request, &facts, plan.as_ref().unwrap_or(&BTreeMap::new())),
+        command: command(request, &details, plan.as_ref().unwrap_or(&BTreeMap::new())),
         confirm: Some(id.into()),
-        done: format!(
+        success_message: format!(
             "The group {id} has new offsets in {}.",
             count(plan.as_ref().map_or(0, BTreeMap::len), "partition")
         ),
@@ -61,9 +61,9 @@ pub(crate) async fn reset(request: &Request) -> Result<Reply> {
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let plan = plan?;
-            Ok(if facts.is_queue() {
+            Ok(if details.is_queue() {
                 client.set_start_offsets(id, &plan).await
             } else {
                 client.commit(id, None, &plan).await
@@ -73,19 +73,19 @@ pub(crate) async fn reset(request: &Request) -> Result<Reply> {
 }
 
 /// Returns the new offsets.
-async fn plan(request: &Request, facts: &Facts) -> Result<BTreeMap<TopicPartition, i64>> {
+async fn plan(request: &Request, details: &GroupDetails) -> Result<BTreeMap<TopicPartition, i64>> {
     let topic = request.text("topic");
     let partition = request.number::<i32>("partition")?;
     let is_chosen = |it: &&Position| {
         (topic.is_empty() || *it.at.topic == *topic) && partition.is_none_or(|only| only == it.at.partition)
     };
-    let chosen: Vec<&Position> = facts.positions.iter().filter(is_chosen).collect();
+    let chosen: Vec<&Position> = details.positions.iter().filter(is_chosen).collect();
     if chosen.is_empty() {
         return Err(PageError::invalid("The group has no offset in such a partition. Choose another one."));
     }
     let leaders = chosen.iter().map(|it| (it.at.clone(), it.leader)).collect_tree();
     let everywhere = |offset: i64| chosen.iter().map(|it| (it.at.clone(), offset)).collect_tree();
-    let wanted: BTreeMap<TopicPartition, i64> = match request.or("to", "earliest") {
+    let wanted: BTreeMap<TopicPartition, i64> = match request.param_or("to", "earliest") {
         "earliest" | "latest" if !request.text("at").trim().is_empty() => {
             return Err(PageError::invalid(
                 "Choose a time or an offset under Continue at, or clear the last field.",
@@ -94,7 +94,12 @@ async fn plan(request: &Request, facts: &Facts) -> Result<BTreeMap<TopicPartitio
         "earliest" => everywhere(0),
         "latest" => everywhere(i64::MAX),
         "time" => {
-            cluster::offsets(request.client(), &leaders, Spec(html::parse_moment(request.text("at"))?)).await
+            cluster::offsets(
+                request.client(),
+                &leaders,
+                OffsetSpec(html::parse_timestamp(request.text("at"))?),
+            )
+            .await
         }
         _ => everywhere(
             request
@@ -118,8 +123,8 @@ async fn plan(request: &Request, facts: &Facts) -> Result<BTreeMap<TopicPartitio
     chosen.iter().map(target).collect()
 }
 
-fn preview(facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
-    let changes = facts.positions.iter().filter_map(|position| Some((position, *plan.get(&position.at)?)));
+fn preview(details: &GroupDetails, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
+    let changes = details.positions.iter().filter_map(|position| Some((position, *plan.get(&position.at)?)));
     let steps = changes.clone().filter_map(|(position, new)| Some(new - position.next?));
     let total = |sign: i64| {
         count(steps.clone().map(|step| (sign * step).max(0)).fold(0, i64::saturating_add), "record")
@@ -145,53 +150,54 @@ fn preview(facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
     }
 }
 
-fn command(request: &Request, facts: &Facts, plan: &BTreeMap<TopicPartition, i64>) -> String {
+fn command(request: &Request, details: &GroupDetails, plan: &BTreeMap<TopicPartition, i64>) -> String {
     let at = request.text("at").replace(',', "");
     let partition = request.text("partition").trim();
-    let time = html::parse_moment(&at).map_or("TIME".into(), |ms| html::exact_moment(ms).replace(' ', "T"));
+    let time = html::parse_timestamp(&at)
+        .map_or("TIME".into(), |ms| html::format_timestamp_ms(ms).replace(' ', "T"));
     let topics = by_topic(plan.keys())
         .into_keys()
         .map(|name| if partition.is_empty() { name.into() } else { format!("{name}:{partition}") });
     let topics: Vec<String> = topics.collect();
-    let option = topic_option(facts);
-    let mut words = vec!["--reset-offsets", "--group", &facts.listed.id];
+    let option = topic_option(details);
+    let mut words = vec!["--reset-offsets", "--group", &details.listed.id];
     words.extend(topics.iter().flat_map(|topic| [option, topic]));
     if topics.is_empty() {
         words.extend([option, "TOPIC"]);
     }
-    match request.or("to", "earliest") {
+    match request.param_or("to", "earliest") {
         "earliest" => words.push("--to-earliest"),
         "latest" => words.push("--to-latest"),
         "time" => words.extend(["--to-datetime", &time]),
         _ => words.extend(["--to-offset", at.trim()]),
     }
-    request.command(facts.tool(), &[&words[..], &["--execute"]].concat())
+    request.command(details.tool(), &[&words[..], &["--execute"]].concat())
 }
 
 pub(crate) async fn delete(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let facts = Facts::gather(request.client(), id).await?;
+    let details = GroupDetails::gather(request.client(), id).await?;
     let change = Change {
         title: format!("Delete {id}"),
         action: "Delete group",
-        fields: html! { p { "This deletes the group with its offsets in " (count(facts.positions.len(), "partition")) ". It must have no members. The records stay." } },
-        preview: lost_positions(facts.positions.iter()),
-        command: request.command(facts.tool(), &["--delete", "--group", id]),
+        fields: html! { p { "This deletes the group with its offsets in " (count(details.positions.len(), "partition")) ". It must have no members. The records stay." } },
+        preview: lost_positions(details.positions.iter()),
+        command: request.command(details.tool(), &["--delete", "--group", id]),
         confirm: Some(id.into()),
-        done: format!("Deleted the group {id}."),
+        success_message: format!("Deleted the group {id}."),
         back: page_of(id),
         next: Some("/groups".into()),
         ..Change::default()
     };
-    change.offer(request, async { Ok(request.client().delete_group(id).await?) }).await
+    change.show_or_apply(request, async { Ok(request.client().delete_group(id).await?) }).await
 }
 
 pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
     let client = request.client();
     let id = request.text("group");
     let topic = request.text("topic");
-    let facts = Facts::gather(client, id).await?;
-    let positions = facts.positions.iter().filter(|position| *position.at.topic == *topic);
+    let details = GroupDetails::gather(client, id).await?;
+    let positions = details.positions.iter().filter(|position| *position.at.topic == *topic);
     let partitions: Vec<_> = positions.clone().map(|position| position.at.clone()).collect();
     if partitions.is_empty() {
         return Err(PageError::missing(format!("The group has no offsets in {topic}. Check the name.")));
@@ -202,25 +208,25 @@ pub(crate) async fn delete_offsets(request: &Request) -> Result<Reply> {
         fields: html! { p { "No member may be reading this topic. The records and the group's other offsets stay." } },
         preview: lost_positions(positions),
         command: request
-            .command(facts.tool(), &["--delete-offsets", "--group", id, topic_option(&facts), topic]),
+            .command(details.tool(), &["--delete-offsets", "--group", id, topic_option(&details), topic]),
         confirm: Some(id.into()),
-        done: format!("Deleted the offsets of the group {id} in {topic}."),
+        success_message: format!("Deleted the offsets of the group {id} in {topic}."),
         back: html::url("/topics/groups", &[("topic", topic)]),
         ..Change::default()
     };
     let delete = async {
-        if facts.is_queue() {
+        if details.is_queue() {
             let failed = client.delete_share_offsets(id, &[topic]).await?.pop_first();
             return failed.map_or(Ok(()), |(_, error)| Err(error.into()));
         }
         let codes = client.delete_offsets(id, &partitions).await?;
         Ok(codes.values().try_for_each(|code| Error::check(code.0, None))?)
     };
-    change.offer(request, delete).await
+    change.show_or_apply(request, delete).await
 }
 
-fn topic_option(facts: &Facts) -> &'static str {
-    if facts.listed.kind == "streams" { "--input-topic" } else { "--topic" }
+fn topic_option(details: &GroupDetails) -> &'static str {
+    if details.listed.kind == "streams" { "--input-topic" } else { "--topic" }
 }
 
 /// Describes how many records a group would reprocess or skip if it lost these offsets.

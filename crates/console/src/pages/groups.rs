@@ -1,18 +1,18 @@
 //! The list of groups of all types.
 
 use maud::{Markup, html};
-use ottla_diagnosis::{Diagnosis, Group};
+use ottla_diagnosis::{Diagnosis, GroupDiagnosis};
 use ottla_gatherer::gather;
 
 use super::findings;
 use crate::{
-    cluster::Answers,
+    cluster::BrokerResponses,
     html::{self, number},
     request::{Reply, Request, Result},
 };
 
 /// Returns the table of groups. A narrow screen shows only its first three columns.
-pub(crate) fn table(groups: &[Group]) -> Markup {
+pub(crate) fn table(groups: &[GroupDiagnosis]) -> Markup {
     let rows = html! {
         @for group in groups {
             tr {
@@ -29,16 +29,16 @@ pub(crate) fn table(groups: &[Group]) -> Markup {
 }
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
-    let (nodes, facts) = gather(request.client(), ottla_gatherer::GROUPS, None).await?;
-    let Diagnosis { cluster: gaps, mut groups } = Diagnosis::of_groups(&facts);
-    let has_all = facts.has_all_groups();
-    let reports = Answers { nodes, by_node: facts.reports };
+    let (nodes, snapshot) = gather(request.client(), ottla_gatherer::GROUPS, None).await?;
+    let Diagnosis { cluster: gaps, mut groups } = Diagnosis::of_groups(&snapshot);
+    let has_all = snapshot.has_all_groups();
+    let reports = BrokerResponses { nodes, by_node: snapshot.reports };
     let matches = html::matcher(request);
     let has_any = !groups.is_empty();
     groups.retain(|it| {
         matches(&it.id) || matches(it.verdict().kind) || it.topics.iter().any(|topic| matches(topic))
     });
-    let (shown, pages) = html::pages(request, groups.len());
+    let (shown, pages) = html::paginate(request, groups.len());
     let live = html! {
         (reports.warning())
         (findings::all(request, &gaps, None))

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use maud::html;
-use ottla_http::LoginError;
+use ottla_http::AuthError;
 use tracing::info;
 
 use crate::{
@@ -10,18 +10,18 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
-pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
+pub(crate) async fn authenticate(request: &Request) -> Result<Reply> {
     // Prevents an open redirect: browsers treat `//host` and `/\host` as addresses of another site.
     let is_own = |next: &&str| {
         next.starts_with('/')
             && !next.starts_with("//")
             && next.bytes().all(|it| it.is_ascii_graphic() && it != b'\\')
     };
-    let to = request.given("next").filter(is_own).unwrap_or("/").to_owned();
+    let to = request.param("next").filter(is_own).unwrap_or("/").to_owned();
     if request.user.is_some() {
         return Ok(Reply::to(to));
     }
-    let fault = match request.login.clone() {
+    let error = match request.login.clone() {
         Some(Ok(session)) => return Ok(Reply::Redirect { to, session: Some(session) }),
         other => other.and_then(Result::err),
     };
@@ -29,11 +29,11 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
     let body = html! {
         div.login {
             h1 { "Log in" }
-            @if let Some(fault) = &fault { (html::alert(Tone::Bad, &html! { (fault.text) })) }
-            @if let Err(why) = gate.entrances() {
+            @if let Some(error) = &error { (html::alert(Tone::Bad, &html! { (error.text) })) }
+            @if let Err(why) = gate.auth_methods() {
                 (html::alert(Tone::Warn, &html! { "No user can log in on this node. " (why) }))
             } @else if !gate.password_listeners(&request.remote).is_empty() {
-                form.card method="post" action=(request.here()) {
+                form.card method="post" action=(request.url()) {
                     input type="hidden" name="token" value=(request.token);
                     label.field { span { "User" } input name="user" value=(request.text("user")) autocomplete="username" autofocus; }
                     label.field { span { "Password" } input type="password" name="password" autocomplete="current-password" required; }
@@ -49,7 +49,7 @@ pub(crate) async fn log_in(request: &Request) -> Result<Reply> {
         }
     };
     Ok(Reply::Page {
-        status: fault.map_or(StatusCode::OK, |fault| fault.status),
+        status: error.map_or(StatusCode::OK, |error| error.status),
         title: "Log in".into(),
         body,
     })
@@ -66,25 +66,26 @@ pub(crate) async fn attempt(request: &mut Request, mark: &str) {
     let name = request.text("user").to_owned();
     let password = request.text("password").to_owned();
     let forbidden = |text: &str| Err(PageError { status: StatusCode::FORBIDDEN, text: text.into() });
-    request.login = Some(match parts.gate.clone().log_in(&request.remote, mark, name, password).await {
-        Ok(login) => {
-            info!("{:?} has logged in to the console from {from}", login.user.as_str());
-            let id: String = (0..4).map(|_| format!("{:016x}", (parts.random)())).collect();
-            request.shared.sessions.lock().begin(id.clone(), login, parts.clock.ticks());
-            Ok(id)
-        }
-        Err(LoginError::Wrong) => {
-            parts.counts.failed_logins.add(1);
-            // The user name is not logged, because users sometimes type their password into that field.
-            info!("Failed login to the console from {from}");
-            forbidden("The name or the password is wrong.")
-        }
-        Err(LoginError::TooMany) => {
-            parts.counts.refused.add(1);
-            Err(PageError::busy("Too many logins with this name have failed. Wait a minute."))
-        }
-        Err(LoginError::NoPasswords) => forbidden("The password was not checked."),
-    });
+    request.login =
+        Some(match parts.gate.clone().authenticate(&request.remote, mark, name, password).await {
+            Ok(login) => {
+                info!("{:?} has logged in to the console from {from}", login.user.as_str());
+                let id: String = (0..4).map(|_| format!("{:016x}", (parts.random)())).collect();
+                request.shared.sessions.lock().begin(id.clone(), login, parts.clock.ticks());
+                Ok(id)
+            }
+            Err(AuthError::Wrong) => {
+                parts.counts.failed_logins.add(1);
+                // The user name is not logged, because users sometimes type their password into that field.
+                info!("Failed login to the console from {from}");
+                forbidden("The name or the password is wrong.")
+            }
+            Err(AuthError::TooMany) => {
+                parts.counts.refused.add(1);
+                Err(PageError::busy("Too many logins with this name have failed. Wait a minute."))
+            }
+            Err(AuthError::NoPasswords) => forbidden("The password was not checked."),
+        });
 }
 
 pub(crate) async fn log_out(request: &Request) -> Result<Reply> {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use ottla_client::Error;
 use ottla_codec::messages::OttlaMirrorRequest;
-use ottla_mirror_core::{Action, GroupState, Query, Row, Status};
+use ottla_mirror_core::{Action, GroupState, PartitionRow, Query, Status};
 use ottla_mirror_state::{from_json, to_json};
 
 use crate::{
@@ -46,9 +46,9 @@ fn source(mirror: &Status) -> Markup {
     }
 }
 
-fn tone(row: &Row<'_>) -> Tone {
+fn tone(row: &PartitionRow<'_>) -> Tone {
     match row.reason {
-        _ if row.state == Row::FAILED => Tone::Bad,
+        _ if row.state == PartitionRow::FAILED => Tone::Bad,
         Some(_) => Tone::Warn,
         None => Tone::Plain,
     }
@@ -58,7 +58,7 @@ fn tone(row: &Row<'_>) -> Tone {
 fn partitions(request: &Request, mirrors: &BTreeMap<String, Status>) -> Markup {
     let mut all: Vec<_> = mirrors.values().flat_map(|it| it.rows().map(|row| (&it.name, row))).collect();
     all.sort_by_key(|(_, row)| tone(row));
-    let (shown, pages) = html::pages(request, all.len());
+    let (shown, pages) = html::paginate(request, all.len());
     let rows = html! {
         @for (mirror, row) in &all[shown] {
             tr {

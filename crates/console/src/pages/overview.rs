@@ -8,7 +8,7 @@ use ottla_types::is_protected_topic;
 
 use super::{findings, groups};
 use crate::{
-    cluster::{self, Answers},
+    cluster::{self, BrokerResponses},
     html::{self, Tone, count, number},
     request::{Reply, Request, Result},
 };
@@ -18,17 +18,17 @@ const SHOWN_GROUPS: usize = 5;
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
-    let (nodes, mut facts) = gather(client, CLUSTER | GROUPS | part::SAMPLES, None).await?;
+    let (nodes, mut snapshot) = gather(client, CLUSTER | GROUPS | part::SAMPLES, None).await?;
     // Responses on a connection arrive in order, so the requests that may wait for a controller are sent
     // last.
     let (quorum, decisions) =
         futures::join!(controllers(client), cluster::any_report(client, part::DECISIONS));
-    facts.controllers = quorum;
-    let bound = if facts.has_all_groups() { "" } else { "≥ " };
-    let diagnosis = Diagnosis::of(&facts);
-    let reports = Answers { nodes, by_node: facts.reports };
-    let topics = facts.layout.as_ref().map(|layout| &layout.states[..]);
-    let lagging = diagnosis.groups.iter().filter(|group| group.lag > 0 || !group.is_lag_whole);
+    snapshot.controllers = quorum;
+    let bound = if snapshot.has_all_groups() { "" } else { "≥ " };
+    let diagnosis = Diagnosis::of(&snapshot);
+    let reports = BrokerResponses { nodes, by_node: snapshot.reports };
+    let topics = snapshot.layout.as_ref().map(|layout| &layout.states[..]);
+    let lagging = diagnosis.groups.iter().filter(|group| group.lag > 0 || !group.is_lag_complete);
     let lagging: Vec<_> = lagging.take(SHOWN_GROUPS).cloned().collect();
     let live = html! {
         (summary(request, &diagnosis))

@@ -38,7 +38,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
         quotas.extend(entry.values.iter().map(|it| (entity.clone(), it.key.as_str(), it.value.to_string())));
     }
     quotas.shared_sort_by(Ord::cmp);
-    let (shown, pages) = html::pages(request, quotas.len());
+    let (shown, pages) = html::paginate(request, quotas.len());
     let rows = html! {
         @for (entity, key, value) in &quotas[shown] {
             tr {
@@ -62,7 +62,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 }
 
 pub(crate) async fn set(request: &Request) -> Result<Reply> {
-    let key = request.or("key", KEYS[0].0);
+    let key = request.param_or("key", KEYS[0].0);
     let value = request.text("value").trim();
     let removes = request.is_checked("remove");
     let entity: Vec<_> =
@@ -87,7 +87,7 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
             (html::check_box(request, "Remove this quota", "remove"))
         },
         command: request.command("kafka-configs", &words),
-        done: if removes {
+        success_message: if removes {
             format!("Removed the quota {key} of {whom}.")
         } else {
             format!("Set the quota {setting} of {whom}.")
@@ -96,7 +96,7 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let part = |(kind, name): &(&(&str, &str, &str), &str)| {
                 EntityData::default()
                     .with_entity_type(text(kind.0))

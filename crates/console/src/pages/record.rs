@@ -9,7 +9,7 @@ use super::{records::fate, schemas::schema_link};
 use crate::{
     cluster,
     html::{self, Tone},
-    records::{Decoded, Decoder, Fate, Part, Source, show::Shown},
+    records::{Decoded, Decoder, KeyOrValue, PartitionSource, TransactionOutcome, show::RenderedBytes},
     registry::{NO_REGISTRY, id_text},
     request::{PageError, Reply, Request, Result},
 };
@@ -22,7 +22,7 @@ const FIELD_ROOM: usize = 64 << 10;
 const HEADERS_ROOM: usize = 128 << 10;
 
 /// Returns a partition of the request's topic.
-pub(super) async fn source(request: &Request, partition: i32) -> Result<Source<'_>> {
+pub(super) async fn source(request: &Request, partition: i32) -> Result<PartitionSource<'_>> {
     source_in(request, request.text("topic"), partition).await
 }
 
@@ -30,23 +30,29 @@ pub(super) async fn source_in<'a>(
     request: &'a Request,
     topic: &'a str,
     partition: i32,
-) -> Result<Source<'a>> {
+) -> Result<PartitionSource<'a>> {
     let at = TopicPartition::new(topic, partition);
     let leaders = cluster::leaders([&cluster::topic(request.client(), topic).await?]);
     let leader = *leaders
         .get(&at)
         .ok_or_else(|| PageError::missing(format!("{at} does not exist. Check the link.")))?;
-    Ok(Source { request, topic, partition, leader, decoder: None })
+    Ok(PartitionSource { request, topic, partition, leader, decoder: None })
 }
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let decoder = Decoder::of(request);
-    let source =
-        Source { decoder: decoder.as_ref(), ..source(request, request.required("partition")?).await? };
+    let source = PartitionSource {
+        decoder: decoder.as_ref(),
+        ..source(request, request.required("partition")?).await?
+    };
     let wanted = request.required("offset")?;
     let found = source.next(wanted, |record, outcome| {
         let page = Page { source, record };
-        if request.is_checked("inline") { Ok(Reply::Part(page.parts())) } else { page.whole(wanted, outcome) }
+        if request.is_checked("inline") {
+            Ok(Reply::Fragment(page.parts()))
+        } else {
+            page.whole(wanted, outcome)
+        }
     });
     found.await?.ok_or_else(|| {
         PageError::missing(format!(
@@ -60,7 +66,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
 pub(crate) async fn download(request: &Request) -> Result<Reply> {
     let source = source(request, request.required("partition")?).await?;
     let offset = request.required("offset")?;
-    let part = request.or("part", "value");
+    let part = request.param_or("part", "value");
     let found = source.at(offset, |record| {
         let bytes = match part {
             "key" => record.key,
@@ -75,7 +81,7 @@ pub(crate) async fn download(request: &Request) -> Result<Reply> {
 }
 
 struct Page<'a> {
-    source: Source<'a>,
+    source: PartitionSource<'a>,
     record: &'a RecordView<'a>,
 }
 
@@ -85,8 +91,8 @@ impl Page<'_> {
         html::url(path, &[&[("topic", self.source.topic), ("partition", &partition)], more].concat())
     }
 
-    fn whole(&self, wanted: i64, outcome: Fate) -> Result<Reply> {
-        let Source { request, topic, partition, .. } = self.source;
+    fn whole(&self, wanted: i64, outcome: TransactionOutcome) -> Result<Reply> {
+        let PartitionSource { request, topic, partition, .. } = self.source;
         let origin = Origin::of(self.record);
         let title = format!("Offset {} of {topic}-{partition}", self.record.offset);
         let body = html! {
@@ -95,14 +101,14 @@ impl Page<'_> {
                 (html::alert(Tone::Plain, &html! { "Offset " (wanted) " is a marker, or was compacted. This is the next record." }))
             }
             p {
-                "Topic " (html::topic_link(topic)) " · " (html::exact_moment(self.record.timestamp)) " UTC " (fate(outcome))
+                "Topic " (html::topic_link(topic)) " · " (html::format_timestamp_ms(self.record.timestamp)) " UTC " (fate(outcome))
                 @if let Some(Origin { topic, partition, offset, .. }) = origin {
                     " · dead letter for " a href=(html::record_url(topic, partition, offset)) { "offset " (offset) " of " (topic) "-" (partition) }
                 }
             }
             nav.tabs aria-label="Formats" {
                 @for (format, name) in [("auto", "Automatic"), ("json", "JSON"), ("text", "Text"), ("hex", "Hex")] {
-                    a href=(request.with(&[("as", format)])) aria-current=[(request.or("as", "auto") == format).then_some("page")] { (name) }
+                    a href=(request.url_with(&[("as", format)])) aria-current=[(request.param_or("as", "auto") == format).then_some("page")] { (name) }
                 }
             }
             (self.parts())
@@ -111,12 +117,12 @@ impl Page<'_> {
     }
 
     fn actions(&self, is_dead_letter: bool) -> Markup {
-        let Source { request, topic, partition, .. } = self.source;
+        let PartitionSource { request, topic, partition, .. } = self.source;
         let offset = self.record.offset.to_string();
         let next = self.record.offset.saturating_add(1).to_string();
         html! {
             @if is_dead_letter { (html::action(request, "Send again", &self.url("/topics/resend", &[("offset", &offset)]))) }
-            @if let Some(group) = request.given("group") {
+            @if let Some(group) = request.param("group") {
                 @let reset = self.url("/groups/reset", &[("group", group), ("to", "offset"), ("at", &next)]);
                 (html::action(request, "Let the group skip this record", &reset))
             }
@@ -128,8 +134,8 @@ impl Page<'_> {
 
     fn parts(&self) -> Markup {
         html! {
-            (self.field("Key", Part::Key, FIELD_ROOM))
-            (self.field("Value", Part::Value, VALUE_ROOM))
+            (self.field("Key", KeyOrValue::Key, FIELD_ROOM))
+            (self.field("Value", KeyOrValue::Value, VALUE_ROOM))
             (self.headers())
         }
     }
@@ -141,7 +147,7 @@ impl Page<'_> {
     }
 
     /// Returns the key or value as JSON if it can be decoded, and a line about its schema.
-    fn decoded(&self, part: Part) -> (Option<String>, Markup) {
+    fn decoded(&self, part: KeyOrValue) -> (Option<String>, Markup) {
         let Some(data) = part.envelope(self.record) else { return (None, html! {}) };
         let Some(decoder) = self.source.decoder else {
             return (
@@ -159,7 +165,7 @@ impl Page<'_> {
         }
     }
 
-    fn field(&self, name: &str, part: Part, room: usize) -> Markup {
+    fn field(&self, name: &str, part: KeyOrValue, room: usize) -> Markup {
         let Some(bytes) = part.of(self.record) else {
             return html! { h2 { (name) " " span.hint { "null" } } };
         };
@@ -169,10 +175,10 @@ impl Page<'_> {
             Some(json) if !matches!(wanted, "text" | "hex") => json.as_bytes(),
             _ => bytes,
         };
-        let Shown { format, content, is_cut } = Shown::of(shown, wanted, room);
+        let RenderedBytes { format, content, is_truncated } = RenderedBytes::of(shown, wanted, room);
         html! {
             h2 { (name) " " span.hint {
-                (html::size(bytes.len() as u64)) ", as " (format) @if is_cut { ", only the beginning" }
+                (html::size(bytes.len() as u64)) ", as " (format) @if is_truncated { ", only the beginning" }
                 " · " (self.download(part.name()))
             } }
             (schema)
@@ -188,16 +194,17 @@ impl Page<'_> {
             if rows.len() > HEADERS_ROOM {
                 break;
             }
-            let key = Shown::of(header.key, "text", FIELD_ROOM / 16);
-            let value =
-                header.value.map(|value| Shown::of(value, self.source.request.text("as"), FIELD_ROOM));
+            let key = RenderedBytes::of(header.key, "text", FIELD_ROOM / 16);
+            let value = header
+                .value
+                .map(|value| RenderedBytes::of(value, self.source.request.text("as"), FIELD_ROOM));
             let row = html! { tr {
-                td.who { code { (key.content) @if key.is_cut { "…" } } }
+                td.who { code { (key.content) @if key.is_truncated { "…" } } }
                 td.fill { @match value {
                     None => span.hint { "null" },
                     Some(value) => {
                         pre.data { "\n" (value.content) }
-                        @if value.is_cut { span.hint { "Only the beginning · " (self.download(&format!("header-{count}"))) } }
+                        @if value.is_truncated { span.hint { "Only the beginning · " (self.download(&format!("header-{count}"))) } }
                     }
                 } }
             } };

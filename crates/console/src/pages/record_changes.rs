@@ -8,14 +8,14 @@ use ottla_client::{ConfigScope, ProduceOptions, Resource, partition_of};
 use ottla_records::{BatchBuilder, Header};
 use ottla_types::TopicPartition;
 
-use self::schemas::First;
+use self::schemas::InitialValues;
 use super::{record, topic_changes::TIMEOUT_MS};
 use crate::{
     change::{Change, MAX_COMMAND},
     cluster,
     html::{self, Tone, field, quoted},
     records::{
-        Decoder, Part, Source,
+        Decoder, KeyOrValue, PartitionSource,
         show::{Preview, as_text},
     },
     registry::{self, Registry},
@@ -46,17 +46,17 @@ impl Record {
 }
 
 pub(crate) async fn write(request: &Request) -> Result<Reply> {
-    let name = request.or("to", request.text("topic")).trim();
+    let name = request.param_or("to", request.text("topic")).trim();
     let decoder = Decoder::of(request);
     let registry = decoder.as_ref().map(|decoder| &decoder.registry);
-    let (mut record, mut firsts, home) = match request.given("copy") {
+    let (mut record, mut firsts, home) = match request.param("copy") {
         Some(place) => original(request, place, decoder.as_ref()).await?,
         None => {
             (Record { key: None, value: Some(Vec::new()), headers: Vec::new() }, Default::default(), None)
         }
     };
     if let Some(registry) = registry {
-        for (part, first) in Part::BOTH.into_iter().zip(&mut firsts) {
+        for (part, first) in KeyOrValue::BOTH.into_iter().zip(&mut firsts) {
             first.complete(request, registry, part).await;
         }
     }
@@ -72,7 +72,7 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
     let home = if record.key == first_key && name == request.text("topic") { home } else { None };
     let deletes = record.value.is_none() && may_compact(request, name).await;
     let change = Change {
-        title: match request.given("copy") {
+        title: match request.param("copy") {
             Some(_) => format!("Write a copy of a record of {}", request.text("topic")),
             None => format!("Write a record to {name}"),
         },
@@ -81,14 +81,14 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
         preview: html! { @if deletes {
             (html::harm(&html! { "Compaction will delete all earlier records with the key " (Preview::of(record.key.as_deref())) " in " (name) "." }))
         }
-        @if let (Err(fault), Some(_)) = (&encoded, request.given("preview")) { (html::alert(Tone::Warn, &html! { (fault.text) })) } },
+        @if let (Err(error), Some(_)) = (&encoded, request.param("preview")) { (html::alert(Tone::Warn, &html! { (error.text) })) } },
         command: match encoded.is_ok() && is_typed {
             true => command(request, name, &record),
             false => "# The console producer cannot write with a schema. Use a serializer.".into(),
         },
         confirm: Some(name.into()),
         is_harmless: !deletes,
-        done: format!("Wrote a record to the topic {name}."),
+        success_message: format!("Wrote a record to the topic {name}."),
         back: html::url("/topics/records", &[("topic", name)]),
         ..Change::default()
     };
@@ -96,7 +96,7 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
         encoded?;
         send(request, name, request.number("partition")?.or(home), &record).await
     };
-    change.offer(request, make).await
+    change.show_or_apply(request, make).await
 }
 
 /// Encodes the key and the value with a schema if the form names a subject for them. `originals` are the key
@@ -104,12 +104,12 @@ pub(crate) async fn write(request: &Request) -> Result<Reply> {
 async fn encode(
     request: &Request,
     registry: Option<&Registry<'_>>,
-    firsts: &[First; 2],
+    firsts: &[InitialValues; 2],
     originals: [Option<Vec<u8>>; 2],
     record: &mut Record,
 ) -> Result<()> {
     let Some(registry) = registry else { return Ok(()) };
-    for (part, original) in Part::BOTH.into_iter().zip(originals) {
+    for (part, original) in KeyOrValue::BOTH.into_iter().zip(originals) {
         firsts[part as usize].encode(request, registry, part, original, record).await?;
     }
     check_size(record.size(), record.headers.len())
@@ -129,15 +129,16 @@ async fn original(
     request: &Request,
     place: &str,
     decoder: Option<&Decoder<'_>>,
-) -> Result<(Record, [First; 2], Option<i32>)> {
+) -> Result<(Record, [InitialValues; 2], Option<i32>)> {
     let place = place.split_once(':').and_then(|(index, at)| Some((index.parse().ok()?, at.parse().ok()?)));
     let (partition, offset) =
         place.ok_or_else(|| PageError::invalid("The link names no record. Check it."))?;
-    let source = Source { decoder, ..record::source(request, partition).await? };
+    let source = PartitionSource { decoder, ..record::source(request, partition).await? };
     let found = source.at(offset, |record| {
         check_size(record.size(), record.headers.len())?;
         let headers = record.headers.map(|it| (it.key.into(), it.value.map(Into::into))).collect();
-        let firsts = Part::BOTH.map(|part| First::of(decoder, part, record).unwrap_or_default());
+        let firsts =
+            KeyOrValue::BOTH.map(|part| InitialValues::of(decoder, part, record).unwrap_or_default());
         let copy = Record { key: record.key.map(Into::into), value: record.value.map(Into::into), headers };
         Ok((copy, firsts, Some(partition)))
     });
@@ -148,16 +149,16 @@ async fn original(
 fn edit(request: &Request, record: &mut Record) -> Result<Option<Vec<u8>>> {
     let typed = ["key", "value", "headers"].map(|name| request.text(name).len());
     check_size(typed.iter().sum(), request.text("headers").lines().count())?;
-    if let Some(key) = request.given("key") {
+    if let Some(key) = request.param("key") {
         record.key = (!key.is_empty()).then(|| key.into());
     }
-    if let Some(lines) = request.given("headers") {
+    if let Some(lines) = request.param("headers") {
         record.headers = parse_headers(lines);
     }
     let mut replaced = None;
     if request.is_checked("tombstone") {
         record.value = None;
-    } else if let Some(value) = request.given("value") {
+    } else if let Some(value) = request.param("value") {
         // Browsers send each line break as CRLF.
         replaced = record.value.replace(value.replace("\r\n", "\n").into());
     }
@@ -188,17 +189,17 @@ fn editable_headers(headers: &Headers) -> Option<String> {
 
 /// Returns the form's inputs. A key, value or header list that would not survive a round trip through the
 /// form gets no input.
-fn fields(request: &Request, topic: &str, original: &Record, firsts: &[First; 2]) -> Markup {
+fn fields(request: &Request, topic: &str, original: &Record, firsts: &[InitialValues; 2]) -> Markup {
     let is_line = |key: &&str| !key.is_empty() && !key.contains('\n');
     let key = original.key.as_deref().map_or(Some(""), |key| editable(key).filter(is_line));
     let key = firsts[0].json.as_deref().or(key);
     let value = firsts[1].json.as_deref().or(editable(original.value.as_deref().unwrap_or_default()));
-    let schema = |part: Part, text: Option<&str>| {
-        let is_typed = text.or(request.given(part.name())).is_some();
+    let schema = |part: KeyOrValue, text: Option<&str>| {
+        let is_typed = text.or(request.param(part.name())).is_some();
         html! { @if is_typed && registry::exists(&request.shared.parts) { (firsts[part as usize].inputs(request, part)) } }
     };
     let input = |label: &str, name: &str, first: Option<&str>, rows: u8, help: &str| {
-        let Some(text) = request.given(name).or(first) else {
+        let Some(text) = request.param(name).or(first) else {
             return html! { p { strong { (label) } br; span.hint { "Copied unchanged, because a form cannot hold these bytes." } } };
         };
         let (text, help) =
@@ -209,17 +210,17 @@ fn fields(request: &Request, topic: &str, original: &Record, firsts: &[First; 2]
             }
         }
     };
-    let is_tombstone = request.given("tombstone").map_or(original.value.is_none(), |on| !on.is_empty());
+    let is_tombstone = request.param("tombstone").map_or(original.value.is_none(), |on| !on.is_empty());
     html! {
-        @if request.given("copy").is_some() { (field("Topic", "to", topic, "")) }
+        @if request.param("copy").is_some() { (field("Topic", "to", topic, "")) }
         (input("Key", "key", key, 1, "Empty for none."))
-        (schema(Part::Key, key))
+        (schema(KeyOrValue::Key, key))
         (input("Value", "value", value, 6, ""))
-        (schema(Part::Value, value))
+        (schema(KeyOrValue::Value, value))
         (html::check_box_with("No value: a tombstone, which deletes the key in a compacted topic", "tombstone", is_tombstone))
         (input("Headers", "headers", editable_headers(&original.headers).as_deref(), 2, "name: value"))
         (field("Partition", "partition", request.text("partition"), "Empty to choose it by the key, as the Java client does. The command always does that."))
-        @if request.given("copy").is_some() { p.hint { "With its old topic and key, a copy stays in its partition." } }
+        @if request.param("copy").is_some() { p.hint { "With its old topic and key, a copy stays in its partition." } }
     }
 }
 

@@ -6,14 +6,14 @@ use std::{
 };
 
 use maud::{Markup, html};
-use ottla_client::Spec;
+use ottla_client::OffsetSpec;
 use ottla_types::{CollectTree as _, SharedSort as _, TopicPartition};
 
 use super::topics;
 use crate::{
     cluster,
     html::{self, Tone, count, number},
-    records::{self, Decoder, Fate, Reader, Row, Source, Wanted},
+    records::{self, Decoder, PartitionSource, Reader, RecordFilter, Row, TransactionOutcome},
     request::{PageError, Reply, Request, Result},
 };
 
@@ -22,21 +22,24 @@ const MAX_PARTITIONS: usize = 1000;
 const COLUMNS: [&str; 5] = ["#Offset", "#Partition", "Time (UTC)", "Key", "Value"];
 
 /// The chosen partitions of a topic.
-pub(super) struct Chosen<'a> {
+pub(super) struct SelectedPartitions<'a> {
     /// Each partition with its offset range.
-    spans: BTreeMap<i32, (Source<'a>, Range<i64>)>,
+    spans: BTreeMap<i32, (PartitionSource<'a>, Range<i64>)>,
     /// The leaders of all selected partitions, including those that did not respond.
     leaders: cluster::Leaders,
 }
 
-impl Chosen<'_> {
+impl SelectedPartitions<'_> {
     /// Returns the partitions whose leaders do not answer.
-    pub(super) fn silent(&self) -> impl Iterator<Item = i32> {
+    pub(super) fn unreachable(&self) -> impl Iterator<Item = i32> {
         self.leaders.keys().map(|at| at.partition).filter(|it| !self.spans.contains_key(it))
     }
 }
 
-pub(super) async fn choose<'a>(request: &'a Request, decoder: Option<&'a Decoder<'a>>) -> Result<Chosen<'a>> {
+pub(super) async fn choose<'a>(
+    request: &'a Request,
+    decoder: Option<&'a Decoder<'a>>,
+) -> Result<SelectedPartitions<'a>> {
     let client = request.client();
     let topic = request.text("topic");
     let only = request.number::<i32>("partition")?;
@@ -54,10 +57,19 @@ pub(super) async fn choose<'a>(request: &'a Request, decoder: Option<&'a Decoder
     let spans = cluster::ranges(client, &leaders).await.into_iter().filter_map(|(at, range)| {
         Some((
             at.partition,
-            (Source { request, topic, partition: at.partition, leader: *leaders.get(&at)?, decoder }, range),
+            (
+                PartitionSource {
+                    request,
+                    topic,
+                    partition: at.partition,
+                    leader: *leaders.get(&at)?,
+                    decoder,
+                },
+                range,
+            ),
         ))
     });
-    Ok(Chosen { spans: spans.collect_tree(), leaders })
+    Ok(SelectedPartitions { spans: spans.collect_tree(), leaders })
 }
 
 /// Encodes the unread offsets of each partition as `partition.start.end`, for the link to the next page.
@@ -77,9 +89,12 @@ fn read_cursor(text: &str) -> impl Iterator<Item = (i32, Range<i64>)> {
 }
 
 /// Returns the offsets that the form or the cursor selects.
-pub(super) async fn selection(request: &Request, chosen: &Chosen<'_>) -> Result<Vec<(i32, Range<i64>)>> {
+pub(super) async fn selection(
+    request: &Request,
+    chosen: &SelectedPartitions<'_>,
+) -> Result<Vec<(i32, Range<i64>)>> {
     let from = |start: i64| chosen.leaders.keys().map(move |at| (at.partition, start..i64::MAX)).collect();
-    Ok(match (request.given("cursor"), request.text("from")) {
+    Ok(match (request.param("cursor"), request.text("from")) {
         (Some(cursor), _) => read_cursor(cursor).collect(),
         (_, "offset") => from(
             request
@@ -93,7 +108,7 @@ pub(super) async fn selection(request: &Request, chosen: &Chosen<'_>) -> Result<
             let starts = cluster::offsets(
                 request.client(),
                 &chosen.leaders,
-                Spec(html::parse_moment(request.text("at"))?),
+                OffsetSpec(html::parse_timestamp(request.text("at"))?),
             )
             .await;
             let is_missing =
@@ -114,7 +129,7 @@ pub(super) async fn selection(request: &Request, chosen: &Chosen<'_>) -> Result<
 }
 
 pub(super) fn readers<'a>(
-    chosen: &Chosen<'a>,
+    chosen: &SelectedPartitions<'a>,
     wanted: Vec<(i32, Range<i64>)>,
     is_backward: bool,
 ) -> Vec<Reader<'a>> {
@@ -134,7 +149,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let (status, found) = match results(request).await {
         Ok(found) => (Default::default(), found),
-        Err(fault) => (fault.status, html::alert(Tone::Bad, &html! { (fault.text) })),
+        Err(error) => (error.status, html::alert(Tone::Bad, &html! { (error.text) })),
     };
     let starts = [
         ("newest", "Newest first"),
@@ -150,7 +165,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             (html::choice(request, "Match", "match", &[("text", "Text anywhere"), ("key", "Exact key")]))
             label.field { span { "JSON fields" } input name="where" value=(request.text("where")) size="15" spellcheck="false" placeholder="state = FAILED"; }
             (html::choice(request, "Order", "from", &starts))
-            label.field { span { "Offset or time" } input name="at" value=(request.text("at")) size="16" placeholder=(html::moment(request.now())); }
+            label.field { span { "Offset or time" } input name="at" value=(request.text("at")) size="16" placeholder=(html::format_timestamp(request.now())); }
             label.field { span { "Partition" } input name="partition" value=(request.text("partition")) size="4" placeholder="all"; }
             button.primary { "Show" }
         }
@@ -162,9 +177,9 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 async fn results(request: &Request) -> Result<Markup> {
     let decoder = Decoder::of(request);
     let chosen = choose(request, decoder.as_ref()).await?;
-    let wanted = Wanted::of(request)?;
+    let wanted = RecordFilter::of(request)?;
     let is_search = !wanted.is_all();
-    let is_backward = request.or("from", "newest") == "newest";
+    let is_backward = request.param_or("from", "newest") == "newest";
     let selected = selection(request, &chosen).await?;
     let silent: Vec<_> =
         selected.iter().filter(|(partition, _)| !chosen.spans.contains_key(partition)).cloned().collect();
@@ -177,14 +192,14 @@ async fn results(request: &Request) -> Result<Markup> {
     let faults = faults(&chosen, &readers, decoder.as_ref())?;
     // Partitions that cannot be read right now stay in the cursor, but move to its end.
     readers.retain(|reader| !reader.left().is_empty());
-    readers.shared_sort_by_key(|reader| reader.fault.is_some());
+    readers.shared_sort_by_key(|reader| reader.error.is_some());
     let cursor =
         write_cursor(readers.iter().map(|reader| (reader.source.partition, reader.left())).chain(silent));
     let next =
-        (!cursor.is_empty()).then(|| request.with(&[("cursor", &cursor), ("total", &total.to_string())]));
-    let can_go_on = readers.iter().any(|reader| reader.fault.is_none());
+        (!cursor.is_empty()).then(|| request.url_with(&[("cursor", &cursor), ("total", &total.to_string())]));
+    let can_go_on = readers.iter().any(|reader| reader.error.is_none());
     let searched = total.saturating_sub(offsets_left(&readers)).max(0);
-    let has_tail = is_backward && request.given("cursor").is_none();
+    let has_tail = is_backward && request.param("cursor").is_none();
     Ok(html! {
         div #faults { (faults) }
         div #tools .actions {
@@ -209,21 +224,25 @@ async fn results(request: &Request) -> Result<Markup> {
 }
 
 /// Returns warnings about unread partitions and undecoded records. Fails if the user may not read at all.
-fn faults(chosen: &Chosen<'_>, readers: &[Reader<'_>], decoder: Option<&Decoder<'_>>) -> Result<Markup> {
+fn faults(
+    chosen: &SelectedPartitions<'_>,
+    readers: &[Reader<'_>],
+    decoder: Option<&Decoder<'_>>,
+) -> Result<Markup> {
     let failed: Vec<_> =
-        readers.iter().filter_map(|it| Some((it.source.partition, it.fault.as_ref()?))).collect();
+        readers.iter().filter_map(|it| Some((it.source.partition, it.error.as_ref()?))).collect();
     if let Some((_, denied)) =
-        failed.iter().find(|(_, fault)| fault.status == axum::http::StatusCode::FORBIDDEN)
+        failed.iter().find(|(_, error)| error.status == axum::http::StatusCode::FORBIDDEN)
     {
         return Err((*denied).clone());
     }
-    let silent: Vec<_> = chosen.silent().collect();
+    let silent: Vec<_> = chosen.unreachable().collect();
     Ok(html! {
         @if !silent.is_empty() {
             (html::alert(Tone::Warn, &html! { "No leader answers for partition " (html::list(&silent)) ". Those records are missing here." }))
         }
-        @if let Some((_, fault)) = failed.first() {
-            (html::alert(Tone::Warn, &html! { "Partition " (html::list(failed.iter().map(|it| it.0))) " is incomplete here. " (fault.text) }))
+        @if let Some((_, error)) = failed.first() {
+            (html::alert(Tone::Warn, &html! { "Partition " (html::list(failed.iter().map(|it| it.0))) " is incomplete here. " (error.text) }))
         }
         @for (part, reason) in decoder.map(Decoder::faults).unwrap_or_default() {
             (html::alert(Tone::Warn, &html! { "Some " (part.name()) "s are not decoded, so lists and searches see only their bytes. " (reason) }))
@@ -231,7 +250,7 @@ fn faults(chosen: &Chosen<'_>, readers: &[Reader<'_>], decoder: Option<&Decoder<
     })
 }
 
-fn tail_url(request: &Request, chosen: &Chosen<'_>) -> String {
+fn tail_url(request: &Request, chosen: &SelectedPartitions<'_>) -> String {
     let mut seen: BTreeMap<i32, Range<i64>> = read_cursor(request.text("cursor")).collect_tree();
     seen.extend(chosen.spans.iter().map(|(partition, (_, has))| (*partition, has.end..has.end)));
     let cursor = write_cursor(seen.into_iter());
@@ -256,19 +275,19 @@ pub(crate) async fn tail(request: &Request) -> Result<Reply> {
         .keys()
         .map(|partition| (*partition, seen.get(partition).map_or(i64::MAX, |it| it.end)..i64::MAX));
     let mut readers = readers(&chosen, wanted.collect(), true);
-    let found = records::browse(request, &mut readers, &Wanted::of(request)?).await;
-    Ok(Reply::Part(html! {
+    let found = records::browse(request, &mut readers, &RecordFilter::of(request)?).await;
+    Ok(Reply::Fragment(html! {
         div #faults { (faults(&chosen, &readers, decoder.as_ref())?) }
         div #tail data-url=(tail_url(request, &chosen)) data-skipped=(offsets_left(&readers)) {}
         (html::table("Records", &COLUMNS, &rows(request, &found)))
     }))
 }
 
-pub(crate) fn fate(fate: Fate) -> Markup {
+pub(crate) fn fate(fate: TransactionOutcome) -> Markup {
     match fate {
-        Fate::Committed => html! {},
-        Fate::Aborted => html::badge(Tone::Bad, "aborted"),
-        Fate::Undecided => html::badge(Tone::Warn, "undecided"),
+        TransactionOutcome::Committed => html! {},
+        TransactionOutcome::Aborted => html::badge(Tone::Bad, "aborted"),
+        TransactionOutcome::Undecided => html::badge(Tone::Warn, "undecided"),
     }
 }
 
@@ -279,7 +298,7 @@ fn rows(request: &Request, rows: &[Row]) -> Markup {
             tr {
                 td.n { a href=(url) { (row.offset) } }
                 td.n { (row.partition) }
-                td.tight { (html::exact_moment(row.timestamp)) }
+                td.tight { (html::format_timestamp_ms(row.timestamp)) }
                 @if let Some([key, value]) = &row.content {
                     td.short { (key) }
                     td.long { details data-url={ (url) "&inline=1" } {

@@ -1,13 +1,15 @@
 //! Counts the dead letters of a share group, and resends or discards them.
 
 use maud::{Markup, html};
-use ottla_client::dead_letters::{Access, Choice, Count, DeadLetters, Origin, Outcome, ResendError};
+use ottla_client::dead_letters::{
+    DeadLetterCounts, DeadLetterFilter, DeadLetters, Origin, ReadContext, ResendError, ResendOutcome,
+};
 
 use super::record;
 use crate::{
     change::Change,
     html,
-    records::{Part, show::Preview},
+    records::{KeyOrValue, show::Preview},
     registry,
     request::{PageError, Reply, Request, Result},
 };
@@ -31,7 +33,7 @@ impl From<ResendError> for PageError {
     }
 }
 
-fn amount(count: &Count) -> String {
+fn amount(count: &DeadLetterCounts) -> String {
     format!(
         "{}{}",
         if count.is_complete { "" } else { "At least " },
@@ -41,14 +43,14 @@ fn amount(count: &Count) -> String {
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let (group, linked) = linked(request).await?;
-    let picked: Vec<_> = (0..LISTED).filter_map(|row| request.given(&format!("pick{row}"))).collect();
-    let typed = request.given("only").unwrap_or(&linked).trim();
+    let picked: Vec<_> = (0..LISTED).filter_map(|row| request.param(&format!("pick{row}"))).collect();
+    let typed = request.param("only").unwrap_or(&linked).trim();
     let only = if picked.is_empty() { typed.to_owned() } else { picked.join(",") };
     let choice = choice(request, &group, &only)?;
-    let Survey { topic, ends, count, rows } = survey(request, choice.clone()).await?;
+    let DeadLetterSummary { topic, ends, count, rows } = summarize(request, choice.clone()).await?;
     // Any producer can name any group in a record's headers, so the record only counts if it is in that
     // group's dead letter topic.
-    if request.or("topic", &topic) != topic {
+    if request.param_or("topic", &topic) != topic {
         let text = format!("The dead letters of group {group} are in {topic}, so this record may be forged.");
         return Err(PageError::invalid(text + " If you trust it, write a copy."));
     }
@@ -82,21 +84,21 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
         }
         let outcome = letters.send(&*request.shared.parts.clock, &mut |_| {}).await;
         request.shared.parts.counts.resent.add(outcome.sent as u64);
-        tell(outcome, &which, request.is_checked("again"))
+        outcome_message(outcome, &which, request.is_checked("again"))
     };
-    change.offer_and_tell(request, make).await
+    change.show_or_apply_with_message(request, make).await
 }
 
 /// Parses the form. Its hidden field `ends` excludes dead letters that arrived after the user saw the form.
-fn choice(request: &Request, group: &str, only: &str) -> Result<Choice> {
+fn choice(request: &Request, group: &str, only: &str) -> Result<DeadLetterFilter> {
     let only = if only.is_empty() { Ok(Default::default()) } else { only.parse() };
-    Ok(Choice {
+    Ok(DeadLetterFilter {
         group: group.into(),
         topic: None,
         only: only.map_err(|why| PageError::invalid(html::sentence(why)))?,
-        again: request.is_checked("again"),
+        include_handled: request.is_checked("again"),
         trusts_offsets: request.is_checked("trust"),
-        ends: request.given("ends").map(|ends| ends.split('_').map(|end| end.parse().unwrap_or(0)).collect()),
+        ends: request.param("ends").map(|ends| ends.split('_').map(|end| end.parse().unwrap_or(0)).collect()),
     })
 }
 
@@ -131,10 +133,10 @@ async fn linked(request: &Request) -> Result<(String, String)> {
     Ok((group, format!("{}:{offset}", source.partition)))
 }
 
-struct Survey {
+struct DeadLetterSummary {
     topic: String,
     ends: String,
-    count: Count,
+    count: DeadLetterCounts,
     /// The first dead letters.
     rows: Vec<Row>,
 }
@@ -149,7 +151,7 @@ struct Row {
     has_schema: bool,
 }
 
-async fn survey(request: &Request, choice: Choice) -> Result<Survey> {
+async fn summarize(request: &Request, choice: DeadLetterFilter) -> Result<DeadLetterSummary> {
     let stops = stops_after(request, COUNT_MS);
     let mut letters = Box::pin(DeadLetters::open(access(request, &stops), choice)).await?;
     let mut rows = Vec::new();
@@ -162,7 +164,7 @@ async fn survey(request: &Request, choice: Choice) -> Result<Survey> {
                     offset: letter.offset,
                     target: format!("{}-{}", origin.topic, origin.partition),
                     content: content.ok_or(origin.offset),
-                    has_schema: Part::BOTH.iter().any(|part| part.envelope(letter).is_some()),
+                    has_schema: KeyOrValue::BOTH.iter().any(|part| part.envelope(letter).is_some()),
                 });
             }
         })
@@ -171,7 +173,7 @@ async fn survey(request: &Request, choice: Choice) -> Result<Survey> {
         decode(request, letters.topic(), &mut rows).await;
     }
     let ends = letters.ends().iter().map(i64::to_string).collect::<Vec<_>>().join("_");
-    Ok(Survey { topic: letters.topic().into(), ends, count, rows })
+    Ok(DeadLetterSummary { topic: letters.topic().into(), ends, count, rows })
 }
 
 /// Reads the rows that have schemas again to decode them, because counting cannot wait for the registry. Rows
@@ -194,9 +196,9 @@ fn stops_after(request: &Request, ms: i64) -> impl Fn() -> bool {
     move || request.is_abandoned() || clock.ticks() >= end
 }
 
-fn access<'a>(request: &'a Request, stops: &'a dyn Fn() -> bool) -> Access<'a> {
+fn access<'a>(request: &'a Request, stops: &'a dyn Fn() -> bool) -> ReadContext<'a> {
     let record_limit = request.shared.memory.record_limit;
-    Access { client: request.client(), fetcher: request.fetcher(), record_limit, stops }
+    ReadContext { client: request.client(), fetcher: request.fetcher(), record_limit, should_stop: stops }
 }
 
 fn table(topic: &str, rows: &[Row], picked: &[&str]) -> Markup {
@@ -220,7 +222,7 @@ fn table(topic: &str, rows: &[Row], picked: &[&str]) -> Markup {
     }
 }
 
-fn effects(topic: &str, count: &Count, discards: bool) -> Markup {
+fn effects(topic: &str, count: &DeadLetterCounts, discards: bool) -> Markup {
     let targets =
         count.by_topic.iter().map(|(topic, count)| format!("{} to {topic}", html::count(count, "record")));
     let text = html! {
@@ -231,15 +233,15 @@ fn effects(topic: &str, count: &Count, discards: bool) -> Markup {
                 "This writes " @if !count.is_complete { "at least " } (html::list(targets)) ", with keys and headers. "
                 "All groups there receive them again, after the newer records of their keys. "
             }
-            @if count.unfit > 0 { "Too large, or for topics that the group does not read: " (html::number(count.unfit)) "." }
+            @if count.not_resendable > 0 { "Too large, or for topics that the group does not read: " (html::number(count.not_resendable)) "." }
         }
     };
     html::harm(&text)
 }
 
 /// Returns the notice that summarizes a run. The group's page then shows how many dead letters are left.
-fn tell(outcome: Outcome, which: &str, again: bool) -> Result<String> {
-    let Outcome { sent, left, obstacles, rest, may_repeat, error } = outcome;
+fn outcome_message(outcome: ResendOutcome, which: &str, again: bool) -> Result<String> {
+    let ResendOutcome { sent, left, obstacles, rest, may_repeat, error } = outcome;
     let mut text = format!("Sent {} {which}.", html::count(sent, "dead letter"));
     text.extend(obstacles.iter().map(|(why, letters)| format!(" Cannot send {letters}: {why}.")));
     if may_repeat {

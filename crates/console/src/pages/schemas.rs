@@ -13,8 +13,8 @@ use ottla_schemas_core::{context_of, split_subject, topic_of};
 use super::topics;
 use crate::{
     html,
-    records::Part,
-    registry::{Registry, Use, id_text, parse_guid},
+    records::KeyOrValue,
+    registry::{Registry, SubjectVersion, id_text, parse_guid},
     request::{PageError, Reply, Request, Result},
 };
 
@@ -29,7 +29,7 @@ fn subject_url(subject: &str, version: Option<i32>) -> String {
 }
 
 /// Returns a link to the schema of a record in `topic`.
-pub(super) fn schema_link(id: SchemaId, part: Part, topic: &str) -> Markup {
+pub(super) fn schema_link(id: SchemaId, part: KeyOrValue, topic: &str) -> Markup {
     let id = id_text(id);
     let url = html::url("/schemas/find", &[("id", &id), ("subject", &part.subject(topic))]);
     html! { a href=(url) { "Schema " (id) } }
@@ -40,8 +40,8 @@ pub(crate) async fn find(request: &Request) -> Result<Reply> {
     let text = request.text("id").trim();
     let id = text.parse().ok().map(SchemaId::Id).or_else(|| parse_guid(text));
     let id = id.ok_or_else(|| PageError::invalid("The link has no id and no GUID. Check it."))?;
-    let Use { subject, version } =
-        Registry::required(request)?.first_use(id, request.text("subject")).await?;
+    let SubjectVersion { subject, version } =
+        Registry::required(request)?.find_version(id, request.text("subject")).await?;
     Ok(Reply::to(subject_url(&subject, Some(version))))
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
     let wanted = request.text("q").trim();
     let mut found = registry.subjects(None).await;
-    let has_too_many = found.as_ref().is_err_and(|fault| fault.status == StatusCode::PAYLOAD_TOO_LARGE);
+    let has_too_many = found.as_ref().is_err_and(|error| error.status == StatusCode::PAYLOAD_TOO_LARGE);
     if has_too_many {
         found = if wanted.is_empty() { Ok(Vec::new()) } else { registry.subjects(Some(wanted)).await };
     }
@@ -89,7 +89,7 @@ pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
         names = registry.subjects(Some(&prefix)).await?;
     }
     names.retain(|it| split_subject(it).1.starts_with(&prefix) && topic_in(it).is_none_or(|it| it == topic));
-    let new = html::url("/schemas/try", &[("subject", &Part::Value.subject(topic))]);
+    let new = html::url("/schemas/try", &[("subject", &KeyOrValue::Value.subject(topic))]);
     let body = html! {
         (topics::head(request, topic))
         (table(request, &names))
@@ -99,7 +99,7 @@ pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
 }
 
 fn table(request: &Request, names: &[String]) -> Markup {
-    let (shown, pages) = html::pages(request, names.len());
+    let (shown, pages) = html::paginate(request, names.len());
     let rows = html! {
         @for subject in &names[shown] {
             @let (context, name) = split_subject(subject);

@@ -1,7 +1,7 @@
 //! Creates, grows, purges and deletes topics.
 
 use maud::{Markup, html};
-use ottla_client::{Error, Spec, Topic, new_topic, topic_name};
+use ottla_client::{Error, OffsetSpec, Topic, new_topic, topic_name};
 use ottla_codec::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_report::part;
 use ottla_types::ErrorCode;
@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::{
     change::{Change, needs_preview},
     cluster,
-    contents::{Contents, readers, unknown_readers},
+    contents::{OffsetRanges, readers, unknown_readers},
     html::{self, count, field},
     request::{PageError, Reply, Request, Result},
     units,
@@ -27,7 +27,7 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
     let name = request.text("topic").trim();
     let settings = settings(request.text("settings"));
     let lines: Vec<_> = settings.iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
-    let mut words = vec!["--create", "--topic", request.or("topic", "NAME").trim()];
+    let mut words = vec!["--create", "--topic", request.param_or("topic", "NAME").trim()];
     for (option, field) in [("--partitions", "partitions"), ("--replication-factor", "replicas")] {
         if !request.text(field).is_empty() {
             words.extend([option, request.text(field)]);
@@ -47,17 +47,17 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
                 span.hint { "One on each line. You can change them later." }
             }
         },
-        preview: html! { @if let Err(fault) = &settings { p.hint { (fault.text) } } @for (key, value) in settings.iter().flatten() {
+        preview: html! { @if let Err(error) = &settings { p.hint { (error.text) } } @for (key, value) in settings.iter().flatten() {
             @if let Some(value) = units::with_unit(key, value) { p { code { (key) } ": " strong { (value) } } }
         } },
         command: request.command("kafka-topics", &words),
-        done: format!("Created the topic {name}."),
+        success_message: format!("Created the topic {name}."),
         back: "/topics".into(),
         next: Some(page_of(name)),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let settings = settings?;
             let configs: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
             let partitions = request.number("partitions")?.unwrap_or(-1);
@@ -81,10 +81,10 @@ fn settings(text: &str) -> Result<Vec<(&str, String)>> {
 pub(crate) async fn grow(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let topic = cluster::topic(request.client(), name).await?;
-    let contents = Contents::of(request.client(), [&topic]).await;
+    let contents = OffsetRanges::of(request.client(), [&topic]).await;
     let now = topic.partitions.len();
     let next = (now + 1).to_string();
-    let wanted = request.given("partitions").unwrap_or(&next);
+    let wanted = request.param("partitions").unwrap_or(&next);
     let change = Change {
         title: format!("Add partitions to {name}"),
         action: "Add partitions",
@@ -103,12 +103,12 @@ pub(crate) async fn grow(request: &Request) -> Result<Reply> {
         } },
         confirm: Some(name.into()),
         is_harmless: contents.is_unused(),
-        done: format!("The topic {name} has {wanted} partitions now."),
+        success_message: format!("The topic {name} has {wanted} partitions now."),
         back: page_of(name),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let topic = CreatePartitionsTopic::default().with_name(topic_name(name)).with_assignments(None);
             let topic = topic.with_count(request.required("partitions")?);
             Ok(request.client().create_partitions(vec![topic], TIMEOUT_MS).await?)
@@ -130,7 +130,7 @@ async fn loss(request: &Request, topic: &Topic) -> Result<Markup> {
     }
     let client = request.client();
     let (contents, reports) =
-        futures::join!(Contents::of(client, [topic]), cluster::reports(client, part::GROUPS, None));
+        futures::join!(OffsetRanges::of(client, [topic]), cluster::reports(client, part::GROUPS, None));
     let reports = reports?;
     let mut unread = readers(&reports, &topic.name);
     unread.retain(|_, lag| *lag > 0);
@@ -165,18 +165,18 @@ pub(crate) async fn purge(request: &Request) -> Result<Reply> {
             request.command("kafka-delete-records", &["--offset-json-file", "/dev/stdin"])
         ),
         confirm: Some(name.into()),
-        done: format!("Deleted all records of the topic {name}."),
+        success_message: format!("Deleted all records of the topic {name}."),
         back: page_of(name),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             if let Some((at, _)) = leaders.iter().find(|(_, leader)| **leader < 0) {
                 return Err(PageError::invalid(format!(
                     "{at} has no leader, so nothing was deleted. Start its brokers first."
                 )));
             }
-            match client.delete_records(leaders.keys().cloned().collect(), Spec::LATEST.0).await {
+            match client.delete_records(leaders.keys().cloned().collect(), OffsetSpec::LATEST.0).await {
                 Err(Error::Code { code: code @ ErrorCode::POLICY_VIOLATION, .. }) => {
                     Err(Error::from_code(code, Some("the topic needs delete in its cleanup.policy")).into())
                 }
@@ -199,13 +199,13 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
         preview: loss(request, &topic).await?,
         command: request.command("kafka-topics", &["--delete", "--topic", &pattern(name)]),
         confirm: Some(name.into()),
-        done: format!("Deleted the topic {name}."),
+        success_message: format!("Deleted the topic {name}."),
         back: page_of(name),
         next: Some("/topics".into()),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let failed = request.client().delete_topics(&[name.to_owned()]).await?.pop();
             failed.map_or(Ok(()), |(_, error)| Err(error.into()))
         })

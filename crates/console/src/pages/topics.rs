@@ -4,20 +4,20 @@ use std::collections::HashMap;
 
 use maud::{Markup, html};
 use ottla_client::{Config, ConfigScope, Resource};
-use ottla_report::{Condition, Report, TopicState, TopicUse, part};
+use ottla_report::{PartitionCondition, Report, TopicState, TopicUsage, part};
 use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
-    cluster::{self, Answers},
-    contents::{Contents, readers, unknown_readers},
+    cluster::{self, BrokerResponses},
+    contents::{OffsetRanges, readers, unknown_readers},
     html::{self, Tone, UNKNOWN, number},
     request::{Reply, Request, Result},
     units,
 };
 
 /// Sums up the sizes and rates that the brokers report for each topic.
-fn uses(reports: &Answers<Report>) -> HashMap<&str, TopicUse> {
-    let mut uses: HashMap<&str, TopicUse> = HashMap::new();
+fn uses(reports: &BrokerResponses<Report>) -> HashMap<&str, TopicUsage> {
+    let mut uses: HashMap<&str, TopicUsage> = HashMap::new();
     for topic in reports.all().flat_map(|report| &report.topics) {
         let sum = uses.entry(&topic.name).or_default();
         sum.bytes += topic.bytes;
@@ -30,17 +30,17 @@ fn uses(reports: &Answers<Report>) -> HashMap<&str, TopicUse> {
 }
 
 /// Returns the local bytes, the tiered bytes and both rates.
-fn figures(used: Option<&TopicUse>) -> [String; 4] {
+fn figures(used: Option<&TopicUsage>) -> [String; 4] {
     let Some(it) = used else { return [UNKNOWN; 4].map(str::to_owned) };
     [html::size(it.bytes), html::size(it.tiered_bytes), html::rate(it.bytes_in), html::rate(it.bytes_out)]
 }
 
 fn health(topic: &TopicState) -> (Tone, String) {
     let worst_first = [
-        (Condition::Offline, Tone::Bad, "offline"),
-        (Condition::BelowMinimum, Tone::Bad, "below minimum"),
-        (Condition::OutOfSync, Tone::Warn, "out of sync"),
-        (Condition::InOneRack, Tone::Warn, "in one rack"),
+        (PartitionCondition::Offline, Tone::Bad, "offline"),
+        (PartitionCondition::BelowMinimum, Tone::Bad, "below minimum"),
+        (PartitionCondition::OutOfSync, Tone::Warn, "out of sync"),
+        (PartitionCondition::InOneRack, Tone::Warn, "in one rack"),
     ];
     match worst_first.into_iter().find(|(condition, ..)| !topic.with(*condition).is_empty()) {
         Some((condition, tone, state)) => (tone, format!("{} {state}", topic.with(condition).len())),
@@ -61,13 +61,13 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let is_on = |name| request.is_checked(name);
     topics.retain(|topic| matches(&topic.name) && (!is_protected_topic(&topic.name) || is_on("internal")));
     topics.retain(|topic| !is_on("unhealthy") || health(topic).0 != Tone::Good);
-    let weight = |it: &TopicUse| {
+    let weight = |it: &TopicUsage| {
         if request.text("sort") == "size" { it.bytes + it.tiered_bytes } else { it.bytes_in as u64 }
     };
     if matches!(request.text("sort"), "size" | "traffic") {
         topics.sort_by_cached_key(|topic| std::cmp::Reverse(uses.get(topic.name.as_str()).map(weight)));
     }
-    let (shown, pages) = html::pages(request, topics.len());
+    let (shown, pages) = html::paginate(request, topics.len());
     let rows = html! {
         @for topic in &topics[shown] {
             @let (tone, state) = health(topic);
@@ -126,11 +126,11 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
     let name = request.text("topic");
     let topic = cluster::topic(client, name).await?;
-    let (shown, pages) = html::pages(request, topic.partitions.len());
+    let (shown, pages) = html::paginate(request, topic.partitions.len());
     let resource = [Resource::new(ConfigScope::Topic, name)];
     let (reports, contents, config, states) = futures::join!(
         cluster::reports(client, part::TOPICS, Some(name)),
-        Contents::of(client, [&topic]),
+        OffsetRanges::of(client, [&topic]),
         client.configs(&resource, false),
         cluster::any_report(client, part::STATES),
     );
@@ -142,14 +142,14 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let image = (!reports.denies(part::TOPICS)).then(|| request.shared.parts.image.get());
     let is_new = |index, id| {
         let known = image.as_ref().and_then(|image| image.partition(name, index));
-        known.is_some_and(|it| it.newcomers().any(|new| new == id))
+        known.is_some_and(|it| it.adding_replicas_catching_up().any(|new| new == id))
     };
     let state = states?.states.into_iter().find(|state| state.name == name).unwrap_or_default();
     let has = |condition, index: i32| state.with(condition).contains(&index);
     let only_moves = |index| {
-        has(Condition::Moving, index)
-            && !has(Condition::OutOfSync, index)
-            && !has(Condition::BelowMinimum, index)
+        has(PartitionCondition::Moving, index)
+            && !has(PartitionCondition::OutOfSync, index)
+            && !has(PartitionCondition::BelowMinimum, index)
     };
     let sizes: HashMap<i32, u64> = used.iter().flat_map(|used| used.partitions.iter().copied()).collect();
     let rows = html! {
@@ -205,7 +205,7 @@ pub(crate) async fn groups(request: &Request) -> Result<Reply> {
         .iter()
         .all(|one| reports.by_node.get(&one.leader).is_some_and(|it| !it.lacks_groups));
     let groups = Vec::from_iter(readers(&reports, name));
-    let (shown, pages) = html::pages(request, groups.len());
+    let (shown, pages) = html::paginate(request, groups.len());
     let rows = html! {
         @for (id, lag) in &groups[shown] {
             tr {

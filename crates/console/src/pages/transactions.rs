@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use maud::{Markup, html};
-use ottla_client::{Abort, Client, OpenTransaction, is_overdue, text, transaction_partitions};
+use ottla_client::{AbortTransactionSpec, Client, OpenTransaction, is_overdue, text, transaction_partitions};
 use ottla_codec::messages::{
     ListTransactionsRequest, list_transactions_response::TransactionState as Listing,
 };
@@ -11,7 +11,7 @@ use ottla_types::TopicPartition;
 
 use crate::{
     change::Change,
-    cluster::{self, Answers},
+    cluster::{self, BrokerResponses},
     html::{self, ROWS, Tone, duration},
     request::{PageError, Reply, Request, Result},
 };
@@ -22,7 +22,7 @@ const HANGING_MS: i64 = 15 * 60_000;
 
 const NO_ANSWER: &str = "A coordinator does not answer, so the transaction may not be hanging. Retry later.";
 
-async fn open(client: &Client) -> Result<Answers<Vec<Listing>>> {
+async fn open(client: &Client) -> Result<BrokerResponses<Vec<Listing>>> {
     let states = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
     let request = |_| ListTransactionsRequest::default().with_state_filters(states.map(text).into());
     cluster::ask_all(client, request, |answer| (answer.error_code == 0).then_some(answer.transaction_states))
@@ -58,11 +58,11 @@ async fn drop_known(client: &Client, old: &mut Vec<OpenTransaction>) -> Result<(
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let client = request.client();
     let listed = open(client).await?;
-    let reports = cluster::reports(client, part::UNDECIDED, None).await?;
+    let reports = cluster::reports(client, part::OPEN_TRANSACTIONS, None).await?;
     let mut ids: Vec<&str> =
         listed.all().flatten().map(|listing| listing.transactional_id.as_str()).collect();
     ids.sort_unstable();
-    let (shown, pages) = html::pages(request, ids.len());
+    let (shown, pages) = html::paginate(request, ids.len());
     let states = join_all(ids[shown].iter().map(|id| client.transaction(id))).await;
     let rows = html! {
         @for (_, state) in states.iter().flatten() {
@@ -123,17 +123,17 @@ pub(crate) async fn abort(request: &Request) -> Result<Reply> {
     let client = request.client();
     let back = "/transactions".to_owned();
     let change = Change { action: "Abort transaction", back, ..Change::default() };
-    if let Some(id) = request.given("id") {
+    if let Some(id) = request.param("id") {
         let change = Change {
             title: format!("Abort the transaction of {id}"),
             fields: html! { p { "Consumers with read_committed will skip its records. The producer is fenced, and must start again." } },
             command: request
                 .command("kafka-transactions", &["forceTerminateTransaction", "--transactionalId", id]),
             confirm: Some(id.into()),
-            done: format!("Aborted the transaction of {id}."),
+            success_message: format!("Aborted the transaction of {id}."),
             ..change
         };
-        return change.offer(request, async { Ok(client.fence(id).await?) }).await;
+        return change.show_or_apply(request, async { Ok(client.fence(id).await?) }).await;
     }
     let at = TopicPartition::new(request.text("topic"), request.required("partition")?);
     let start = request.required::<i64>("offset")?;
@@ -151,18 +151,18 @@ pub(crate) async fn abort(request: &Request) -> Result<Reply> {
         fields: html! { p { "Consumers with read_committed will skip its records from offset " (start) " on, and continue after them." } },
         command: request.command("kafka-transactions", &place),
         confirm: Some(at.to_string()),
-        done: format!("Aborted the transaction at offset {start} of {at}."),
+        success_message: format!("Aborted the transaction at offset {start} of {at}."),
         ..change
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let found =
                 hanging(request, &at).await?.into_iter().find(|(_, it)| it.current_txn_start_offset == start);
             let (_, it) = found.ok_or_else(|| {
                 PageError::missing("No transaction hangs at this offset. Look at the list again.")
             })?;
             Ok(client
-                .abort(&Abort {
+                .abort(&AbortTransactionSpec {
                     at: at.clone(),
                     producer_id: it.producer_id.0,
                     producer_epoch: it.producer_epoch as i16,

@@ -1,7 +1,7 @@
 //! Removes the registration of a broker that is down and has no replicas.
 
 use maud::html;
-use ottla_diagnosis::{Diagnosis, Step};
+use ottla_diagnosis::{Diagnosis, SuggestedAction};
 use ottla_gatherer::gather;
 use ottla_types::NodeId;
 
@@ -21,18 +21,22 @@ pub(crate) async fn offer(request: &Request) -> Result<Reply> {
             p.hint { "A node that is also a voter stays in the quorum." }
         },
         command: request.command("cluster", &["drain", &id.to_string(), "--unregister"]),
-        done: format!("Broker {id} is unregistered."),
+        success_message: format!("Broker {id} is unregistered."),
         back: "/brokers".into(),
         ..Change::default()
     };
     let make = async {
-        let (_, facts) = gather(client, ottla_gatherer::CLUSTER, None).await?;
-        if !Diagnosis::of_service(&facts).cluster.iter().any(|it| it.step == Some(Step::Unregister(id))) {
+        let (_, snapshot) = gather(client, ottla_gatherer::CLUSTER, None).await?;
+        if !Diagnosis::of_service(&snapshot)
+            .cluster
+            .iter()
+            .any(|it| it.step == Some(SuggestedAction::Unregister(id)))
+        {
             let text =
                 format!("Broker {id} is not known to be down and without replicas. Drain it, and stop it.");
             return Err(PageError::invalid(text));
         }
         Ok(client.unregister_broker(id).await?)
     };
-    change.offer(request, make).await
+    change.show_or_apply(request, make).await
 }

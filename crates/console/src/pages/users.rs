@@ -38,7 +38,7 @@ async fn describe(client: &Client) -> Result<Vec<(String, &'static str)>> {
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let users = describe(request.client()).await;
     let all = users.as_deref().unwrap_or_default();
-    let (shown, pages) = html::pages(request, all.len());
+    let (shown, pages) = html::paginate(request, all.len());
     let rows = html! {
         @for (user, mechanism) in &all[shown] {
             @let url = |path| html::url(path, &[("user", user), ("mechanism", mechanism)]);
@@ -56,7 +56,7 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
         "Users",
         html! {
             (head(request, &html::action(request, "Add a user", "/access/set-user")))
-            @if let Err(fault) = &users { (html::empty(&fault.text)) }
+            @if let Err(error) = &users { (html::empty(&error.text)) }
             @else if all.is_empty() { (html::empty("There are no users for SCRAM. Users of PLAIN, OAuth, Kerberos and certificates are kept elsewhere.")) }
             @else { (html::table("Users", &["User", "Mechanism", "_Actions"], &rows)) (pages) }
         },
@@ -81,16 +81,16 @@ pub(crate) async fn set(request: &Request) -> Result<Reply> {
         },
         command: request.command(
             "kafka-configs",
-            &["--alter", "--user", request.or("user", "NAME"), "--add-config", &setting],
+            &["--alter", "--user", request.param_or("user", "NAME"), "--add-config", &setting],
         ),
-        done: format!("Set the password of the user {user} for {name}."),
+        success_message: format!("Set the password of the user {user} for {name}."),
         back: "/access/users".into(),
         ..Change::default()
     };
     change
-        .offer(request, async {
+        .show_or_apply(request, async {
             let password = request
-                .given("password")
+                .param("password")
                 .filter(|it| !it.is_empty())
                 .ok_or_else(|| PageError::invalid("Enter a password."))?;
             let salt: String = (0..2).map(|_| format!("{:016x}", (request.shared.parts.random)())).collect();
@@ -119,13 +119,13 @@ pub(crate) async fn delete(request: &Request) -> Result<Reply> {
         fields: html! { p { "The user can no longer authenticate with " (name) ". Open connections, sessions and ACLs stay." } },
         command: request.command("kafka-configs", &["--alter", "--user", user, "--delete-config", name]),
         confirm: Some(user.into()),
-        done: format!("Deleted the password of the user {user} for {name}."),
+        success_message: format!("Deleted the password of the user {user} for {name}."),
         back: "/access/users".into(),
         ..Change::default()
     };
     let deletion = ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(hash.id());
     change
-        .offer(
+        .show_or_apply(
             request,
             alter(
                 request.client(),

@@ -27,16 +27,16 @@ const MAX_FAILURES: usize = 20;
 /// decode.
 const BYTES_PER_MICROSECOND: usize = 128;
 
-const CROWDED: &str = "The console's schema cache is full. Try again.";
+const CACHE_FULL: &str = "The console's schema cache is full. Try again.";
 
 /// The key or the value of a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum KeyOrValue {
     Key,
     Value,
 }
 
-impl Part {
+impl KeyOrValue {
     pub(crate) const BOTH: [Self; 2] = [Self::Key, Self::Value];
 
     pub(crate) fn name(self) -> &'static str {
@@ -74,7 +74,7 @@ pub(crate) struct Decoded {
 }
 
 /// The schema ids of a record's key and value that still have to be looked up.
-pub(super) type Unknown = [Option<SchemaId>; 2];
+pub(super) type UnknownSchemaIds = [Option<SchemaId>; 2];
 
 /// Decodes the records of one topic. It must run on the record thread.
 pub(crate) struct Decoder<'a> {
@@ -99,15 +99,19 @@ impl<'a> Decoder<'a> {
     }
 
     pub(super) fn of_topic(request: &'a Request, topic: &'a str) -> Option<Self> {
-        let scope = |part: Part| {
-            request.shared.tokens.hash_one((&request.user, request.remote.address.ip(), part.subject(topic)))
+        let scope = |part: KeyOrValue| {
+            request.shared.hash_key.hash_one((
+                &request.user,
+                request.remote.address.ip(),
+                part.subject(topic),
+            ))
         };
         Some(Self {
             request,
             topic,
             registry: Registry::of(request)?,
             began: Instant::now(),
-            scopes: Part::BOTH.map(scope),
+            scopes: KeyOrValue::BOTH.map(scope),
             failed: RefCell::default(),
             faults: RefCell::default(),
             turn: Mutex::new(()),
@@ -116,7 +120,7 @@ impl<'a> Decoder<'a> {
 
     /// Returns a cached schema, or the reason why this page cannot get it. Returns `None` if it has to be
     /// looked up.
-    fn schema(&self, part: Part, id: SchemaId) -> Option<Result<Arc<Schema>, String>> {
+    fn schema(&self, part: KeyOrValue, id: SchemaId) -> Option<Result<Arc<Schema>, String>> {
         let key = (self.scopes[part as usize], id);
         let cache = self.request.shared.schemas.lock();
         if let Some(schema) = cache.get(&key, self.began) {
@@ -125,7 +129,7 @@ impl<'a> Decoder<'a> {
         let failed = &self.failed.borrow()[part as usize];
         Some(Err(match failed.get(&id) {
             Some(reason) => reason.clone(),
-            None if cache.is_silent(self.began) => "The schema registry does not answer in time.".into(),
+            None if cache.has_timed_out(self.began) => "The schema registry does not answer in time.".into(),
             None if failed.len() >= MAX_FAILURES => {
                 format!("{MAX_FAILURES} schema lookups have failed, so this page stopped. Open the record.")
             }
@@ -133,17 +137,18 @@ impl<'a> Decoder<'a> {
         }))
     }
 
-    pub(super) fn unknown(&self, record: &RecordView<'_>) -> Option<Unknown> {
-        let unknown =
-            |part: Part| part.envelope(record).map(|it| it.id).filter(|id| self.schema(part, *id).is_none());
-        Some(Part::BOTH.map(unknown)).filter(|ids| ids.iter().any(Option::is_some))
+    pub(super) fn unknown(&self, record: &RecordView<'_>) -> Option<UnknownSchemaIds> {
+        let unknown = |part: KeyOrValue| {
+            part.envelope(record).map(|it| it.id).filter(|id| self.schema(part, *id).is_none())
+        };
+        Some(KeyOrValue::BOTH.map(unknown)).filter(|ids| ids.iter().any(Option::is_some))
     }
 
     /// Loads schemas from the registry. The value's comes first, because a binary key may only appear to have
     /// an id.
-    pub(super) async fn load(&self, ids: Unknown) {
+    pub(super) async fn load(&self, ids: UnknownSchemaIds) {
         let _turn = self.turn.lock().await;
-        for part in [Part::Value, Part::Key] {
+        for part in [KeyOrValue::Value, KeyOrValue::Key] {
             let Some(id) = ids[part as usize].filter(|id| self.schema(part, *id).is_none()) else { continue };
             let subject = part.subject(self.topic);
             let loading = async { self.registry.parse(&self.registry.by_id(id, &subject).await?).await };
@@ -151,20 +156,20 @@ impl<'a> Decoder<'a> {
             let mut cache = self.request.shared.schemas.lock();
             match loaded {
                 Ok(schema) => cache.insert((self.scopes[part as usize], id), schema),
-                Err(fault) => {
-                    if fault.status == StatusCode::GATEWAY_TIMEOUT {
-                        cache.note_silence();
+                Err(error) => {
+                    if error.status == StatusCode::GATEWAY_TIMEOUT {
+                        cache.record_timeout();
                     }
                     self.failed.borrow_mut()[part as usize]
-                        .insert(id, format!("{:.MAX_MESSAGE$}", fault.text));
+                        .insert(id, format!("{:.MAX_MESSAGE$}", error.text));
                 }
             }
         }
     }
 
     /// Decodes a key or value to JSON, or returns the reason why that failed.
-    pub(crate) fn decode(&self, part: Part, data: &Envelope<'_>) -> Result<Decoded, String> {
-        let schema = self.schema(part, data.id).unwrap_or_else(|| Err(CROWDED.into()));
+    pub(crate) fn decode(&self, part: KeyOrValue, data: &Envelope<'_>) -> Result<Decoded, String> {
+        let schema = self.schema(part, data.id).unwrap_or_else(|| Err(CACHE_FULL.into()));
         let decoded = schema.and_then(|schema| {
             let limit = self.request.shared.memory.schema_limit();
             if data.payload.len() > limit {
@@ -180,36 +185,37 @@ impl<'a> Decoder<'a> {
     }
 
     /// Returns the first decoding error for keys and the first for values, if there were any.
-    pub(crate) fn faults(&self) -> Vec<(Part, String)> {
-        let faults = Part::BOTH.into_iter().zip(self.faults.borrow().clone());
+    pub(crate) fn faults(&self) -> Vec<(KeyOrValue, String)> {
+        let faults = KeyOrValue::BOTH.into_iter().zip(self.faults.borrow().clone());
         faults.filter_map(|(part, reason)| Some((part, reason?))).collect()
     }
 }
 
 /// The key and the value of a record as JSON, if they could be decoded.
 #[derive(Default)]
-pub(crate) struct Texts {
+pub(crate) struct DecodedRecord {
     pub json: [Option<String>; 2],
     /// The time spent on decoding, converted to bytes with [`BYTES_PER_MICROSECOND`].
     pub bytes: usize,
 }
 
-impl Texts {
+impl DecodedRecord {
     pub(crate) fn of(decoder: Option<&Decoder<'_>>, record: Option<RecordView<'_>>) -> Self {
         let Some((decoder, record)) = decoder.zip(record) else { return Self::default() };
         let start = Instant::now();
-        let json = Part::BOTH.map(|part| Some(decoder.decode(part, &part.envelope(&record)?).ok()?.json));
+        let json =
+            KeyOrValue::BOTH.map(|part| Some(decoder.decode(part, &part.envelope(&record)?).ok()?.json));
         Self { json, bytes: start.elapsed().as_micros() as usize * BYTES_PER_MICROSECOND }
     }
 
     /// Returns the JSON of the key or value, or its raw bytes if it was not decoded.
-    pub(crate) fn or_bytes<'r>(&'r self, part: Part, record: &RecordView<'r>) -> Option<&'r [u8]> {
+    pub(crate) fn or_bytes<'r>(&'r self, part: KeyOrValue, record: &RecordView<'r>) -> Option<&'r [u8]> {
         self.json[part as usize].as_deref().map(str::as_bytes).or(part.of(record))
     }
 
     /// Returns the key and the value as lists show them.
     pub(super) fn previews(&self, record: &RecordView<'_>) -> [Preview; 2] {
-        Part::BOTH.map(|part| Preview::of(self.or_bytes(part, record)))
+        KeyOrValue::BOTH.map(|part| Preview::of(self.or_bytes(part, record)))
     }
 }
 

@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
-use ottla_client::{Error, FetchOptions, Found, Position, scan_records, scan_skipped};
+use ottla_client::{Error, FetchOptions, Position, ScanItem, scan_records, scan_skipped};
 use ottla_codec::messages::fetch_response::PartitionData;
 use ottla_records::RecordView;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use super::{Decoder, Texts, show::Preview};
+use super::{DecodedRecord, Decoder, show::Preview};
 use crate::{
     html,
     request::{PageError, Request, Result},
@@ -30,7 +30,7 @@ const MAX_LOADS: usize = 4;
 
 /// The outcome of a record's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum TransactionOutcome {
     /// The record is committed, or belongs to no transaction.
     Committed,
     Aborted,
@@ -40,7 +40,7 @@ pub(crate) enum Fate {
 
 /// A partition with its leader.
 #[derive(Clone, Copy)]
-pub(crate) struct Source<'a> {
+pub(crate) struct PartitionSource<'a> {
     pub request: &'a Request,
     pub topic: &'a str,
     pub partition: i32,
@@ -51,42 +51,42 @@ pub(crate) struct Source<'a> {
 }
 
 /// A record as a read passes it to its caller.
-pub(crate) struct Item<'a> {
+pub(crate) struct ScannedRecord<'a> {
     pub offset: i64,
     pub timestamp: i64,
     /// The cost of reading this record, in bytes.
     pub bytes: usize,
-    pub fate: Fate,
+    pub fate: TransactionOutcome,
     /// `None` if the record or its batch is too large, in which case `fate` is meaningless.
     pub record: Option<RecordView<'a>>,
 }
 
-impl Item<'_> {
+impl ScannedRecord<'_> {
     fn too_large(offset: i64, timestamp: i64, bytes: usize) -> Self {
-        Self { offset, timestamp, bytes, fate: Fate::Committed, record: None }
+        Self { offset, timestamp, bytes, fate: TransactionOutcome::Committed, record: None }
     }
 }
 
-type Each<'a> = dyn FnMut(&Item<'_>) -> bool + 'a;
+type RecordVisitor<'a> = dyn FnMut(&ScannedRecord<'_>) -> bool + 'a;
 
 /// All methods except `previews` must run on the record thread.
-impl Source<'_> {
+impl PartitionSource<'_> {
     /// Passes records to `each` until it returns false. Returns the first offset that was not passed.
     ///
     /// The read also ends before the second record that needs a schema lookup, so that the caller can check
     /// its deadline.
-    pub(crate) async fn each(&self, offsets: Range<i64>, each: &mut Each<'_>) -> Result<i64> {
+    pub(crate) async fn each(&self, offsets: Range<i64>, each: &mut RecordVisitor<'_>) -> Result<i64> {
         // A new leader's high watermark can be below the end offset that the previous leader reported
         // (KIP-207).
         self.scan(offsets, each).await?.ok_or_else(|| PageError::busy("The leader has changed. Try again."))
     }
 
     /// Same as [`each`](Self::each), but returns `None` if the partition ends first.
-    async fn scan(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<Option<i64>> {
+    async fn scan(&self, mut offsets: Range<i64>, each: &mut RecordVisitor<'_>) -> Result<Option<i64>> {
         let mut loads = 0;
         loop {
             let mut unknown = None;
-            let mut each = |item: &Item<'_>| {
+            let mut each = |item: &ScannedRecord<'_>| {
                 let may_wait = loads < MAX_LOADS || item.offset > offsets.start;
                 let both = if may_wait { self.decoder.zip(item.record) } else { None };
                 unknown = both
@@ -104,7 +104,7 @@ impl Source<'_> {
         }
     }
 
-    async fn scan_bytes(&self, mut offsets: Range<i64>, each: &mut Each<'_>) -> Result<Option<i64>> {
+    async fn scan_bytes(&self, mut offsets: Range<i64>, each: &mut RecordVisitor<'_>) -> Result<Option<i64>> {
         debug_assert_eq!(std::thread::current().name(), Some("console-records"));
         while !offsets.is_empty() {
             let bytes = (offsets.end - offsets.start).saturating_mul(1024).clamp(MIN_BYTES, MAX_BYTES);
@@ -114,10 +114,10 @@ impl Source<'_> {
                 Ok(data) => self.pass(&data, &mut offsets, each)?,
                 Err(Error::TooLong { bytes, head }) => {
                     let goes_on = scan_skipped(bytes, &head, &mut offsets, &mut |found| match found {
-                        Found::TooLarge { offset, timestamp, bytes } => {
-                            each(&Item::too_large(offset, timestamp, bytes))
+                        ScanItem::TooLarge { offset, timestamp, bytes } => {
+                            each(&ScannedRecord::too_large(offset, timestamp, bytes))
                         }
-                        Found::Record(_) | Found::Earlier { .. } => true,
+                        ScanItem::Record(_) | ScanItem::Earlier { .. } => true,
                     });
                     offsets.start += i64::from(!goes_on);
                     goes_on
@@ -142,8 +142,11 @@ impl Source<'_> {
         let topic = self.topic.to_owned();
         let read = async move |request: &Request| {
             let decoder = Decoder::of_topic(request, &topic);
-            let source = Source { request, topic: &topic, partition, leader, decoder: decoder.as_ref() };
-            source.at(offset, |record| Texts::of(source.decoder, Some(*record)).previews(record)).await
+            let source =
+                PartitionSource { request, topic: &topic, partition, leader, decoder: decoder.as_ref() };
+            source
+                .at(offset, |record| DecodedRecord::of(source.decoder, Some(*record)).previews(record))
+                .await
         };
         request.with_records(read).await
     }
@@ -152,13 +155,13 @@ impl Source<'_> {
     pub(crate) async fn next<T>(
         &self,
         from: i64,
-        read: impl Fn(&RecordView<'_>, Fate) -> T,
+        read: impl Fn(&RecordView<'_>, TransactionOutcome) -> T,
     ) -> Result<Option<T>> {
         let near = from.saturating_add(4);
         // Try a small range first, then the rest, because transaction markers and compaction leave gaps.
         for offsets in [from..near, near..i64::MAX] {
             let mut found = None;
-            let mut each = |item: &Item<'_>| {
+            let mut each = |item: &ScannedRecord<'_>| {
                 found = Some(item.record.map(|record| read(&record, item.fate)).ok_or(item.offset));
                 false
             };
@@ -192,26 +195,33 @@ impl Source<'_> {
 
     /// Passes the records of a response to `each`, and advances the start of `offsets`. Returns false if
     /// `each` ends the read.
-    fn pass(&self, data: &PartitionData, offsets: &mut Range<i64>, each: &mut Each<'_>) -> Result<bool> {
+    fn pass(
+        &self,
+        data: &PartitionData,
+        offsets: &mut Range<i64>,
+        each: &mut RecordVisitor<'_>,
+    ) -> Result<bool> {
         let mut earlier = 0;
-        let mut pass = |found: Found<'_>| match found {
+        let mut pass = |found: ScanItem<'_>| match found {
             _ if self.request.is_abandoned() => false,
-            Found::Earlier { bytes } => {
+            ScanItem::Earlier { bytes } => {
                 earlier += bytes + RECORD_COST;
                 earlier <= MAX_EARLIER_BYTES
             }
-            Found::TooLarge { offset, timestamp, bytes } => each(&Item::too_large(offset, timestamp, bytes)),
-            Found::Record(one) => {
+            ScanItem::TooLarge { offset, timestamp, bytes } => {
+                each(&ScannedRecord::too_large(offset, timestamp, bytes))
+            }
+            ScanItem::Record(one) => {
                 let fate = match one.is_aborted {
-                    true => Fate::Aborted,
+                    true => TransactionOutcome::Aborted,
                     false if one.batch.header.is_transactional() && data.last_stable_offset < 0 => {
-                        Fate::Undecided
+                        TransactionOutcome::Undecided
                     }
-                    false => Fate::Committed,
+                    false => TransactionOutcome::Committed,
                 };
                 let RecordView { offset, timestamp, .. } = one.record;
                 let bytes = one.record.size() + RECORD_COST * (1 + one.record.headers.len());
-                each(&Item { offset, timestamp, bytes, fate, record: Some(one.record) })
+                each(&ScannedRecord { offset, timestamp, bytes, fate, record: Some(one.record) })
             }
         };
         let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
@@ -258,7 +268,8 @@ impl Source<'_> {
         wait_ms: i32,
     ) -> Result<PartitionData, Error> {
         let from = vec![Position::new(TopicPartition::new(self.topic, self.partition), offset)];
-        let options = FetchOptions { wait_ms, max_bytes: bytes, partition_bytes: bytes, is_committed };
+        let options =
+            FetchOptions { wait_ms, max_bytes: bytes, partition_bytes: bytes, read_committed: is_committed };
         let found = self.request.fetcher().fetch(self.leader, from, options).await?.pop();
         let (_, mut data) =
             found.ok_or_else(|| Error::from_code(ErrorCode::THROTTLING_QUOTA_EXCEEDED, None))?;

@@ -11,15 +11,15 @@ pub(super) const MARKS: &[u8] = b"{}[],:";
 const DEEPEST_LINE: &str = "\n                                ";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    Mark,
+pub(super) enum TokenKind {
+    Punctuation,
     Space,
     /// The name of a field, with its quotation marks.
     Name,
     /// A string, with its quotation marks.
     Text,
     /// A number, `true`, `false` or `null`.
-    Word,
+    Literal,
 }
 
 pub(super) fn is_valid(text: &str) -> bool {
@@ -27,27 +27,27 @@ pub(super) fn is_valid(text: &str) -> bool {
 }
 
 /// True if the bytes begin like an object or an array.
-pub(super) fn is_likely(bytes: &[u8]) -> bool {
+pub(super) fn looks_like_json(bytes: &[u8]) -> bool {
     matches!(bytes.trim_ascii_start().first(), Some(b'{' | b'['))
 }
 
 /// Splits text into tokens. It accepts any input, including truncated or malformed JSON.
-pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = (Kind, &str)> {
+pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = (TokenKind, &str)> {
     std::iter::from_fn(move || {
         let bytes = rest.as_bytes();
         let (kind, length) = match bytes.first()? {
             b'"' => {
                 let length = string_length(bytes);
                 let is_name = bytes[length..].trim_ascii_start().starts_with(b":");
-                (if is_name { Kind::Name } else { Kind::Text }, length)
+                (if is_name { TokenKind::Name } else { TokenKind::Text }, length)
             }
-            mark if MARKS.contains(mark) => (Kind::Mark, 1),
+            mark if MARKS.contains(mark) => (TokenKind::Punctuation, 1),
             space if space.is_ascii_whitespace() => {
-                (Kind::Space, bytes.len() - bytes.trim_ascii_start().len())
+                (TokenKind::Space, bytes.len() - bytes.trim_ascii_start().len())
             }
             _ => {
                 let end = bytes.iter().position(|byte| MARKS.contains(byte) || byte.is_ascii_whitespace());
-                (Kind::Word, end.unwrap_or(bytes.len()))
+                (TokenKind::Literal, end.unwrap_or(bytes.len()))
             }
         };
         let (token, later) = rest.split_at(length);
@@ -58,10 +58,10 @@ pub(super) fn tokens(mut rest: &str) -> impl Iterator<Item = (Kind, &str)> {
 
 /// Splits JSON into tokens, and adds whitespace that puts each member on an indented line. Fields keep their
 /// order, and numbers their digits.
-pub(super) fn indented_tokens(text: &str) -> impl Iterator<Item = (Kind, &str)> {
+pub(super) fn indented_tokens(text: &str) -> impl Iterator<Item = (TokenKind, &str)> {
     let mut depth = 0usize;
     let mut last = "";
-    tokens(text).filter(|(kind, _)| *kind != Kind::Space).flat_map(move |(kind, token)| {
+    tokens(text).filter(|(kind, _)| *kind != TokenKind::Space).flat_map(move |(kind, token)| {
         let has_opened = matches!(last, "{" | "[");
         let closes = matches!(token, "}" | "]");
         depth = (depth + usize::from(has_opened)).saturating_sub(usize::from(closes));
@@ -73,7 +73,7 @@ pub(super) fn indented_tokens(text: &str) -> impl Iterator<Item = (Kind, &str)> 
             _ => "",
         };
         last = token;
-        [(Kind::Space, space), (kind, token)]
+        [(TokenKind::Space, space), (kind, token)]
     })
 }
 
@@ -99,18 +99,18 @@ pub(super) fn unquoted(token: &str) -> Option<Cow<'_, str>> {
 
 /// True if a field at a path such as `order.items.price` passes the test. If the path crosses an array, any
 /// element may match.
-pub(super) fn any_field(text: &str, path: &str, test: impl Fn(Kind, &str) -> bool) -> bool {
+pub(super) fn any_field(text: &str, path: &str, test: impl Fn(TokenKind, &str) -> bool) -> bool {
     let mut depth = 0usize;
     // For each enclosing field name that has matched, the remainder of the path.
     let mut rests = vec![path];
     for (kind, token) in tokens(text) {
         match (kind, token) {
-            (Kind::Mark, "{") => depth += 1,
-            (Kind::Mark, "}") => {
+            (TokenKind::Punctuation, "{") => depth += 1,
+            (TokenKind::Punctuation, "}") => {
                 rests.truncate(depth);
                 depth = depth.saturating_sub(1);
             }
-            (Kind::Name, _) if depth > 0 && rests.len() >= depth => {
+            (TokenKind::Name, _) if depth > 0 && rests.len() >= depth => {
                 rests.truncate(depth);
                 let name = unquoted(token).filter(|name| !name.is_empty());
                 let rest = name.and_then(|name| rests[depth - 1].strip_prefix(&*name));
@@ -118,7 +118,9 @@ pub(super) fn any_field(text: &str, path: &str, test: impl Fn(Kind, &str) -> boo
                     rest.and_then(|rest| if rest.is_empty() { Some(rest) } else { rest.strip_prefix('.') }),
                 );
             }
-            (Kind::Text | Kind::Word, _) if rests.get(depth) == Some(&"") && test(kind, token) => {
+            (TokenKind::Text | TokenKind::Literal, _)
+                if rests.get(depth) == Some(&"") && test(kind, token) =>
+            {
                 return true;
             }
             _ => {}

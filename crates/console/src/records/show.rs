@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use maud::{Markup, PreEscaped, Render, html};
 
-use super::json::{self, Kind};
+use super::json::{self, TokenKind};
 
 /// Bytes of a key or value that a list shows.
 const PREVIEW_BYTES: usize = 160;
@@ -28,11 +28,11 @@ impl Preview {
 
 impl Render for Preview {
     fn render(&self) -> Markup {
-        let Some((bytes, is_cut)) = &self.0 else { return html! { span.hint { "null" } } };
+        let Some((bytes, is_truncated)) = &self.0 else { return html! { span.hint { "null" } } };
         let mut out = Printer::new(usize::MAX);
-        match as_text(bytes, *is_cut) {
+        match as_text(bytes, *is_truncated) {
             Some("") => return html! { span.hint { "empty" } },
-            Some(text) if json::is_likely(bytes) => {
+            Some(text) if json::looks_like_json(bytes) => {
                 json::tokens(text).for_each(|(kind, token)| out.token(kind, token))
             }
             Some(text) => out.text(text),
@@ -41,15 +41,15 @@ impl Render for Preview {
                 return html! { code.hint { "0x" (digits.collect::<String>()) @if bytes.len() > PREVIEW_BINARY { "…" } } };
             }
         }
-        html! { code.data { (PreEscaped(out.html)) @if *is_cut { "…" } } }
+        html! { code.data { (PreEscaped(out.html)) @if *is_truncated { "…" } } }
     }
 }
 
-/// Returns the bytes as text, unless they are binary. If they were truncated (`is_cut`), a partial character
+/// Returns the bytes as text, unless they are binary. If they were truncated (`is_truncated`), a partial character
 /// at the end is ignored.
-pub(crate) fn as_text(bytes: &[u8], is_cut: bool) -> Option<&str> {
+pub(crate) fn as_text(bytes: &[u8], is_truncated: bool) -> Option<&str> {
     let text = match str::from_utf8(bytes) {
-        Err(error) if is_cut && error.error_len().is_none() => {
+        Err(error) if is_truncated && error.error_len().is_none() => {
             str::from_utf8(&bytes[..error.valid_up_to()]).ok()?
         }
         whole => whole.ok()?,
@@ -73,13 +73,13 @@ pub(crate) fn indented(text: &str, room: usize) -> String {
 }
 
 /// A key, value or header, rendered for a record's page.
-pub(crate) struct Shown {
+pub(crate) struct RenderedBytes {
     pub format: &'static str,
     pub content: Markup,
-    pub is_cut: bool,
+    pub is_truncated: bool,
 }
 
-impl Shown {
+impl RenderedBytes {
     /// Renders at most about `room` bytes of HTML. The format is detected automatically, unless `wanted` is
     /// `text` or `hex`.
     pub(crate) fn of(all: &[u8], wanted: &str, room: usize) -> Self {
@@ -97,7 +97,7 @@ impl Shown {
             "JSON" => out.json(&String::from_utf8_lossy(bytes)),
             _ => out.text(&String::from_utf8_lossy(bytes)),
         }
-        Self { format, content: PreEscaped(out.html), is_cut: is_long || out.is_cut }
+        Self { format, content: PreEscaped(out.html), is_truncated: is_long || out.is_truncated }
     }
 }
 
@@ -105,18 +105,18 @@ impl Shown {
 struct Printer {
     html: String,
     room: usize,
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 impl Printer {
     fn new(room: usize) -> Self {
-        Self { html: String::new(), room, is_cut: false }
+        Self { html: String::new(), room, is_truncated: false }
     }
 
     fn text(&mut self, text: &str) {
         for c in text.chars() {
             if self.html.len() >= self.room {
-                return self.is_cut = true;
+                return self.is_truncated = true;
             }
             c.render_to(&mut self.html);
         }
@@ -124,12 +124,12 @@ impl Printer {
 
     /// Writes a token with syntax highlighting. Short tags without attributes leave more of the size limit
     /// for the record.
-    fn token(&mut self, kind: Kind, token: &str) {
+    fn token(&mut self, kind: TokenKind, token: &str) {
         let tag = match kind {
-            Kind::Mark | Kind::Space => return self.text(token),
-            Kind::Name => 'b',
-            Kind::Text => 'i',
-            Kind::Word => 'u',
+            TokenKind::Punctuation | TokenKind::Space => return self.text(token),
+            TokenKind::Name => 'b',
+            TokenKind::Text => 'i',
+            TokenKind::Literal => 'u',
         };
         let _ = write!(self.html, "<{tag}>");
         self.text(token);
@@ -139,7 +139,7 @@ impl Printer {
     fn json(&mut self, text: &str) {
         for (kind, token) in json::indented_tokens(text) {
             self.token(kind, token);
-            if self.is_cut {
+            if self.is_truncated {
                 break;
             }
         }
@@ -152,7 +152,7 @@ impl Printer {
             let letters =
                 bytes.iter().map(|byte| if (b' '..=b'~').contains(byte) { char::from(*byte) } else { '.' });
             self.text(&format!("{:06x}  {digits:48} {}\n", line * 16, letters.collect::<String>()));
-            if self.is_cut {
+            if self.is_truncated {
                 break;
             }
         }
@@ -168,8 +168,11 @@ mod tests {
         let text = r#"{"z" :1.10e400,"a\"[":[ ],"b":[1,{"c":"<\\"}]}"#;
         let shown = "{\n  <b>'z'</b>: <u>1.10e400</u>,\n  <b>'a\\'['</b>: [],\n  <b>'b'</b>: [\n    <u>1</u>,\n    \
                      {\n      <b>'c'</b>: <i>'&lt;\\\\'</i>\n    }\n  ]\n}";
-        assert_eq!(Shown::of(text.as_bytes(), "", 1000).content.0, shown.replace('\'', "&quot;"));
-        assert_eq!(["]", "{} x", ""].map(|text| Shown::of(text.as_bytes(), "", 1000).format), ["text"; 3]);
+        assert_eq!(RenderedBytes::of(text.as_bytes(), "", 1000).content.0, shown.replace('\'', "&quot;"));
+        assert_eq!(
+            ["]", "{} x", ""].map(|text| RenderedBytes::of(text.as_bytes(), "", 1000).format),
+            ["text"; 3]
+        );
     }
 
     #[test]
@@ -181,13 +184,13 @@ mod tests {
     #[test]
     fn keeps_its_room_when_markup_inflates() {
         for value in ["\"".repeat(900), "\0".repeat(900), "[".repeat(99_000) + &"]".repeat(99_000)] {
-            let shown = Shown::of(value.as_bytes(), "", 1000);
-            assert!(shown.is_cut && shown.content.0.len() < 1050);
+            let shown = RenderedBytes::of(value.as_bytes(), "", 1000);
+            assert!(shown.is_truncated && shown.content.0.len() < 1050);
         }
     }
 
     #[test]
-    fn finds_text_when_only_a_cut_breaks_a_character() {
+    fn finds_text_when_only_truncation_breaks_a_character() {
         assert_eq!(
             [as_text(b"a\xc3", true), as_text(b"a\xc3", false), as_text(b"\0a", false)],
             [Some("a"), None, None]

@@ -6,9 +6,9 @@ use ottla_schemas_core::{context_of, qualify};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Registry, Subject, id_text, malformed, parse,
-    rights::{MAX_NAME, segment},
-    too_large,
+    Registry, Subject,
+    authorization::{MAX_NAME, segment},
+    id_text, malformed, parse, too_large,
 };
 use crate::{
     change::audit_failure,
@@ -35,7 +35,7 @@ pub(crate) struct Reference {
 
 /// A schema in the form that a registration request contains.
 #[derive(Clone, Default, Deserialize, Serialize)]
-pub(crate) struct Draft {
+pub(crate) struct SchemaDefinition {
     #[serde(rename = "schemaType")]
     pub format: Option<String>,
     #[serde(rename = "schema")]
@@ -44,7 +44,7 @@ pub(crate) struct Draft {
     pub references: Option<Vec<Reference>>,
 }
 
-impl Draft {
+impl SchemaDefinition {
     pub(crate) fn format(&self) -> &str {
         self.format.as_deref().unwrap_or("AVRO")
     }
@@ -67,7 +67,7 @@ impl Draft {
 /// The identifiers of a stored schema. An older registry returns none of them for a lookup by id.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Place {
+pub(crate) struct SchemaIdentifiers {
     pub subject: String,
     pub version: i32,
     pub id: i32,
@@ -77,20 +77,20 @@ pub(crate) struct Place {
 
 /// A stored schema.
 pub(crate) struct Version {
-    pub at: Place,
-    pub schema: Draft,
+    pub at: SchemaIdentifiers,
+    pub schema: SchemaDefinition,
 }
 
 /// A subject and version that use a given schema id.
 #[derive(Deserialize)]
-pub(crate) struct Use {
+pub(crate) struct SubjectVersion {
     pub subject: String,
     pub version: i32,
 }
 
 /// The result of a compatibility check. Ottla's registry begins each warning with `Warning: `.
 #[derive(Deserialize)]
-pub(crate) struct Verdict {
+pub(crate) struct CompatibilityResult {
     pub is_compatible: bool,
     pub messages: Option<Vec<String>>,
 }
@@ -108,7 +108,7 @@ impl Registry<'_> {
 
     /// Rejects a body that may contain too many strings, because even an empty string takes eight times as
     /// much memory as it does in JSON.
-    fn few_texts(&self, body: Vec<u8>) -> Result<Vec<u8>> {
+    fn check_item_count(&self, body: Vec<u8>) -> Result<Vec<u8>> {
         match memchr::memchr_iter(b',', &body).nth(self.max_items() - 1) {
             Some(_) => Err(too_large(self.max_bytes())),
             None => Ok(body),
@@ -121,7 +121,7 @@ impl Registry<'_> {
         let limit = (self.max_items() + 1).to_string();
         let mut query = vec![("limit", limit.as_str())];
         query.extend(prefix.map(|prefix| ("subjectPrefix", prefix)));
-        let body = self.few_texts(self.ask(&url("/subjects", &query), None).await?)?;
+        let body = self.check_item_count(self.ask(&url("/subjects", &query), None).await?)?;
         let mut names: Vec<String> = parse(&body)?;
         names.retain(|name| name.len() <= MAX_NAME && self.may_read(name));
         let order = |name: &str| context_of(name) != ".";
@@ -168,7 +168,8 @@ impl Registry<'_> {
 
     /// Returns the schema of a record. `subject` selects the context of an id, as in the deserializers.
     pub(crate) async fn by_id(&self, id: SchemaId, subject: &str) -> Result<Version> {
-        let known = if self.is_guard() { Some(self.first_use(id, subject).await?.subject) } else { None };
+        let known =
+            if self.enforces_acls() { Some(self.find_version(id, subject).await?.subject) } else { None };
         let path = match id {
             SchemaId::Id(id) => {
                 url(&format!("/schemas/ids/{id}"), &[("subject", known.as_deref().unwrap_or(subject))])
@@ -180,13 +181,13 @@ impl Registry<'_> {
         if let Some(known) = known {
             found.at.subject = known;
         } else if found.at.subject.is_empty() && !found.schema.references().is_empty() {
-            found.at.subject = self.first_use(id, subject).await?.subject;
+            found.at.subject = self.find_version(id, subject).await?.subject;
         }
         Ok(found)
     }
 
     /// Returns a version with this schema that the user may read, preferring one of `subject`.
-    pub(crate) async fn first_use(&self, id: SchemaId, subject: &str) -> Result<Use> {
+    pub(crate) async fn find_version(&self, id: SchemaId, subject: &str) -> Result<SubjectVersion> {
         #[derive(Deserialize)]
         struct InContext {
             context: String,
@@ -194,7 +195,7 @@ impl Registry<'_> {
         }
         // A hidden schema must look like an unknown one.
         let unknown = || PageError::missing(format!("Schema {} not found.", id_text(id)));
-        let hide = |fault: PageError| if fault.status == StatusCode::NOT_FOUND { unknown() } else { fault };
+        let hide = |error: PageError| if error.status == StatusCode::NOT_FOUND { unknown() } else { error };
         let places = match id {
             SchemaId::Id(id) => vec![(id, subject.to_owned())],
             SchemaId::Guid(_) => {
@@ -206,7 +207,7 @@ impl Registry<'_> {
         for (id, scope) in places {
             let path =
                 url(&format!("/schemas/ids/{id}/versions"), &[("subject", &scope), ("deleted", "true")]);
-            let mut uses: Vec<Use> = self.get(&path).await.map_err(hide)?;
+            let mut uses: Vec<SubjectVersion> = self.get(&path).await.map_err(hide)?;
             uses.retain(|it| it.subject.len() <= MAX_NAME && self.may_read(&it.subject));
             if let Some(found) = uses.into_iter().max_by_key(|it| (it.subject == subject, it.version)) {
                 return Ok(found);
@@ -228,29 +229,33 @@ impl Registry<'_> {
 
     /// Checks that the user may read a draft's references. References that the latest version already has
     /// need no permission.
-    async fn check_references(&self, subject: &Subject, draft: &Draft) -> Result<()> {
-        if !self.is_guard() || draft.references().is_empty() {
+    async fn check_references(&self, subject: &Subject, draft: &SchemaDefinition) -> Result<()> {
+        if !self.enforces_acls() || draft.references().is_empty() {
             return Ok(());
         }
         let latest = self.version(subject, None).await;
         let known = latest.map_or_else(|_| Vec::new(), |it| it.schema.references_of(&it.at.subject));
         for new in draft.references_of(subject.target.as_ref().unwrap_or(&subject.name)) {
             if !known.iter().any(|old| old.subject == new.subject && old.version == new.version) {
-                self.enter(&new.subject).await?;
+                self.authorize_subject(&new.subject).await?;
             }
         }
         Ok(())
     }
 
     /// Checks whether a schema is compatible with the subject, without changing anything.
-    pub(crate) async fn check(&self, subject: &Subject, draft: &Draft) -> Result<Verdict> {
+    pub(crate) async fn check(
+        &self,
+        subject: &Subject,
+        draft: &SchemaDefinition,
+    ) -> Result<CompatibilityResult> {
         self.check_references(subject, draft).await?;
         let path = format!("/compatibility{}?verbose=true", subject.versions_path());
-        parse(&self.few_texts(self.ask(&path, Some(draft.body())).await?)?)
+        parse(&self.check_item_count(self.ask(&path, Some(draft.body())).await?)?)
     }
 
     /// Registers a schema, and returns its id.
-    pub(crate) async fn register(&self, subject: &Subject, draft: &Draft) -> Result<i32> {
+    pub(crate) async fn register(&self, subject: &Subject, draft: &SchemaDefinition) -> Result<i32> {
         #[derive(Deserialize)]
         struct Registered {
             id: i32,
@@ -258,12 +263,12 @@ impl Registry<'_> {
         self.require_writing(subject)?;
         self.check_references(subject, draft).await?;
         let answer = self.ask(&subject.versions_path(), Some(draft.body())).await;
-        answer.and_then(|body| parse(&body)).map(|Registered { id }| id).map_err(|mut fault| {
-            if fault.status.is_server_error() || fault.status == StatusCode::PAYLOAD_TOO_LARGE {
-                fault.text += " The schema may or may not be registered.";
-                audit_failure(self.request, &format!("Register a schema in {}", subject.name), &fault);
+        answer.and_then(|body| parse(&body)).map(|Registered { id }| id).map_err(|mut error| {
+            if error.status.is_server_error() || error.status == StatusCode::PAYLOAD_TOO_LARGE {
+                error.text += " The schema may or may not be registered.";
+                audit_failure(self.request, &format!("Register a schema in {}", subject.name), &error);
             }
-            fault
+            error
         })
     }
 }

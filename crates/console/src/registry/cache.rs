@@ -54,12 +54,12 @@ impl Cache {
         self.schemas.insert(key, (Instant::now(), Arc::new(schema)));
     }
 
-    pub(crate) fn note_silence(&mut self) {
+    pub(crate) fn record_timeout(&mut self) {
         self.silence = Some(Instant::now());
     }
 
     /// True if a request to the registry timed out shortly before `at`, or at any time since.
-    pub(crate) fn is_silent(&self, at: Instant) -> bool {
+    pub(crate) fn has_timed_out(&self, at: Instant) -> bool {
         self.silence.is_some_and(|since| at < since + PAUSE)
     }
 }

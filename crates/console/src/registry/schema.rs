@@ -6,7 +6,7 @@ use ottla_avro::Avro;
 use ottla_json_schema::JsonSchema;
 use ottla_protobuf::Protobuf;
 use ottla_schema_format::{
-    Invalid, Referenced, Schema as Format,
+    Invalid, Schema as Format, SchemaReference,
     envelope::{Envelope, SchemaId},
     limits::MAX_DEPTH,
 };
@@ -69,7 +69,11 @@ pub(crate) struct Schema {
 }
 
 impl Schema {
-    pub(super) fn parse(format: &str, text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+    pub(super) fn parse(
+        format: &str,
+        text: &str,
+        references: &[SchemaReference<'_>],
+    ) -> Result<Self, Invalid> {
         let mut bytes = BASE_BYTES;
         let converter: Box<dyn Converter> = match format {
             "AVRO" => Box::new(Avro::parse(text, references)?),
@@ -163,7 +167,7 @@ impl Registry<'_> {
                 }
             }
         }
-        let references: Vec<_> = found.iter().map(|(name, text)| Referenced { name, text }).collect();
+        let references: Vec<_> = found.iter().map(|(name, text)| SchemaReference { name, text }).collect();
         Schema::parse(root.schema.format(), &root.schema.text, &references)
             .map_err(|why| PageError::invalid(format!("The schema cannot be parsed. {why}")))
     }

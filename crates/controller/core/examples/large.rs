@@ -8,10 +8,11 @@ use std::{sync::Arc, time::Instant};
 
 use ottla_codec::{StrBytes, messages::*};
 use ottla_controller_core::{
-    Answer, Command, Controller, Evidence, Settings, SoftState, State, bootstrap_features, supported_features,
+    BrokerLossEvidence, Command, CommandResponse, Controller, Settings, SoftState, State, bootstrap_features,
+    supported_features,
 };
 use ottla_metadata::records;
-use ottla_state_machine::{Ctx, Machine, Token};
+use ottla_state_machine::{Ctx, RequestToken, StateMachine};
 use ottla_types::Millis;
 use uuid::Uuid;
 
@@ -27,7 +28,7 @@ struct World {
 
 impl World {
     /// Decides and applies a command, and prints how long that took.
-    fn decide_and_apply(&mut self, what: &str, command: Command) -> Vec<(Token, Answer)> {
+    fn decide_and_apply(&mut self, what: &str, command: Command) -> Vec<(RequestToken, CommandResponse)> {
         let seed = &mut self.seed;
         let mut rng = || {
             *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -38,22 +39,22 @@ impl World {
         // whatever it changes.
         let published = self.state.clone();
         let start = Instant::now();
-        let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, Token(1), command);
+        let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, RequestToken(1), command);
         let decided = start.elapsed();
         let bytes = records::encode(&decision.records, Millis(0)).expect("encodes");
         let encoded = start.elapsed() - decided;
-        decision.records.iter().for_each(|fact| Controller::apply(&mut self.state, fact));
+        decision.records.iter().for_each(|entry| Controller::apply(&mut self.state, entry));
         let applied = start.elapsed() - encoded - decided;
         drop(published);
         if !what.is_empty() {
-            let facts = decision.records.len();
+            let records = decision.records.len();
             let bytes = bytes.len();
             println!(
-                "{what:<42} {facts:>6} facts {bytes:>8} bytes  decided {decided:>10.1?}  encoded {encoded:>10.1?}  \
+                "{what:<42} {records:>6} facts {bytes:>8} bytes  decided {decided:>10.1?}  encoded {encoded:>10.1?}  \
                  applied {applied:>10.1?}"
             );
         }
-        decision.answers
+        decision.responses
     }
 
     fn heartbeat(&mut self, what: &str, id: i32) {
@@ -126,7 +127,7 @@ fn run(topics: i32, partitions: i32) {
         id: 1,
         epoch: world.state.image.broker(1).expect("registered").epoch,
         since: Millis(0),
-        evidence: Evidence::RefusedConnection,
+        evidence: BrokerLossEvidence::RefusedConnection,
     };
     world.decide_and_apply("a broker lost", lost);
     world.register("it registers anew", 1, 2);
@@ -151,12 +152,12 @@ fn run(topics: i32, partitions: i32) {
         .with_broker_epoch(world.state.image.broker(2).expect("registered").epoch)
         .with_topics(all);
     world.decide_and_apply("its replicas in sync (one leader's)", Command::AlterPartition(request));
-    world.decide_and_apply("leaders balanced", Command::Balance);
+    world.decide_and_apply("leaders balanced", Command::ElectPreferredLeaders);
     let request = ElectLeadersRequest::default().with_topic_partitions(None);
     world.decide_and_apply("all preferred leaders elected", Command::ElectLeaders(request));
     let start = Instant::now();
-    let facts = world.state.snapshot();
-    println!("a snapshot of {} facts in {:.1?}\n", facts.len(), start.elapsed());
+    let records = world.state.snapshot();
+    println!("a snapshot of {} facts in {:.1?}\n", records.len(), start.elapsed());
 }
 
 fn main() {

@@ -30,9 +30,9 @@ const CLUSTER: i8 = 4;
 const CLUSTER_NAME: &str = "kafka-cluster";
 
 /// Everything in an ACL except its id. Two ACLs with equal contents are the same ACL.
-type Contents = (i8, StrBytes, i8, StrBytes, StrBytes, i8, i8);
+type AclKey = (i8, StrBytes, i8, StrBytes, StrBytes, i8, i8);
 
-fn contents(acl: &AccessControlEntryRecord) -> Contents {
+fn contents(acl: &AccessControlEntryRecord) -> AclKey {
     let AccessControlEntryRecord { resource_type, pattern_type, operation, permission_type, .. } = *acl;
     let name = acl.resource_name.clone();
     let principal = acl.principal.clone();
@@ -54,7 +54,7 @@ impl DecisionBuilder<'_, '_> {
             return CreateAclsResponse::default()
                 .with_results(request.creations.iter().map(refused).collect());
         }
-        let mut known: HashSet<Contents> = self.image().security.acls.values().map(contents).collect();
+        let mut known: HashSet<AclKey> = self.image().security.acls.values().map(contents).collect();
         let level = self.state.level();
         let results = request.creations.iter().map(|wanted| {
             result(check(wanted, level).map(|()| {

@@ -6,7 +6,7 @@ use ottla_codec::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId, alter_partition_request,
     alter_partition_response,
 };
-use ottla_metadata::{LeaderRecoveryState, Partition, Topic, directory::WITHDRAWN, partition_record};
+use ottla_metadata::{LeaderRecoveryState, Partition, Topic, directory::INELIGIBLE, partition_record};
 use ottla_replica_core::election::USED_EPOCH_TAG;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, TopicId};
 
@@ -61,8 +61,8 @@ impl DecisionBuilder<'_, '_> {
         let index = wanted.partition_index;
         let partition = self.partition(&topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let isr = wanted_isr(wanted);
-        self.check_report(from, &partition, wanted, &isr)?;
-        let is_synced = shows_sync(&partition, &isr);
+        self.check_isr_request(from, &partition, wanted, &isr)?;
+        let is_synced = confirms_log_sync(&partition, &isr);
         let isr = self.without_deposed(&topic, &partition, isr)?;
         let after = match wanted.unknown_tagged_fields.get(&USED_EPOCH_TAG) {
             Some(used) => Some(self.skip_epochs(&topic, index, &partition, used)?),
@@ -112,8 +112,8 @@ impl DecisionBuilder<'_, '_> {
     /// The leader and partition epochs show whether the leader acted on current metadata. Every member must
     /// be a replica on an active broker, and its broker epoch must be current, because a broker that has
     /// restarted may have lost records (KIP-903). No replica may join while the leader is still marked
-    /// ineligible ([`WITHDRAWN`]): a leader resigns by setting that mark, so it could not resign again.
-    fn check_report(
+    /// ineligible ([`INELIGIBLE`]): a leader resigns by setting that mark, so it could not resign again.
+    fn check_isr_request(
         &self,
         from: NodeId,
         partition: &Partition,
@@ -152,8 +152,9 @@ impl DecisionBuilder<'_, '_> {
         });
         let absent = |node: &NodeId| !self.image().broker(*node).is_some_and(|broker| broker.is_active());
         let is_offline = |node: &NodeId| {
-            let is_withdrawn = [*node, from].iter().any(|it| partition.directory_of(*it) == Some(WITHDRAWN));
-            !partition.is_in_sync(*node) && (is_withdrawn || !dir_online(self.image(), partition, *node))
+            let is_ineligible =
+                [*node, from].iter().any(|it| partition.directory_of(*it) == Some(INELIGIBLE));
+            !partition.is_in_sync(*node) && (is_ineligible || !dir_online(self.image(), partition, *node))
         };
         if stale || isr.iter().any(absent) || isr.iter().any(is_offline) {
             return Err(ErrorCode::INELIGIBLE_REPLICA);
@@ -169,10 +170,10 @@ impl DecisionBuilder<'_, '_> {
 /// A request that adds a replica does not prove a sync, because that replica may have been in the ISR before
 /// without knowing that it was removed. A request that ends a leader recovery (KIP-704) does not count
 /// either, because it does not prove that the leader has scrubbed its log (ADR 0062).
-fn shows_sync(partition: &Partition, isr: &[NodeId]) -> bool {
+fn confirms_log_sync(partition: &Partition, isr: &[NodeId]) -> bool {
     let is_unchanged = isr.len() == partition.isr.len() && isr.iter().all(|node| partition.is_in_sync(*node));
     is_unchanged
-        && partition.awaits_sync()
+        && partition.reassignment_awaits_fsync()
         && partition.leader_recovery_state == LeaderRecoveryState::Recovered
 }
 

@@ -17,12 +17,12 @@ use std::{
 };
 
 use ottla_codec::persisted::metadata::MetadataRecord;
-use ottla_metadata::{Fact, Image};
+use ottla_metadata::{Image, MetadataEntry};
 use ottla_state_machine::AuditLine;
 use ottla_types::{FirstFew, TopicId, is_protected_topic};
 
-pub use cause::Asker;
 pub(crate) use cause::Cause;
+pub use cause::RequestSender;
 use event::Event;
 
 use crate::State;
@@ -33,26 +33,26 @@ const MAX_TEXT: usize = 256;
 /// Lines about partitions have a lower limit.
 const MAX_NAMES: usize = 2000;
 
-/// Returns the audit lines for a decision. `state` is the state before the records in `facts` are applied.
-pub(crate) fn describe(state: &State, cause: &Cause, facts: &[Fact]) -> Vec<AuditLine> {
-    if facts.is_empty() {
+/// Returns the audit lines for a decision. `state` is the state before the records in `records` are applied.
+pub(crate) fn describe(state: &State, cause: &Cause, records: &[MetadataEntry]) -> Vec<AuditLine> {
+    if records.is_empty() {
         return Vec::new();
     }
-    let mut changes = Changes::default();
-    for record in facts.iter().filter_map(Fact::record) {
+    let mut changes = ChangesByEvent::default();
+    for record in records.iter().filter_map(MetadataEntry::record) {
         records::describe(&state.image, record, &mut changes);
     }
-    partitions::describe_new(&state.image, facts, &mut changes);
-    partitions::describe_changed(&state.image, cause, facts, &mut changes);
+    partitions::describe_new(&state.image, records, &mut changes);
+    partitions::describe_changed(&state.image, cause, records, &mut changes);
     let lists = changes.0.into_iter().flat_map(|(event, lists)| repeat(event).zip(lists));
-    let is_internal = is_internal(&state.image, facts);
+    let is_internal = is_internal(&state.image, records);
     lists.map(|(event, names)| AuditLine { is_internal, ..line(state, cause, event, &names) }).collect()
 }
 
 /// True if a decision only creates internal topics, or changes their partitions.
-fn is_internal(image: &Image, facts: &[Fact]) -> bool {
+fn is_internal(image: &Image, records: &[MetadataEntry]) -> bool {
     let mut creates = false;
-    facts.iter().filter_map(Fact::record).all(|record| match record {
+    records.iter().filter_map(MetadataEntry::record).all(|record| match record {
         MetadataRecord::Topic(topic) => {
             creates = true;
             is_protected_topic(&topic.name)
@@ -70,12 +70,12 @@ fn is_internal(image: &Image, facts: &[Fact]) -> bool {
 /// A record adds at most one name of less than 1 kB, so the limits on requests also limit the size of the
 /// output.
 #[derive(Default)]
-struct Changes(BTreeMap<Event, Vec<FirstFew>>);
+struct ChangesByEvent(BTreeMap<Event, Vec<FirstFew>>);
 
-impl Changes {
+impl ChangesByEvent {
     fn add(&mut self, event: Event, name: impl fmt::Display) {
         let lists = self.0.entry(event).or_default();
-        if let Some(list) = lists.last_mut().filter(|list| !(list.is_full() && event.names_all())) {
+        if let Some(list) = lists.last_mut().filter(|list| !(list.is_full() && event.lists_every_object())) {
             return list.push(name);
         }
         let mut list = match event.words().noun {
@@ -88,23 +88,27 @@ impl Changes {
 }
 
 fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLine {
-    let event::Words { name, before, noun, after } = event.words();
+    let event::EventWording { name, before, noun, after } = event.words();
     let change = match names.count() {
         1 => format!("{before} {noun} {names}{after}"),
         count => format!("{before} {count} {noun}s{after}: {names}"),
     };
     let reason = cause.reason(event);
     let principal = cause.principal(state);
-    let requester = cause.asker().map_or_else(
+    let requester = cause.sender().map_or_else(
         || principal.clone(),
-        |Asker { principal, address, client_id, .. }| {
-            format!("{} at {address} with client id \"{}\"", Safe(principal.as_str()), Escaped(client_id))
+        |RequestSender { principal, address, client_id, .. }| {
+            format!(
+                "{} at {address} with client id \"{}\"",
+                QuotedIfNeeded(principal.as_str()),
+                Escaped(client_id)
+            )
         },
     );
-    let through = cause.asker().and_then(through);
+    let through = cause.sender().and_then(describe_relays);
     let senders = through.as_ref().map(|senders| format!(", through {senders}")).unwrap_or_default();
     let message = format!("{change}. Reason: {reason}. Asked by {requester}{senders}");
-    let client = cause.asker().map(|it| (it.address.to_string(), Escaped(&it.client_id).to_string()));
+    let client = cause.sender().map(|it| (it.address.to_string(), Escaped(&it.client_id).to_string()));
     let (address, client_id) = client.unzip();
     // In a single-broker cluster, all partitions go offline at each shutdown, which needs no warning.
     let is_outage = event == Event::Offline && state.image.brokers.len() > 1;
@@ -125,16 +129,17 @@ fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLi
 }
 
 /// Lists the senders that relayed a request. Returns `None` if the client sent it directly.
-fn through(asker: &Asker) -> Option<String> {
-    let names = asker.relays.iter().map(|it| format!("{} at {}", Safe(it.principal.as_str()), it.address));
+fn describe_relays(asker: &RequestSender) -> Option<String> {
+    let names =
+        asker.relays.iter().map(|it| format!("{} at {}", QuotedIfNeeded(it.principal.as_str()), it.address));
     names.reduce(|first, next| format!("{first} and {next}"))
 }
 
 /// Formats a client-supplied string for use inside an audit line. It is escaped, and also quoted if it may
 /// contain a space, so that it cannot forge the rest of the sentence.
-struct Safe<'a>(&'a str);
+struct QuotedIfNeeded<'a>(&'a str);
 
-impl fmt::Display for Safe<'_> {
+impl fmt::Display for QuotedIfNeeded<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Many characters outside ASCII look like a space.
         let is_quoted = self.0.bytes().take(MAX_TEXT).any(|byte| byte == b' ' || !byte.is_ascii());
@@ -170,20 +175,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_and_cuts_a_text_when_it_is_hostile() {
+    fn escapes_and_truncates_a_text_when_it_is_hostile() {
         assert_eq!(Escaped("a\r\n\"é\u{1b}\u{2028}").to_string(), "a\\r\\n\\\"é\\u{1b}\\u{2028}");
-        assert_eq!(Safe(&"\n".repeat(32_000)).to_string(), "\\n".repeat(MAX_TEXT / 2) + "...");
+        assert_eq!(QuotedIfNeeded(&"\n".repeat(32_000)).to_string(), "\\n".repeat(MAX_TEXT / 2) + "...");
     }
 
     #[test]
     fn quotes_a_text_when_it_seems_to_have_a_space() {
-        let printed = ["a.b", "a\" b", "a\u{a0}b"].map(|text| Safe(text).to_string());
+        let printed = ["a.b", "a\" b", "a\u{a0}b"].map(|text| QuotedIfNeeded(text).to_string());
         assert_eq!(printed, ["a.b", "\"a\\\" b\"", "\"a\u{a0}b\""]);
     }
 
     #[test]
     fn names_each_acl_when_filler_comes_first() {
-        let mut changes = Changes::default();
+        let mut changes = ChangesByEvent::default();
         for event in [Event::AclCreated, Event::Throttle] {
             (0..8).for_each(|_| changes.add(event, "x".repeat(800)));
             changes.add(event, "evil");

@@ -7,7 +7,7 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_metadata::Fact;
+use ottla_metadata::MetadataEntry;
 use ottla_metadata::{ResourceType, feature};
 
 use crate::DecisionBuilder;
@@ -19,9 +19,9 @@ impl DecisionBuilder<'_, '_> {
     /// Starts the work of a new active controller. Writes the bootstrap records if the log has none. Aborts a
     /// metadata transaction that the previous controller left open.
     pub(crate) fn activate(&mut self) {
-        self.plan_balance(false);
-        self.plan_leaderless(false);
-        self.plan_no_op();
+        self.schedule_preferred_elections(false);
+        self.schedule_leaderless_elections(false);
+        self.schedule_no_op();
         if self.image().open_transaction.is_some() {
             let reason = Some(wire("failover"));
             self.add(AbortTransactionRecord { reason, ..Default::default() });
@@ -37,14 +37,14 @@ impl DecisionBuilder<'_, '_> {
         let begin = BeginTransactionRecord { name: Some(wire("Bootstrap records")), ..Default::default() };
         // The log has no finalized `metadata.version` yet, so the configured level determines the versions of
         // these records.
-        self.facts.push(Fact::at_level(begin, level));
+        self.records.push(MetadataEntry::at_level(begin, level));
         for (name, feature_level) in &settings.bootstrap {
             let record =
                 FeatureLevelRecord { name: wire(name), feature_level: *feature_level, ..Default::default() };
-            self.facts.push(Fact::at_level(record, level));
+            self.records.push(MetadataEntry::at_level(record, level));
         }
         for record in &settings.bootstrap_records {
-            self.facts.push(Fact::at_level(record.clone(), level));
+            self.records.push(MetadataEntry::at_level(record.clone(), level));
         }
         let elr =
             |(name, level): &(String, i16)| name == feature::ELIGIBLE_LEADER_REPLICAS_VERSION && *level > 0;
@@ -64,8 +64,8 @@ impl DecisionBuilder<'_, '_> {
                 value: Some(wire(&layers.int(MIN_ISR).to_string())),
                 ..Default::default()
             };
-            self.facts.push(Fact::at_level(record, level));
+            self.records.push(MetadataEntry::at_level(record, level));
         }
-        self.facts.push(Fact::at_level(EndTransactionRecord::default(), level));
+        self.records.push(MetadataEntry::at_level(EndTransactionRecord::default(), level));
     }
 }

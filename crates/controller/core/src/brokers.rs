@@ -4,7 +4,7 @@ mod heartbeat;
 mod refusal;
 mod registration;
 mod replaced;
-mod soft;
+mod soft_state;
 
 use ottla_codec::{
     messages::{UnregisterBrokerRequest, UnregisterBrokerResponse},
@@ -20,10 +20,13 @@ use ottla_types::{ErrorCode, Millis, NodeId};
 pub use refusal::registration_refusal;
 pub use registration::check_features;
 pub(crate) use replaced::ReplacedDirs;
-pub use soft::SoftState;
-pub(crate) use soft::Timer;
+pub use soft_state::SoftState;
+pub(crate) use soft_state::Timer;
 
-use crate::{DecisionBuilder, Evidence, directories::CORDONED_DIRS, partitions::Affected, releases::levels};
+use crate::{
+    BrokerLossEvidence, DecisionBuilder, directories::CORDONED_DIRS, partitions::AffectedPartitions,
+    releases::levels,
+};
 
 /// Maximum number of partitions that one decision changes for a broker whose session timed out. The remaining
 /// ones are changed in further decisions. Kafka has the same limit for the records in one batch.
@@ -89,17 +92,26 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Fences a broker whose process seems to have ended, unless a heartbeat came after `since`.
-    pub(crate) fn broker_lost(&mut self, id: NodeId, epoch: i64, since: Millis, evidence: Evidence) {
+    pub(crate) fn broker_lost(
+        &mut self,
+        id: NodeId,
+        epoch: i64,
+        since: Millis,
+        evidence: BrokerLossEvidence,
+    ) {
         if self.check_broker_epoch(id, epoch).is_err() || self.soft.heartbeat_after(id, epoch, since) {
             return;
         }
         self.soft.recovery.suspect(id);
-        if evidence == Evidence::RefusedConnection && self.is_last_in_sync(id) {
+        if evidence == BrokerLossEvidence::RefusedConnection && self.is_last_in_sync(id) {
             // A refused connection does not prove that the broker is dead. Fencing it by mistake would take
             // the partitions offline whose only ISR member it is, or cause unclean elections, so it only
             // leaves the other ISRs.
             let has_others = |partition: &Partition| partition.is_in_sync(id) && partition.isr.len() > 1;
-            self.change_partitions(&Affected { without: Some(id), ..Affected::which(&has_others) });
+            self.change_partitions(&AffectedPartitions {
+                removed_broker: Some(id),
+                ..AffectedPartitions::matching(&has_others)
+            });
         } else {
             self.soft.timers.cancel(&Timer::SessionTimeout(id));
             self.fence_stale(id);
@@ -117,10 +129,14 @@ impl DecisionBuilder<'_, '_> {
     fn remove_from_partitions(&mut self, id: NodeId, limit: usize) -> bool {
         let within = |partition: &Partition| {
             // A cancelled reassignment may be waiting for this broker to repair its replica.
-            let may_be_awaited = partition.is_cancelled() && partition.is_replica(id);
+            let may_be_awaited = partition.is_reassignment_canceled() && partition.is_replica(id);
             partition.is_in_sync(id) || partition.leader == id || may_be_awaited
         };
-        self.change_partitions(&Affected { without: Some(id), limit, ..Affected::which(&within) })
+        self.change_partitions(&AffectedPartitions {
+            removed_broker: Some(id),
+            limit,
+            ..AffectedPartitions::matching(&within)
+        })
     }
 
     /// Records that a broker is fenced or unfenced, in the record type of the finalized `metadata.version`.

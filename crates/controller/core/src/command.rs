@@ -20,14 +20,14 @@ use ottla_codec::messages::{
     UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use ottla_security_core::{Principal, quotas::Requester};
-use ottla_state_machine::{Ask, Rules};
+use ottla_state_machine::{CoreRequest, CoreTypes};
 use ottla_types::{Millis, NodeId};
 
-use crate::{Asker, Controller};
+use crate::{Controller, RequestSender};
 
 /// The evidence that a broker's process has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Evidence {
+pub enum BrokerLossEvidence {
     /// Its port refuses connections. This is no proof, because a firewall can cause the same.
     RefusedConnection,
     /// A new process has taken over its log directories.
@@ -54,16 +54,16 @@ pub enum Command {
         /// Time at which the last connection closed, by the clock that decisions use.
         since: Millis,
         /// The evidence that the sender observed.
-        evidence: Evidence,
+        evidence: BrokerLossEvidence,
     },
     /// Gives leadership back to preferred replicas. Sent by the controller itself, periodically.
-    Balance,
+    ElectPreferredLeaders,
     /// Elects leaders for leaderless partitions that allow unclean elections. Sent by the controller itself,
     /// periodically.
     ElectLeaderless,
     /// Runs an unclean recovery: elects the most complete log of each leaderless partition, based on the
     /// brokers' reports. Sent by the controller itself.
-    Recover,
+    UncleanRecovery,
     /// Writes a `NoOpRecord`. Sent by the controller itself, periodically.
     WriteNoOp,
     /// Registers a broker that starts.
@@ -118,7 +118,7 @@ pub enum Command {
     /// response includes the throttle time.
     Metered(Requester, Box<Self>),
     /// Runs the inner command, which arrived over a connection, and names its sender in the audit log.
-    Requested(Arc<Asker>, Box<Self>),
+    WithSender(Arc<RequestSender>, Box<Self>),
     /// Creates a delegation token for a client (KIP-48).
     CreateToken(CreateDelegationTokenRequest, Principal),
     /// Extends the lifetime of a delegation token, on request of a client.
@@ -138,7 +138,7 @@ impl Command {
     /// the cluster. The records of other commands come from a client's request, and Kafka refuses that
     /// request if they are too large.
     pub(crate) fn is_divisible(&self) -> bool {
-        if let Self::Requested(_, command) = self {
+        if let Self::WithSender(_, command) = self {
             return command.is_divisible();
         }
         matches!(
@@ -146,9 +146,9 @@ impl Command {
             Self::Activate
                 | Self::FenceStale(_)
                 | Self::BrokerLost { .. }
-                | Self::Balance
+                | Self::ElectPreferredLeaders
                 | Self::ElectLeaderless
-                | Self::Recover
+                | Self::UncleanRecovery
                 | Self::RemoveExpiredTokens
                 | Self::RegisterBroker(_)
                 | Self::UnregisterBroker(_)
@@ -164,7 +164,7 @@ impl Command {
 /// encoding drops such fields.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "each answers the command of its name")]
-pub enum Answer {
+pub enum CommandResponse {
     RegisterBroker(BrokerRegistrationResponse),
     UnregisterBroker(UnregisterBrokerResponse),
     BrokerHeartbeat(BrokerHeartbeatResponse),
@@ -192,61 +192,61 @@ pub enum Answer {
     ExpireToken(ExpireDelegationTokenResponse),
 }
 
-impl Rules for Controller {
+impl CoreTypes for Controller {
     type Command = Command;
-    type Answer = Answer;
+    type Answer = CommandResponse;
 }
 
-ottla_state_machine::asks! { Controller;
-    AllocateProducerIdsRequest => Answer::AllocateProducerIds(AllocateProducerIdsResponse),
+ottla_state_machine::core_requests! { Controller;
+    AllocateProducerIdsRequest => CommandResponse::AllocateProducerIds(AllocateProducerIdsResponse),
         |it| Command::AllocateProducerIds(it);
-    AlterClientQuotasRequest => Answer::AlterClientQuotas(AlterClientQuotasResponse),
+    AlterClientQuotasRequest => CommandResponse::AlterClientQuotas(AlterClientQuotasResponse),
         |it| Command::AlterClientQuotas(it);
-    AlterConfigsRequest => Answer::AlterConfigs(AlterConfigsResponse), |it| Command::AlterConfigs(it);
-    AlterPartitionRequest => Answer::AlterPartition(AlterPartitionResponse), |it| Command::AlterPartition(it);
+    AlterConfigsRequest => CommandResponse::AlterConfigs(AlterConfigsResponse), |it| Command::AlterConfigs(it);
+    AlterPartitionRequest => CommandResponse::AlterPartition(AlterPartitionResponse), |it| Command::AlterPartition(it);
     AlterPartitionReassignmentsRequest
-        => Answer::AlterPartitionReassignments(AlterPartitionReassignmentsResponse),
+        => CommandResponse::AlterPartitionReassignments(AlterPartitionReassignmentsResponse),
         |it| Command::AlterPartitionReassignments(it);
-    AlterUserScramCredentialsRequest => Answer::AlterScramCredentials(AlterUserScramCredentialsResponse),
+    AlterUserScramCredentialsRequest => CommandResponse::AlterScramCredentials(AlterUserScramCredentialsResponse),
         |it| Command::AlterScramCredentials(it);
-    AssignReplicasToDirsRequest => Answer::AssignReplicasToDirs(AssignReplicasToDirsResponse),
+    AssignReplicasToDirsRequest => CommandResponse::AssignReplicasToDirs(AssignReplicasToDirsResponse),
         |it| Command::AssignReplicasToDirs(it);
-    BrokerHeartbeatRequest => Answer::BrokerHeartbeat(BrokerHeartbeatResponse),
+    BrokerHeartbeatRequest => CommandResponse::BrokerHeartbeat(BrokerHeartbeatResponse),
         |it| Command::BrokerHeartbeat(it);
-    BrokerRegistrationRequest => Answer::RegisterBroker(BrokerRegistrationResponse),
+    BrokerRegistrationRequest => CommandResponse::RegisterBroker(BrokerRegistrationResponse),
         |it| Command::RegisterBroker(it);
-    ControllerRegistrationRequest => Answer::RegisterController(ControllerRegistrationResponse),
+    ControllerRegistrationRequest => CommandResponse::RegisterController(ControllerRegistrationResponse),
         |it| Command::RegisterController(it);
-    CreateAclsRequest => Answer::CreateAcls(CreateAclsResponse), |it| Command::CreateAcls(it);
-    CreatePartitionsRequest => Answer::CreatePartitions(CreatePartitionsResponse),
+    CreateAclsRequest => CommandResponse::CreateAcls(CreateAclsResponse), |it| Command::CreateAcls(it);
+    CreatePartitionsRequest => CommandResponse::CreatePartitions(CreatePartitionsResponse),
         |it| Command::CreatePartitions(it);
-    CreateTopicsRequest => Answer::CreateTopics(CreateTopicsResponse), |it| Command::CreateTopics(it);
-    DeleteAclsRequest => Answer::DeleteAcls(DeleteAclsResponse), |it| Command::DeleteAcls(it);
-    DeleteTopicsRequest => Answer::DeleteTopics(DeleteTopicsResponse), |it| Command::DeleteTopics(it);
-    ElectLeadersRequest => Answer::ElectLeaders(ElectLeadersResponse), |it| Command::ElectLeaders(it);
-    IncrementalAlterConfigsRequest => Answer::IncrementalAlterConfigs(IncrementalAlterConfigsResponse),
+    CreateTopicsRequest => CommandResponse::CreateTopics(CreateTopicsResponse), |it| Command::CreateTopics(it);
+    DeleteAclsRequest => CommandResponse::DeleteAcls(DeleteAclsResponse), |it| Command::DeleteAcls(it);
+    DeleteTopicsRequest => CommandResponse::DeleteTopics(DeleteTopicsResponse), |it| Command::DeleteTopics(it);
+    ElectLeadersRequest => CommandResponse::ElectLeaders(ElectLeadersResponse), |it| Command::ElectLeaders(it);
+    IncrementalAlterConfigsRequest => CommandResponse::IncrementalAlterConfigs(IncrementalAlterConfigsResponse),
         |it| Command::IncrementalAlterConfigs(it);
     ListPartitionReassignmentsRequest
-        => Answer::ListPartitionReassignments(ListPartitionReassignmentsResponse),
+        => CommandResponse::ListPartitionReassignments(ListPartitionReassignmentsResponse),
         |it| Command::ListPartitionReassignments(it);
-    OttlaAlterMirrorRequest => Answer::AlterMirror(OttlaAlterMirrorResponse), |it| Command::AlterMirror(it);
-    UnregisterBrokerRequest => Answer::UnregisterBroker(UnregisterBrokerResponse),
+    OttlaAlterMirrorRequest => CommandResponse::AlterMirror(OttlaAlterMirrorResponse), |it| Command::AlterMirror(it);
+    UnregisterBrokerRequest => CommandResponse::UnregisterBroker(UnregisterBrokerResponse),
         |it| Command::UnregisterBroker(it);
-    UnregisterControllerRequest => Answer::UnregisterController(UnregisterControllerResponse),
+    UnregisterControllerRequest => CommandResponse::UnregisterController(UnregisterControllerResponse),
         |it| Command::UnregisterController(it);
-    ByClient<CreateDelegationTokenRequest> => Answer::CreateToken(CreateDelegationTokenResponse),
+    WithPrincipal<CreateDelegationTokenRequest> => CommandResponse::CreateToken(CreateDelegationTokenResponse),
         |it| Command::CreateToken(it.request, it.client);
-    ByClient<ExpireDelegationTokenRequest> => Answer::ExpireToken(ExpireDelegationTokenResponse),
+    WithPrincipal<ExpireDelegationTokenRequest> => CommandResponse::ExpireToken(ExpireDelegationTokenResponse),
         |it| Command::ExpireToken(it.request, it.client);
-    ByClient<RenewDelegationTokenRequest> => Answer::RenewToken(RenewDelegationTokenResponse),
+    WithPrincipal<RenewDelegationTokenRequest> => CommandResponse::RenewToken(RenewDelegationTokenResponse),
         |it| Command::RenewToken(it.request, it.client);
-    FeatureUpdate => Answer::UpdateFeatures(UpdateFeaturesResponse),
+    FeatureUpdate => CommandResponse::UpdateFeatures(UpdateFeaturesResponse),
         |it| Command::UpdateFeatures(it.request, it.kraft_version);
 }
 
 /// A request whose result depends on its sender.
 #[derive(Debug)]
-pub struct ByClient<R> {
+pub struct WithPrincipal<R> {
     /// The request.
     pub request: R,
     /// The sender.
@@ -262,23 +262,23 @@ pub struct FeatureUpdate {
     pub kraft_version: i16,
 }
 
-/// A request and its sender. See [`Command::Requested`].
+/// A request and its sender. See [`Command::WithSender`].
 #[derive(Debug)]
-pub struct Requested<Q> {
+pub struct WithSender<Q> {
     /// The request.
-    pub question: Q,
+    pub request: Q,
     /// The sender.
-    pub asker: Arc<Asker>,
+    pub sender: Arc<RequestSender>,
 }
 
-impl<Q: Ask<Controller>> Ask<Controller> for Requested<Q> {
+impl<Q: CoreRequest<Controller>> CoreRequest<Controller> for WithSender<Q> {
     type Answer = Q::Answer;
 
     fn command(self) -> Command {
-        Command::Requested(self.asker, Box::new(self.question.command()))
+        Command::WithSender(self.sender, Box::new(self.request.command()))
     }
 
-    fn answer(answer: Answer) -> Option<Q::Answer> {
+    fn answer(answer: CommandResponse) -> Option<Q::Answer> {
         Q::answer(answer)
     }
 }
@@ -287,23 +287,23 @@ impl<Q: Ask<Controller>> Ask<Controller> for Requested<Q> {
 #[derive(Debug)]
 pub struct Metered<Q> {
     /// The request.
-    pub question: Q,
+    pub request: Q,
     /// The client. `None` if no quota applies.
     pub client: Option<Requester>,
 }
 
-impl<Q: Ask<Controller>> Ask<Controller> for Metered<Q> {
+impl<Q: CoreRequest<Controller>> CoreRequest<Controller> for Metered<Q> {
     type Answer = Q::Answer;
 
     fn command(self) -> Command {
-        let command = self.question.command();
+        let command = self.request.command();
         match self.client {
             Some(client) => Command::Metered(client, Box::new(command)),
             None => command,
         }
     }
 
-    fn answer(answer: Answer) -> Option<Q::Answer> {
+    fn answer(answer: CommandResponse) -> Option<Q::Answer> {
         Q::answer(answer)
     }
 }

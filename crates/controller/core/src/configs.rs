@@ -2,10 +2,10 @@
 //! groups and client metrics.
 
 mod client_metrics;
-mod copies;
 pub(crate) mod cordons;
-pub(crate) mod own_state;
-mod schema_ids;
+pub(crate) mod internal_state;
+mod mirrored;
+mod schema_topic;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -24,10 +24,10 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::{
-    BrokerResource, ConfigType, Layers, Scope, state, stored, table, validate_broker_overrides,
+    BrokerResource, ConfigType, Layers, Scope, outdated, state, table, validate_broker_overrides,
     validate_group_overrides, validate_topic_change,
 };
-use ottla_metadata::{ConfigResource, ConfigValues, Fact, ResourceType};
+use ottla_metadata::{ConfigResource, ConfigValues, MetadataEntry, ResourceType};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
@@ -50,13 +50,13 @@ const MAX_VALUE_LENGTH: usize = 32_767;
 const MAX_ID_LENGTH: usize = 100;
 
 /// The state that the checks of all resources of a request share.
-struct Checks {
+struct ValidationContext {
     layers: Layers,
     /// Number of client metrics patterns that were compiled so far.
     patterns: usize,
 }
 
-impl Checks {
+impl ValidationContext {
     fn new(state: &State) -> Self {
         Self { layers: state.layers(), patterns: 0 }
     }
@@ -68,7 +68,7 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         request: &IncrementalAlterConfigsRequest,
     ) -> IncrementalAlterConfigsResponse {
-        let mut checks = Checks::new(self.state);
+        let mut checks = ValidationContext::new(self.state);
         let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
         for resource in &request.resources {
             *times.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
@@ -76,7 +76,11 @@ impl DecisionBuilder<'_, '_> {
         let mut response = IncrementalAlterConfigsResponse::default();
         for resource in &request.resources {
             let twice = times[&(resource.resource_type, resource.resource_name.as_str())] > 1;
-            let altered = if twice { Err(named_twice()) } else { alter(self.state, resource, &mut checks) };
+            let altered = if twice {
+                Err(duplicate_resource_error())
+            } else {
+                alter(self.state, resource, &mut checks)
+            };
             let (code, message) = self.add_changes(altered, request.validate_only);
             response.responses.push(
                 AlterConfigsResourceResponse::default()
@@ -91,7 +95,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Replaces the configuration of resources. Configs that the request omits return to their defaults.
     pub(crate) fn alter_configs(&mut self, request: &AlterConfigsRequest) -> AlterConfigsResponse {
-        let mut checks = Checks::new(self.state);
+        let mut checks = ValidationContext::new(self.state);
         let mut times: BTreeMap<(i8, &str), usize> = BTreeMap::new();
         for resource in &request.resources {
             *times.entry((resource.resource_type, resource.resource_name.as_str())).or_default() += 1;
@@ -99,7 +103,11 @@ impl DecisionBuilder<'_, '_> {
         let mut response = AlterConfigsResponse::default();
         for resource in &request.resources {
             let twice = times[&(resource.resource_type, resource.resource_name.as_str())] > 1;
-            let altered = if twice { Err(named_twice()) } else { replace(self.state, resource, &mut checks) };
+            let altered = if twice {
+                Err(duplicate_resource_error())
+            } else {
+                replace(self.state, resource, &mut checks)
+            };
             let (code, message) = self.add_changes(altered, request.validate_only);
             response.responses.push(
                 alter_configs_response::AlterConfigsResourceResponse::default()
@@ -116,18 +124,18 @@ impl DecisionBuilder<'_, '_> {
     /// for the response.
     fn add_changes(
         &mut self,
-        altered: Result<Vec<Fact>, ApiError>,
+        altered: Result<Vec<MetadataEntry>, ApiError>,
         validate_only: bool,
     ) -> (i16, Option<StrBytes>) {
         match altered {
-            Ok(facts) => {
+            Ok(records) => {
                 if !validate_only {
-                    if facts.iter().any(sets_unclean_election) {
+                    if records.iter().any(sets_unclean_election) {
                         // Leaderless partitions may now elect an unclean leader. Check them at once, not at
                         // the next interval.
-                        self.plan_leaderless(true);
+                        self.schedule_leaderless_elections(true);
                     }
-                    self.facts.extend(facts);
+                    self.records.extend(records);
                 }
                 (0, None)
             }
@@ -138,12 +146,12 @@ impl DecisionBuilder<'_, '_> {
 
 /// Returns the error for a resource that appears more than once in a request to alter configs.
 #[must_use]
-pub fn named_twice() -> ApiError {
+pub fn duplicate_resource_error() -> ApiError {
     invalid_request("Each resource must appear at most once.")
 }
 
-fn sets_unclean_election(fact: &Fact) -> bool {
-    matches!(fact.record(), Some(MetadataRecord::Config(config)) if *config.name == *UNCLEAN_ELECTION)
+fn sets_unclean_election(entry: &MetadataEntry) -> bool {
+    matches!(entry.record(), Some(MetadataRecord::Config(config)) if *config.name == *UNCLEAN_ELECTION)
 }
 
 fn invalid_request(message: impl Into<String>) -> ApiError {
@@ -163,11 +171,15 @@ fn resource(kind: i8, name: &str) -> Result<(Scope, ConfigResource), ApiError> {
 }
 
 /// Returns the records that change individual configs of a resource.
-fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> Result<Vec<Fact>, ApiError> {
+fn alter(
+    state: &State,
+    wanted: &AlterConfigsResource,
+    checks: &mut ValidationContext,
+) -> Result<Vec<MetadataEntry>, ApiError> {
     check_config_operations(wanted)?;
     let (scope, resource) = resource(wanted.resource_type, &wanted.resource_name)?;
-    if own_state::writes_state(wanted) {
-        return own_state::decide(state, &resource, &wanted.configs);
+    if internal_state::writes_state(wanted) {
+        return internal_state::decide(state, &resource, &wanted.configs);
     }
     let current = state.image.configs.get(&resource);
     let mut changes = Vec::with_capacity(wanted.configs.len());
@@ -177,10 +189,10 @@ fn alter(state: &State, wanted: &AlterConfigsResource, checks: &mut Checks) -> R
         // Unchanged broker configs are written too, because Kafka's brokers reload a key store when they see
         // a record with its path.
         let written = after.as_deref() != before || resource.kind == ResourceType::BROKER;
-        changes.push(Setting { name: config.name.clone(), value: after, written });
+        changes.push(ConfigChange { name: config.name.clone(), value: after, needs_record: written });
     }
-    let facts = set(state, scope, &resource, &changes, checks)?;
-    copies::check(state, &resource, &changes).map(|()| facts)
+    let records = set(state, scope, &resource, &changes, checks)?;
+    mirrored::check(state, &resource, &changes).map(|()| records)
 }
 
 /// Returns the records that set or remove configs of a topic.
@@ -188,19 +200,22 @@ pub(crate) fn alter_topic(
     state: &State,
     topic: &str,
     changes: &[(String, Option<String>)],
-) -> Result<Vec<Fact>, ApiError> {
-    let setting =
-        |(key, value): &(String, _)| Setting { name: wire(key), value: Option::clone(value), written: true };
-    let settings: Vec<Setting> = changes.iter().map(setting).collect();
-    set(state, Scope::Topic, &ConfigResource::topic(topic), &settings, &mut Checks::new(state))
+) -> Result<Vec<MetadataEntry>, ApiError> {
+    let setting = |(key, value): &(String, _)| ConfigChange {
+        name: wire(key),
+        value: Option::clone(value),
+        needs_record: true,
+    };
+    let settings: Vec<ConfigChange> = changes.iter().map(setting).collect();
+    set(state, Scope::Topic, &ConfigResource::topic(topic), &settings, &mut ValidationContext::new(state))
 }
 
 /// Returns the records that replace a resource's configuration.
 fn replace(
     state: &State,
     wanted: &alter_configs_request::AlterConfigsResource,
-    checks: &mut Checks,
-) -> Result<Vec<Fact>, ApiError> {
+    checks: &mut ValidationContext,
+) -> Result<Vec<MetadataEntry>, ApiError> {
     let names = wanted.configs.iter().map(|config| config.name.as_str());
     check_distinct(names.clone().collect())?;
     let nulls = wanted.configs.iter().filter(|config| config.value.is_none());
@@ -212,21 +227,21 @@ fn replace(
         let value = config.value.as_deref().unwrap_or_default().to_owned();
         let before = current.get(config.name.as_str()).map(|value| &**value);
         let written = before != Some(value.as_str()) || resource.kind == ResourceType::BROKER;
-        changes.push(Setting { name: config.name.clone(), value: Some(value), written });
+        changes.push(ConfigChange { name: config.name.clone(), value: Some(value), needs_record: written });
     }
     let names: HashSet<&str> = names.collect();
     let gone = current.keys().filter(|name| !names.contains(&***name) && !state::is_key(name));
-    changes.extend(gone.map(|name| Setting { name: wire(name), value: None, written: true }));
-    let facts = set(state, scope, &resource, &changes, checks)?;
-    copies::check(state, &resource, &changes).map(|()| facts)
+    changes.extend(gone.map(|name| ConfigChange { name: wire(name), value: None, needs_record: true }));
+    let records = set(state, scope, &resource, &changes, checks)?;
+    mirrored::check(state, &resource, &changes).map(|()| records)
 }
 
 /// A config and its new value; `None` removes the config.
-struct Setting {
+struct ConfigChange {
     name: StrBytes,
     value: Option<String>,
     /// True if the change needs a record.
-    written: bool,
+    needs_record: bool,
 }
 
 /// Checks a resource's configuration as it will be after the change, and returns the records.
@@ -234,9 +249,9 @@ fn set(
     state: &State,
     scope: Scope,
     resource: &ConfigResource,
-    settings: &[Setting],
-    checks: &mut Checks,
-) -> Result<Vec<Fact>, ApiError> {
+    settings: &[ConfigChange],
+    checks: &mut ValidationContext,
+) -> Result<Vec<MetadataEntry>, ApiError> {
     let mut changed = ConfigValues::clone(state.image.configs.get(resource));
     let mut min_isr_changed = false;
     for setting in settings {
@@ -249,12 +264,12 @@ fn set(
                  {MAX_VALUE_LENGTH} bytes."
             )));
         }
-        if *setting.name == *MIN_ISR && setting.written {
+        if *setting.name == *MIN_ISR && setting.needs_record {
             check_min_isr(state, resource, setting.value.is_none())?;
             min_isr_changed = true;
         }
         cordons::check_level(state, resource, setting)?;
-        schema_ids::check_policy(state, resource, setting)?;
+        schema_topic::check_policy(state, resource, setting)?;
         let name: Arc<str> = setting.name.as_str().into();
         match setting.value.as_deref() {
             Some(value) => drop(changed.insert(name, value.into())),
@@ -266,13 +281,14 @@ fn set(
     check_exists(state, resource)?;
     // Each record repeats the resource's name, so the records are built only after the checks, which limit
     // the names and keys.
-    let written = settings.iter().filter(|setting| setting.written);
-    let fact = |setting: &Setting| state.fact(record(resource, &setting.name, setting.value.as_deref()));
-    let mut facts: Vec<Fact> = written.map(fact).collect();
+    let written = settings.iter().filter(|setting| setting.needs_record);
+    let entry =
+        |setting: &ConfigChange| state.entry(record(resource, &setting.name, setting.value.as_deref()));
+    let mut records: Vec<MetadataEntry> = written.map(entry).collect();
     if min_isr_changed && state.elr_enabled() {
-        facts.extend(clear_elr(state, &resource.name));
+        records.extend(clear_elr(state, &resource.name));
     }
-    Ok(facts)
+    Ok(records)
 }
 
 /// Returns the scope of the configs for a type of resource; `None` for types without stored configuration.
@@ -440,10 +456,10 @@ fn check_values(
     resource: &ConfigResource,
     before: &ConfigValues,
     values: &ConfigValues,
-    checks: &mut Checks,
+    checks: &mut ValidationContext,
 ) -> Result<(), ApiError> {
-    let Checks { layers, patterns } = checks;
-    let checked = stored::to_check(scope, before, values);
+    let ValidationContext { layers, patterns } = checks;
+    let checked = outdated::to_check(scope, before, values);
     match scope {
         Scope::Topic => {
             validate_topic_change(before, &checked, layers).map_err(invalid_config)?;

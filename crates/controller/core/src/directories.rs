@@ -12,7 +12,7 @@ use ottla_types::{ErrorCode, NodeId, TopicId};
 use std::sync::Arc;
 use uuid::Uuid;
 
-use crate::{DecisionBuilder, State, partitions::Affected, releases::levels};
+use crate::{DecisionBuilder, State, partitions::AffectedPartitions, releases::levels};
 
 /// The setting that lists the log directories of a broker that get no new replicas.
 pub(crate) const CORDONED_DIRS: &str = "cordoned.log.dirs";
@@ -68,7 +68,10 @@ impl DecisionBuilder<'_, '_> {
                 partition.is_in_sync(id)
                     && partition.directory_of(id).is_some_and(|dir| failed.contains(&dir))
             };
-            self.change_partitions(&Affected { without: Some(id), ..Affected::which(&within) });
+            self.change_partitions(&AffectedPartitions {
+                removed_broker: Some(id),
+                ..AffectedPartitions::matching(&within)
+            });
         }
         let left = broker.log_dirs.iter().filter(|dir| !failed.contains(dir)).copied().collect();
         self.change_registration(broker, |change| change.log_dirs = left);

@@ -15,7 +15,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     DecisionBuilder,
     brokers::Timer,
-    leadership::{Change, Election},
+    leadership::{Election, PartitionChangeBuilder},
     partitions::topics_with,
 };
 
@@ -89,7 +89,8 @@ impl DecisionBuilder<'_, '_> {
     fn elect(&mut self, topic: &str, index: i32, election: Election) -> Result<(), ApiError> {
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
         let known = self.image().topic(topic).cloned();
-        let known = known.ok_or_else(|| unknown(format!("No such topic as {}", crate::quoted(topic))))?;
+        let known =
+            known.ok_or_else(|| unknown(format!("No such topic as {}", crate::truncate_name(topic))))?;
         if known.partition(index).is_none() {
             return Err(unknown(format!("No such partition as {topic}-{index}")));
         }
@@ -110,7 +111,7 @@ impl DecisionBuilder<'_, '_> {
         }
         let most_complete =
             (election == Election::Unclean).then(|| self.unclean_winner(topic, index)).flatten();
-        let intent = |change: &mut Change<'_>| {
+        let intent = |change: &mut PartitionChangeBuilder<'_>| {
             change.election = election;
             change.most_complete = most_complete;
         };
@@ -132,24 +133,24 @@ impl DecisionBuilder<'_, '_> {
     pub(crate) fn balance(&mut self) {
         let imbalanced = |partition: &Partition| partition.leader != partition.preferred_replica();
         let more = self.elect_where(&imbalanced, Election::Preferred);
-        self.plan_balance(more);
+        self.schedule_preferred_elections(more);
     }
 
     /// Elects leaders for leaderless partitions whose topics allow unclean elections.
     pub(crate) fn elect_leaderless(&mut self) {
         let more = self.elect_where(&|partition| !partition.has_leader(), Election::Unclean);
-        self.plan_leaderless(more);
+        self.schedule_leaderless_elections(more);
     }
 
     /// Elects leaders in all matching partitions. Returns true if the limit was reached before the last one.
     fn elect_where(&mut self, which: &dyn Fn(&Partition) -> bool, election: Election) -> bool {
-        let before = self.facts.len();
+        let before = self.records.len();
         for topic in topics_with(&self.state.image, which) {
             if election == Election::Unclean && !self.rules(topic).unclean_election {
                 continue;
             }
             for (index, _) in topic.iter().filter(|(_, partition)| which(partition)) {
-                if self.facts.len() - before >= MAX_ELECTIONS_PER_DECISION {
+                if self.records.len() - before >= MAX_ELECTIONS_PER_DECISION {
                     return true;
                 }
                 self.change(topic, index, |change| change.election = election);
@@ -159,7 +160,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Schedules the next check of preferred leaders.
-    pub(crate) fn plan_balance(&mut self, now: bool) {
+    pub(crate) fn schedule_preferred_elections(&mut self, now: bool) {
         let config = &self.state.settings.config.controller;
         if config.auto_leader_rebalance {
             let seconds = config.imbalance_check_interval_seconds;
@@ -168,7 +169,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Schedules the next check of leaderless partitions.
-    pub(crate) fn plan_leaderless(&mut self, now: bool) {
+    pub(crate) fn schedule_leaderless_elections(&mut self, now: bool) {
         let interval = self.state.settings.config.controller.unclean_election_interval_ms;
         self.set_timer(Timer::Leaderless, now, interval);
     }

@@ -10,14 +10,14 @@ use ottla_codec::{
     persisted::metadata::{ConfigRecord, FeatureLevelRecord},
     text::wire,
 };
-use ottla_metadata::{ConfigResource, Fact, FeatureRange, ResourceType, feature};
+use ottla_metadata::{ConfigResource, FeatureRange, MetadataEntry, ResourceType, feature};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    DecisionBuilder, ELR_NEEDS, LATEST, RELEASES, Release,
+    DecisionBuilder, LATEST, MIN_RELEASE_FOR_ELR, RELEASES, Release,
     bootstrap::MIN_ISR,
     members::clear_elr,
-    releases::{DYNAMIC_QUORUM_NEEDS, levels},
+    releases::{MIN_RELEASE_FOR_DYNAMIC_QUORUM, levels},
     settings::supported_features,
 };
 
@@ -37,7 +37,7 @@ impl DecisionBuilder<'_, '_> {
         let mut proposed: BTreeMap<&str, i16> = self.state.image.features.iter().collect();
         let updates = request.feature_updates.iter();
         proposed.extend(updates.map(|update| (update.feature.as_str(), update.max_version_level)));
-        let mut facts = Vec::new();
+        let mut records = Vec::new();
         let mut checked = BTreeSet::new();
         for update in &request.feature_updates {
             let level = update.max_version_level;
@@ -47,7 +47,7 @@ impl DecisionBuilder<'_, '_> {
                 Ok(())
             } else if is_raft {
                 check_dynamic_quorum(level, kraft_version, &proposed).and_then(|()| {
-                    self.update_kraft_version(
+                    self.check_kraft_version_update(
                         level,
                         update.upgrade_type,
                         kraft_version,
@@ -55,7 +55,7 @@ impl DecisionBuilder<'_, '_> {
                     )
                 })
             } else {
-                self.update_feature(&update.feature, level, update.upgrade_type, &proposed)
+                self.check_feature_update(&update.feature, level, update.upgrade_type, &proposed)
             };
             if let Err(error) = refused {
                 let why = error.message.as_deref().unwrap_or_default();
@@ -68,20 +68,20 @@ impl DecisionBuilder<'_, '_> {
             if !is_raft {
                 let name = update.feature.clone();
                 let record = FeatureLevelRecord { name, feature_level: level, ..Default::default() };
-                facts.push(self.state.fact(record));
+                records.push(self.state.entry(record));
             }
         }
         let elr = |name: &str, level: i16| *name == *feature::ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0;
         if request.feature_updates.iter().any(|update| elr(&update.feature, update.max_version_level)) {
             let mut pinned = self.pin_min_isr();
-            pinned.append(&mut facts);
-            facts = pinned;
+            pinned.append(&mut records);
+            records = pinned;
             if self.has_outdated_elr() {
-                facts.extend(clear_elr(self.state, ""));
+                records.extend(clear_elr(self.state, ""));
             }
         }
         if !request.validate_only {
-            self.facts.append(&mut facts);
+            self.records.append(&mut records);
         }
         let done = |update: &ottla_codec::messages::update_features_request::FeatureUpdateKey| {
             // On success, Kafka returns the message "NONE" rather than null.
@@ -118,7 +118,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Checks a change of `kraft.version`. Raft makes the change; the level can only go up.
-    fn update_kraft_version(
+    fn check_kraft_version_update(
         &self,
         level: i16,
         upgrade_type: i8,
@@ -140,7 +140,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Checks one update. `proposed` has the levels after the whole request, because features depend on each
     /// other.
-    fn update_feature(
+    fn check_feature_update(
         &self,
         name: &str,
         level: i16,
@@ -156,7 +156,7 @@ impl DecisionBuilder<'_, '_> {
         if supported_features().iter().all(|known| *known.name != *name) {
             return refuse(&format!("Feature {name} not found."));
         }
-        let Release { level: needed, name: needed_name, .. } = ELR_NEEDS;
+        let Release { level: needed, name: needed_name, .. } = MIN_RELEASE_FOR_ELR;
         if *name == *feature::ELIGIBLE_LEADER_REPLICAS_VERSION
             && level > 0
             && proposed.get(feature::METADATA_VERSION).is_none_or(|level| *level < needed)
@@ -171,18 +171,21 @@ impl DecisionBuilder<'_, '_> {
     /// Explains which node does not support this level; `None` if all nodes do.
     fn not_supported(&self, name: &str, level: i16) -> Option<String> {
         let own = self.state.settings.node_id;
-        if let Some(why) = reason(&format!("Local controller {own}"), &supported_features(), name, level) {
+        if let Some(why) =
+            unsupported_reason(&format!("Local controller {own}"), &supported_features(), name, level)
+        {
             return Some(why);
         }
         let brokers = self.image().brokers.values();
-        let broker = brokers.map(|it| reason(&format!("Broker {}", it.id), &it.features, name, level));
+        let broker =
+            brokers.map(|it| unsupported_reason(&format!("Broker {}", it.id), &it.features, name, level));
         let broker = broker.flatten().next();
         if broker.is_some() || self.state.level() < levels::CONTROLLER_REGISTRATION {
             return broker;
         }
         let controllers = self.image().controllers.values().filter(|it| it.id != own);
-        let controller =
-            controllers.map(|it| reason(&format!("Controller {}", it.id), &it.features, name, level));
+        let controller = controllers
+            .map(|it| unsupported_reason(&format!("Controller {}", it.id), &it.features, name, level));
         controller.flatten().next().or_else(|| self.not_registered())
     }
 
@@ -206,10 +209,10 @@ impl DecisionBuilder<'_, '_> {
 
     /// Moves `min.insync.replicas` to the cluster level. Eligible leader replicas need the same minimum on
     /// all brokers (KIP-966).
-    fn pin_min_isr(&self) -> Vec<Fact> {
+    fn pin_min_isr(&self) -> Vec<MetadataEntry> {
         let configs = &self.image().configs;
         let record = |resource: &str, value: Option<String>| {
-            self.state.fact(ConfigRecord {
+            self.state.entry(ConfigRecord {
                 resource_type: ResourceType::BROKER.0,
                 resource_name: wire(resource),
                 name: wire(MIN_ISR),
@@ -217,24 +220,24 @@ impl DecisionBuilder<'_, '_> {
                 ..Default::default()
             })
         };
-        let mut facts = Vec::new();
+        let mut records = Vec::new();
         if !configs.broker_default().contains_key(MIN_ISR) {
             let fixed = self.state.settings.config.topic_defaults.min_insync_replicas;
-            facts.push(record("", Some(fixed.to_string())));
+            records.push(record("", Some(fixed.to_string())));
         }
         let of_one =
             |resource: &ConfigResource| resource.kind == ResourceType::BROKER && !resource.name.is_empty();
         let set =
             configs.iter().filter(|(resource, values)| of_one(resource) && values.contains_key(MIN_ISR));
-        facts.extend(set.map(|(resource, _)| record(&resource.name, None)));
-        facts
+        records.extend(set.map(|(resource, _)| record(&resource.name, None)));
+        records
     }
 }
 
 /// Refuses a dynamic quorum while `metadata.version` still allows a downgrade to a Kafka release that cannot
 /// read its records. Kafka 3.9 has this rule, but Kafka 4.4 lacks it.
 fn check_dynamic_quorum(level: i16, current: i16, proposed: &BTreeMap<&str, i16>) -> Result<(), ApiError> {
-    let Release { level: needed, name, .. } = DYNAMIC_QUORUM_NEEDS;
+    let Release { level: needed, name, .. } = MIN_RELEASE_FOR_DYNAMIC_QUORUM;
     let is_old = proposed.get(feature::METADATA_VERSION).is_some_and(|level| *level < needed);
     if is_old && current == 0 && level == 1 {
         let why = format!(
@@ -254,7 +257,7 @@ fn refused(name: &str, level: i16, why: &str) -> Result<(), ApiError> {
 
 /// Explains why a node does not support a level; `None` if it does. A node that does not list a feature
 /// supports only level 0.
-fn reason(who: &str, features: &[FeatureRange], name: &str, level: i16) -> Option<String> {
+fn unsupported_reason(who: &str, features: &[FeatureRange], name: &str, level: i16) -> Option<String> {
     let range = features.iter().find(|range| *range.name == *name);
     let (min, max) = range.map_or((0, 0), |range| (range.min, range.max));
     if (min..=max).contains(&level) {

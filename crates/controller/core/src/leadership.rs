@@ -5,7 +5,7 @@
 use ottla_codec::persisted::metadata::PartitionChangeRecord;
 use ottla_metadata::{
     LeaderRecoveryState, Partition,
-    directory::{MIGRATING, WITHDRAWN},
+    directory::{INELIGIBLE, MIGRATING},
 };
 use ottla_types::{NO_LEADER, NodeId, TopicId};
 use uuid::Uuid;
@@ -29,7 +29,7 @@ pub(crate) enum Election {
 
 /// Configuration that the rules depend on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct ElectionConfig {
     /// `min.insync.replicas` of the topic. For a partition with fewer replicas, their number applies instead.
     pub(crate) min_isr: usize,
     /// `unclean.leader.election.enable` of the topic.
@@ -40,25 +40,25 @@ pub(crate) struct Rules {
     pub(crate) level: i16,
 }
 
-impl Rules {
+impl ElectionConfig {
     /// Returns the election rule for changes that do not request a rule.
     pub(crate) fn election(&self) -> Election {
         if self.unclean_election { Election::Unclean } else { Election::Online }
     }
 }
 
-/// A requested change of one partition. [`Change::new`] starts from the current state, and callers then set
+/// A requested change of one partition. [`PartitionChangeBuilder::new`] starts from the current state, and callers then set
 /// the fields that should differ.
-pub(crate) struct Change<'a> {
+pub(crate) struct PartitionChangeBuilder<'a> {
     old: &'a Partition,
-    rules: Rules,
+    rules: ElectionConfig,
     /// True if a broker may lead this partition: the broker is active and the replica's log directory is
     /// online.
     may_lead: &'a dyn Fn(NodeId) -> bool,
     /// Returns the log directory for a replica that has none recorded.
     new_dir: &'a dyn Fn(NodeId) -> Uuid,
     /// Returns the number of replicas that cannot reach a broker. Elections avoid such brokers.
-    pub(crate) cuts: &'a dyn Fn(NodeId) -> usize,
+    pub(crate) unreachable_count: &'a dyn Fn(NodeId) -> usize,
     /// True if a broker, when it leads, confirms that it has synced its log to disk, which a reassignment
     /// waits for before it removes replicas. Kafka's brokers do not.
     pub(crate) reports_syncs: &'a dyn Fn(NodeId) -> bool,
@@ -93,25 +93,25 @@ pub(crate) struct Change<'a> {
     pub(crate) directory: Option<(NodeId, Uuid)>,
 }
 
-impl<'a> Change<'a> {
+impl<'a> PartitionChangeBuilder<'a> {
     /// Returns a change that requests nothing yet.
     pub(crate) fn new(
         old: &'a Partition,
-        rules: Rules,
+        rules: ElectionConfig,
         may_lead: &'a dyn Fn(NodeId) -> bool,
         new_dir: &'a dyn Fn(NodeId) -> Uuid,
     ) -> Self {
         Self {
             old,
-            rules: Rules { min_isr: rules.min_isr.min(old.replicas.len()), ..rules },
+            rules: ElectionConfig { min_isr: rules.min_isr.min(old.replicas.len()), ..rules },
             may_lead,
             new_dir,
-            cuts: &|_| 0,
+            unreachable_count: &|_| 0,
             reports_syncs: &|_| false,
             is_active: may_lead,
             may_be_dead: &|_| false,
             is_synced: false,
-            is_cancelled: old.is_cancelled(),
+            is_cancelled: old.is_reassignment_canceled(),
             election: rules.election(),
             waits_for_reports: false,
             most_complete: None,
@@ -158,7 +158,7 @@ impl<'a> Change<'a> {
         }
         self.bump_epoch_on_shrink(&mut record);
         self.assign(&mut record);
-        self.remember_members(is_unclean && self.election == Election::Unclean, &mut record);
+        self.update_last_known_elr(is_unclean && self.election == Election::Unclean, &mut record);
         if self.recovery != old.leader_recovery_state {
             record.leader_recovery_state = self.recovery.value();
         }
@@ -197,8 +197,8 @@ impl<'a> Change<'a> {
     /// from a healthy leader, and all remaining logs may be corrupt.
     fn awaits_repair(&self, remaining: &[NodeId]) -> bool {
         let repairs =
-            |node: &NodeId| self.old.directory_of(*node) == Some(WITHDRAWN) && (self.is_active)(*node);
-        self.old.is_cancelled() && remaining.iter().any(repairs)
+            |node: &NodeId| self.old.directory_of(*node) == Some(INELIGIBLE) && (self.is_active)(*node);
+        self.old.is_reassignment_canceled() && remaining.iter().any(repairs)
     }
 
     /// Returns the eligible leader replicas for the requested ISR; none if that ISR has at least `min_isr`
@@ -257,10 +257,12 @@ impl<'a> Change<'a> {
         };
         let preferred =
             (self.election == Election::Preferred).then(|| self.replicas.first().copied()).flatten();
-        let preferred = preferred.filter(|node| (self.cuts)(*node) == 0);
+        let preferred = preferred.filter(|node| (self.unreachable_count)(*node) == 0);
         let first =
             preferred.into_iter().chain([self.old.leader]).find(|node| *node != NO_LEADER && valid(node));
-        first.or_else(|| self.replicas.iter().copied().filter(valid).min_by_key(|node| (self.cuts)(*node)))
+        first.or_else(|| {
+            self.replicas.iter().copied().filter(valid).min_by_key(|node| (self.unreachable_count)(*node))
+        })
     }
 
     /// Returns a leader that may lack records: the replica with the most complete log. Without reports about
@@ -302,7 +304,7 @@ impl<'a> Change<'a> {
     /// `with_consent` means an unclean election that an operator has requested or enabled. The new leader's
     /// log then defines what is committed, so the former members are dropped: their logs must not replace its
     /// records in a later recovery.
-    fn remember_members(&self, with_consent: bool, record: &mut PartitionChangeRecord) {
+    fn update_last_known_elr(&self, with_consent: bool, record: &mut PartitionChangeRecord) {
         let old = self.old;
         if !self.rules.elr_enabled {
             return;

@@ -2,7 +2,8 @@
 
 use super::*;
 
-const RULES: Rules = Rules { min_isr: 2, unclean_election: false, elr_enabled: true, level: 33 };
+const RULES: ElectionConfig =
+    ElectionConfig { min_isr: 2, unclean_election: false, elr_enabled: true, level: 33 };
 
 fn partition(isr: &[NodeId], leader: NodeId) -> Partition {
     Partition {
@@ -21,10 +22,15 @@ fn partition(isr: &[NodeId], leader: NodeId) -> Partition {
 }
 
 /// Returns `old` after a change, while the brokers `up` are active.
-fn after(old: &Partition, rules: Rules, up: &[NodeId], intent: impl FnOnce(&mut Change<'_>)) -> Partition {
+fn after(
+    old: &Partition,
+    rules: ElectionConfig,
+    up: &[NodeId],
+    intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
+) -> Partition {
     let may_lead = |node: NodeId| up.contains(&node);
     let new_dir = |node: NodeId| Uuid::from_u128(1000 + u128::from(node.unsigned_abs()));
-    let mut change = Change::new(old, rules, &may_lead, &new_dir);
+    let mut change = PartitionChangeBuilder::new(old, rules, &may_lead, &new_dir);
     intent(&mut change);
     let mut after = old.clone();
     if let Some(record) = change.record(TopicId::ZERO, 0) {
@@ -42,7 +48,7 @@ fn changes_nothing_when_nothing_is_requested() {
 #[test]
 fn ends_eligibility_when_new_leader_may_commit_alone() {
     let old = Partition { elr: vec![1, 2], ..partition(&[], NO_LEADER) };
-    let back = after(&old, Rules { min_isr: 1, ..RULES }, &[1], |_| {});
+    let back = after(&old, ElectionConfig { min_isr: 1, ..RULES }, &[1], |_| {});
     assert_eq!((back.leader, back.elr), (1, Vec::new()));
 }
 
@@ -102,7 +108,7 @@ fn forgets_a_crashed_newcomer_when_the_leader_commits_alone() {
 
 #[test]
 fn keeps_last_isr_when_elr_is_disabled() {
-    let rules = Rules { elr_enabled: false, ..RULES };
+    let rules = ElectionConfig { elr_enabled: false, ..RULES };
     let old = partition(&[1], 1);
     let none = after(&old, rules, &[2, 3], |change| change.isr.clear());
     assert_eq!((&none.isr[..], none.leader, none.elr.len()), (&[1][..], NO_LEADER, 0));
@@ -111,7 +117,7 @@ fn keeps_last_isr_when_elr_is_disabled() {
 
 #[test]
 fn keeps_old_elr_until_one_leads_when_elr_is_disabled() {
-    let rules = Rules { elr_enabled: false, ..RULES };
+    let rules = ElectionConfig { elr_enabled: false, ..RULES };
     let mut old = partition(&[], NO_LEADER);
     old.elr = vec![2, 3];
     assert_eq!(after(&old, rules, &[1], |_| {}), old);
@@ -133,7 +139,7 @@ fn keeps_old_elr_until_one_leads_when_elr_is_disabled() {
 #[test]
 fn elects_preferred_replica_when_it_is_in_sync() {
     let old = partition(&[1, 2, 3], 2);
-    let prefer = |change: &mut Change<'_>| change.election = Election::Preferred;
+    let prefer = |change: &mut PartitionChangeBuilder<'_>| change.election = Election::Preferred;
     assert_eq!(after(&old, RULES, &[1, 2, 3], prefer).leader, 1);
     assert_eq!(after(&old, RULES, &[2, 3], prefer), old);
     assert_eq!(after(&partition(&[2, 3], 2), RULES, &[1, 2, 3], prefer).leader, 2);
@@ -165,8 +171,8 @@ fn raises_leader_epoch_when_a_replica_is_removed() {
 #[test]
 fn omits_directories_when_level_is_old() {
     let old = partition(&[1, 2, 3], 1);
-    let shrink = |change: &mut Change<'_>| change.isr = vec![1, 2];
-    let rules = Rules { level: 11, elr_enabled: false, ..RULES };
+    let shrink = |change: &mut PartitionChangeBuilder<'_>| change.isr = vec![1, 2];
+    let rules = ElectionConfig { level: 11, elr_enabled: false, ..RULES };
     assert_eq!(after(&old, rules, &[1, 2, 3], shrink).leader_epoch, 6);
     assert_eq!(after(&old, RULES, &[1, 2, 3], shrink).leader_epoch, 5);
     let mut undirected = old;
@@ -181,7 +187,7 @@ fn removes_replicas_only_when_a_remaining_one_has_synced() {
         change.reports_syncs = &|_| true;
         change.removing = vec![2, 3];
     });
-    assert!(waiting.awaits_sync());
+    assert!(waiting.reassignment_awaits_fsync());
     assert_eq!((&waiting.isr[..], waiting.leader), (&[1, 2, 3][..], 1));
     let synced = after(&waiting, RULES, &[1, 2, 3], |change| {
         change.reports_syncs = &|_| true;
@@ -194,6 +200,6 @@ fn removes_replicas_only_when_a_remaining_one_has_synced() {
 #[test]
 fn ends_cancellation_when_an_earlier_replica_lags() {
     let old = Partition { adding_replicas: vec![1], removing_replicas: vec![1], ..partition(&[1, 2], 2) };
-    assert!(old.awaits_sync());
+    assert!(old.reassignment_awaits_fsync());
     assert_eq!(after(&old, RULES, &[1, 2], |change| change.is_synced = true).replicas, [2, 3]);
 }

@@ -1,12 +1,12 @@
 //! The cluster's controller: turns requests into metadata records and responses. Pure: no I/O, no clock, no
 //! random numbers of its own.
 //!
-//! [`Controller`] is a replicated state [`Machine`]. Its hard state is the metadata [`Image`], which every
+//! [`Controller`] is a replicated state [`StateMachine`]. Its hard state is the metadata [`Image`], which every
 //! node derives from the log, plus this node's static settings. Its soft state, such as broker sessions and
 //! timers, exists only on the active controller and is not replicated. A [`Command`] carries a request as it
 //! came over the wire, and an [`Answer`] carries the response.
 //!
-//! Handling one command is a *decision*. It reads the state and returns metadata records ([`Fact`]), which
+//! Handling one command is a *decision*. It reads the state and returns metadata records ([`MetadataEntry`]), which
 //! the quorum commits and every node applies.
 //!
 //! | Module | Concern |
@@ -21,7 +21,7 @@
 //! | `elections` | elections that operators request, and periodic ones |
 //! | `members` | replicas that have received every committed record |
 //! | `recovery` | elections of the most complete log, if no replica is known to have all records |
-//! | `reach` | leaders that their followers cannot reach |
+//! | `reachability` | leaders that their followers cannot reach |
 //! | `reassign` | replicas that move between brokers |
 //! | `directories` | log directories of replicas |
 //! | `acls` | access control lists |
@@ -54,7 +54,7 @@ mod partitions;
 mod placement;
 mod producer_ids;
 mod quotas;
-mod reach;
+mod reachability;
 mod reassign;
 mod recovery;
 mod releases;
@@ -64,8 +64,8 @@ mod tokens;
 mod topics;
 
 use ottla_codec::persisted::metadata::MetadataRecord;
-use ottla_metadata::{Fact, Image, feature};
-use ottla_state_machine::{AuditLine, Ctx, Decision, Machine, Token};
+use ottla_metadata::{Image, MetadataEntry, feature};
+use ottla_state_machine::{AuditLine, Ctx, Decision, RequestToken, StateMachine};
 use ottla_types::{LeaderEpoch, Millis, Offset, show_id};
 use std::sync::Arc;
 use uuid::Uuid;
@@ -73,19 +73,23 @@ use uuid::Uuid;
 use brokers::ReplacedDirs;
 use partitions::ChangedPartitions;
 
-pub use audit::Asker;
+pub use audit::RequestSender;
 pub use brokers::{SoftState, check_features, registration_refusal};
-pub use command::{Answer, ByClient, Command, Evidence, FeatureUpdate, Metered, Requested};
+pub use command::{
+    BrokerLossEvidence, Command, CommandResponse, FeatureUpdate, Metered, WithPrincipal, WithSender,
+};
 pub use configs::{
     apply_config_operation, check_config_operations,
     cordons::check_direct_change,
-    named_twice,
-    own_state::{forget_request, state_request, writes_state},
+    duplicate_resource_error,
+    internal_state::{delete_state_request, state_request, writes_state},
 };
 pub use placement::{PlacementSpec, UsableBroker, place};
 pub use producer_ids::BLOCK_LEN as PRODUCER_ID_BLOCK_LEN;
 pub use reassign::list_reassignments;
-pub use releases::{DIRECT_CLIENTS_NEED, ELR_NEEDS, LATEST, RELEASES, Release, SCRAM_NEEDS};
+pub use releases::{
+    LATEST, MIN_RELEASE_FOR_CONTROLLER_CLIENTS, MIN_RELEASE_FOR_ELR, MIN_RELEASE_FOR_SCRAM, RELEASES, Release,
+};
 pub use settings::{Settings, bootstrap_features, registration_request, supported_features};
 pub use topics::{MAX_PARTITIONS_PER_REQUEST, check_topic_name};
 
@@ -114,16 +118,16 @@ impl State {
 
     /// Sets the position up to which the log is applied. Records of a snapshot have no offsets, so the caller
     /// sets the position after the last one.
-    pub fn place(&mut self, next: Offset, epoch: LeaderEpoch) {
+    pub fn set_snapshot_position(&mut self, next: Offset, epoch: LeaderEpoch) {
         self.image.end_snapshot(next, epoch);
     }
 
     /// Returns the records that rebuild this state from [`State::emptied`].
     #[must_use]
-    pub fn snapshot(&self) -> Vec<Fact> {
-        let mut facts = self.image.snapshot();
-        facts.extend(self.replaced_dirs.record().map(|record| self.fact(record)));
-        facts
+    pub fn snapshot(&self) -> Vec<MetadataEntry> {
+        let mut records = self.image.snapshot();
+        records.extend(self.replaced_dirs.record().map(|record| self.entry(record)));
+        records
     }
 
     /// Returns a counter that changes whenever the node must write a snapshot immediately. This is the case
@@ -131,7 +135,7 @@ impl State {
     /// restoration it replays together.
     #[must_use]
     pub fn forced_snapshots(&self) -> u64 {
-        self.image.removed_topics.returns()
+        self.image.removed_topics.recreations()
     }
 
     /// Returns the offset that the first record of a decision on this state will get.
@@ -140,8 +144,8 @@ impl State {
     }
 
     /// Returns a record in the version that the finalized `metadata.version` requires.
-    fn fact(&self, record: impl Into<MetadataRecord>) -> Fact {
-        Fact::at_level(record, self.image.feature_level(feature::METADATA_VERSION))
+    fn entry(&self, record: impl Into<MetadataRecord>) -> MetadataEntry {
+        MetadataEntry::at_level(record, self.image.feature_level(feature::METADATA_VERSION))
     }
 
     fn elr_enabled(&self) -> bool {
@@ -153,12 +157,12 @@ impl State {
 #[derive(Debug)]
 pub struct Controller;
 
-impl Machine for Controller {
+impl StateMachine for Controller {
     type State = State;
     type SoftState = SoftState;
     type Command = Command;
-    type Record = Fact;
-    type Answer = Answer;
+    type Record = MetadataEntry;
+    type Answer = CommandResponse;
 
     fn lead(state: &State, now: Millis) -> SoftState {
         SoftState::new(state, now)
@@ -168,23 +172,23 @@ impl Machine for Controller {
         state: &State,
         soft: &mut SoftState,
         ctx: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         command: Command,
-    ) -> Decision<Fact, Answer> {
+    ) -> Decision<MetadataEntry, CommandResponse> {
         let cause = audit::Cause::of(&state.image, &command);
         let mut builder = DecisionBuilder {
             state,
             soft,
             ctx,
-            facts: Vec::new(),
+            records: Vec::new(),
             changed: ChangedPartitions::new(),
             rules: None,
             payer: None,
         };
-        let answer = builder.carry_out(command);
+        let answer = builder.execute(command);
         let answers = answer.map(|answer| (from, answer)).into_iter().collect();
-        builder.soft.audit = audit::describe(state, &cause, &builder.facts);
-        Decision { records: builder.facts, answers }
+        builder.soft.audit = audit::describe(state, &cause, &builder.records);
+        Decision { records: builder.records, responses: answers }
     }
 
     fn take_audit(soft: &mut SoftState) -> Vec<AuditLine> {
@@ -195,7 +199,7 @@ impl Machine for Controller {
         command.is_divisible()
     }
 
-    fn apply(state: &mut State, record: &Fact) {
+    fn apply(state: &mut State, record: &MetadataEntry) {
         state.replaced_dirs.apply(&mut state.image, record);
     }
 
@@ -218,20 +222,20 @@ struct DecisionBuilder<'a, 'c> {
     state: &'a State,
     soft: &'a mut SoftState,
     ctx: &'a mut Ctx<'c>,
-    facts: Vec<Fact>,
+    records: Vec<MetadataEntry>,
     /// Partitions that this decision has changed already. Later parts of the same request must see these
     /// changes.
     changed: ChangedPartitions,
     /// Default rules of topics, read from the configuration at most once per decision.
-    rules: Option<leadership::Rules>,
+    rules: Option<leadership::ElectionConfig>,
     /// The client whose quota is charged for created and deleted partitions. `None` if no quota applies.
-    payer: Option<quotas::Payer>,
+    payer: Option<quotas::ChargedClient>,
 }
 
 impl DecisionBuilder<'_, '_> {
     /// Adds a record to the decision.
     fn add(&mut self, record: impl Into<MetadataRecord>) {
-        self.facts.push(self.state.fact(record));
+        self.records.push(self.state.entry(record));
     }
 
     fn image(&self) -> &Image {
@@ -249,7 +253,7 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    fn carry_out(&mut self, command: Command) -> Option<Answer> {
+    fn execute(&mut self, command: Command) -> Option<CommandResponse> {
         Some(match command {
             Command::Activate => {
                 self.activate();
@@ -263,7 +267,7 @@ impl DecisionBuilder<'_, '_> {
                 self.broker_lost(id, epoch, since, evidence);
                 return None;
             }
-            Command::Balance => {
+            Command::ElectPreferredLeaders => {
                 self.balance();
                 return None;
             }
@@ -271,7 +275,7 @@ impl DecisionBuilder<'_, '_> {
                 self.elect_leaderless();
                 return None;
             }
-            Command::Recover => {
+            Command::UncleanRecovery => {
                 self.recover();
                 return None;
             }
@@ -283,63 +287,73 @@ impl DecisionBuilder<'_, '_> {
                 self.remove_expired_tokens();
                 return None;
             }
-            Command::RegisterBroker(request) => Answer::RegisterBroker(self.register_broker(&request)),
-            Command::UnregisterBroker(request) => Answer::UnregisterBroker(self.unregister_broker(&request)),
-            Command::BrokerHeartbeat(request) => Answer::BrokerHeartbeat(self.heartbeat(&request)),
-            Command::RegisterController(request) => {
-                Answer::RegisterController(self.register_controller(&request))
+            Command::RegisterBroker(request) => {
+                CommandResponse::RegisterBroker(self.register_broker(&request))
             }
-            Command::CreateTopics(request) => Answer::CreateTopics(self.create_topics(&request)),
-            Command::DeleteTopics(request) => Answer::DeleteTopics(self.delete_topics(&request)),
-            Command::CreatePartitions(request) => Answer::CreatePartitions(self.create_partitions(&request)),
+            Command::UnregisterBroker(request) => {
+                CommandResponse::UnregisterBroker(self.unregister_broker(&request))
+            }
+            Command::BrokerHeartbeat(request) => CommandResponse::BrokerHeartbeat(self.heartbeat(&request)),
+            Command::RegisterController(request) => {
+                CommandResponse::RegisterController(self.register_controller(&request))
+            }
+            Command::CreateTopics(request) => CommandResponse::CreateTopics(self.create_topics(&request)),
+            Command::DeleteTopics(request) => CommandResponse::DeleteTopics(self.delete_topics(&request)),
+            Command::CreatePartitions(request) => {
+                CommandResponse::CreatePartitions(self.create_partitions(&request))
+            }
             Command::IncrementalAlterConfigs(request) => {
-                Answer::IncrementalAlterConfigs(self.incremental_alter_configs(&request))
+                CommandResponse::IncrementalAlterConfigs(self.incremental_alter_configs(&request))
             }
             Command::UnregisterController(request) => {
-                Answer::UnregisterController(self.unregister_controller(&request))
+                CommandResponse::UnregisterController(self.unregister_controller(&request))
             }
-            Command::AlterConfigs(request) => Answer::AlterConfigs(self.alter_configs(&request)),
-            Command::ElectLeaders(request) => Answer::ElectLeaders(self.elect_leaders(&request)),
+            Command::AlterConfigs(request) => CommandResponse::AlterConfigs(self.alter_configs(&request)),
+            Command::ElectLeaders(request) => CommandResponse::ElectLeaders(self.elect_leaders(&request)),
             Command::AlterPartitionReassignments(request) => {
-                Answer::AlterPartitionReassignments(self.alter_reassignments(&request))
+                CommandResponse::AlterPartitionReassignments(self.alter_reassignments(&request))
             }
             Command::ListPartitionReassignments(request) => {
-                Answer::ListPartitionReassignments(list_reassignments(&self.state.image, &request))
+                CommandResponse::ListPartitionReassignments(list_reassignments(&self.state.image, &request))
             }
             Command::UpdateFeatures(request, kraft_version) => {
-                Answer::UpdateFeatures(self.update_features(&request, kraft_version))
+                CommandResponse::UpdateFeatures(self.update_features(&request, kraft_version))
             }
             Command::AssignReplicasToDirs(request) => {
-                Answer::AssignReplicasToDirs(self.assign_replicas_to_dirs(&request))
+                CommandResponse::AssignReplicasToDirs(self.assign_replicas_to_dirs(&request))
             }
-            Command::AlterPartition(request) => Answer::AlterPartition(self.alter_partition(&request)),
-            Command::CreateAcls(request) => Answer::CreateAcls(self.create_acls(&request)),
-            Command::DeleteAcls(request) => Answer::DeleteAcls(self.delete_acls(&request)),
+            Command::AlterPartition(request) => {
+                CommandResponse::AlterPartition(self.alter_partition(&request))
+            }
+            Command::CreateAcls(request) => CommandResponse::CreateAcls(self.create_acls(&request)),
+            Command::DeleteAcls(request) => CommandResponse::DeleteAcls(self.delete_acls(&request)),
             Command::AllocateProducerIds(request) => {
-                Answer::AllocateProducerIds(self.allocate_producer_ids(&request))
+                CommandResponse::AllocateProducerIds(self.allocate_producer_ids(&request))
             }
             Command::CreateToken(request, client) => {
-                Answer::CreateToken(self.create_token(&request, &client))
+                CommandResponse::CreateToken(self.create_token(&request, &client))
             }
-            Command::RenewToken(request, client) => Answer::RenewToken(self.renew_token(&request, &client)),
+            Command::RenewToken(request, client) => {
+                CommandResponse::RenewToken(self.renew_token(&request, &client))
+            }
             Command::ExpireToken(request, client) => {
-                Answer::ExpireToken(self.expire_token(&request, &client))
+                CommandResponse::ExpireToken(self.expire_token(&request, &client))
             }
             Command::AlterScramCredentials(request) => {
-                Answer::AlterScramCredentials(self.alter_scram_credentials(&request))
+                CommandResponse::AlterScramCredentials(self.alter_scram_credentials(&request))
             }
             Command::AlterClientQuotas(request) => {
-                Answer::AlterClientQuotas(self.alter_client_quotas(&request))
+                CommandResponse::AlterClientQuotas(self.alter_client_quotas(&request))
             }
-            Command::AlterMirror(request) => Answer::AlterMirror(self.alter_mirror(&request)),
-            Command::Metered(client, command) => return self.carry_out_metered(client, *command),
-            Command::Requested(_, command) => return self.carry_out(*command),
+            Command::AlterMirror(request) => CommandResponse::AlterMirror(self.alter_mirror(&request)),
+            Command::Metered(client, command) => return self.execute_metered(client, *command),
+            Command::WithSender(_, command) => return self.execute(*command),
         })
     }
 }
 
 /// Truncates a topic name to 500 bytes for use in an error message, because a response may repeat the message
 /// for each partition.
-fn quoted(name: &str) -> &str {
+fn truncate_name(name: &str) -> &str {
     &name[..name.floor_char_boundary(500)]
 }

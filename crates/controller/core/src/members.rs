@@ -9,21 +9,22 @@ use ottla_codec::{
     persisted::metadata::{ClearElrRecord, PartitionChangeRecord},
     text::wire,
 };
-use ottla_metadata::{Fact, Partition};
+use ottla_metadata::{MetadataEntry, Partition};
 use ottla_types::NodeId;
 
 use crate::{
     State,
-    leadership::{Rules, SAME_LEADER},
+    leadership::{ElectionConfig, SAME_LEADER},
 };
 
-impl Rules {
+impl ElectionConfig {
     /// True if the partition's ISR is large enough for its leader to commit records.
     ///
     /// This repeats the leader's own rule, which does not count the new replicas of a reassignment that are
     /// still catching up. Without the ELR feature, a leader on an older Kafka broker commits with any ISR.
     pub(crate) fn can_commit(&self, partition: &Partition) -> bool {
-        let required = self.min_isr.min(partition.replicas.len() - partition.newcomers().count());
+        let required =
+            self.min_isr.min(partition.replicas.len() - partition.adding_replicas_catching_up().count());
         !partition.isr.is_empty() && (!self.elr_enabled || partition.isr.len() >= required)
     }
 
@@ -45,7 +46,7 @@ impl Rules {
     /// Kafka clears both sets. Ottla keeps them if the ISR is empty, because the partition could otherwise
     /// never get a leader again. If the ISR is not empty, the eligible replicas move to the last known ELR,
     /// so that they remain members until the ISR can commit.
-    pub(crate) fn after_new_minimum(&self, partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>) {
+    pub(crate) fn elr_after_min_isr_change(&self, partition: &Partition) -> (Vec<NodeId>, Vec<NodeId>) {
         if partition.isr.is_empty() {
             return (partition.elr.clone(), partition.last_known_elr.clone());
         }
@@ -57,19 +58,19 @@ impl Rules {
 
 /// Returns the records that end the eligibility of replicas when `min.insync.replicas` changes. An empty
 /// topic name means all topics.
-pub(crate) fn clear_elr(state: &State, name: &str) -> Vec<Fact> {
-    let mut facts = vec![state.fact(ClearElrRecord { topic_name: wire(name), ..Default::default() })];
+pub(crate) fn clear_elr(state: &State, name: &str) -> Vec<MetadataEntry> {
+    let mut records = vec![state.entry(ClearElrRecord { topic_name: wire(name), ..Default::default() })];
     let mut topics = state.image.topics.one_or_all(name);
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let default = state.default_rules();
     for topic in topics {
         let rules = state.rules(default, topic);
         for (index, partition) in topic.iter() {
-            let (elr, last_known) = rules.after_new_minimum(partition);
+            let (elr, last_known) = rules.elr_after_min_isr_change(partition);
             if elr.is_empty() && last_known.is_empty() {
                 continue;
             }
-            facts.push(state.fact(PartitionChangeRecord {
+            records.push(state.entry(PartitionChangeRecord {
                 partition_id: index,
                 topic_id: topic.id.0,
                 leader: SAME_LEADER,
@@ -80,5 +81,5 @@ pub(crate) fn clear_elr(state: &State, name: &str) -> Vec<Fact> {
             }));
         }
     }
-    facts
+    records
 }

@@ -10,16 +10,16 @@ use ottla_codec::{
     persisted::metadata::{MetadataRecord, ProducerIdsRecord, RemoveAccessControlEntryRecord},
     text::wire,
 };
-use ottla_config::{mirror::TOPIC, state::Write};
-use ottla_metadata::{ConfigResource, ConfigValues, Fact};
+use ottla_config::{mirror::TOPIC, state::StateWrite};
+use ottla_metadata::{ConfigResource, ConfigValues, MetadataEntry};
 use ottla_mirror_state::{
-    Acl, Alteration, Change, Settings, Values, from_json,
+    Acl, AlterMirrorRequest, MirrorChange, Settings, Values, from_json,
     stored::{self, MIRRORS, Mirror, OLD_PRODUCER_IDS},
 };
 use ottla_types::{ApiError, ErrorCode, MirrorState};
 use uuid::Uuid;
 
-use crate::{DecisionBuilder, configs::own_state, quoted};
+use crate::{DecisionBuilder, configs::internal_state, truncate_name};
 
 /// Maximum number of mirrors in a cluster.
 const MAX_MIRRORS: usize = 64;
@@ -31,14 +31,14 @@ const MIN_ID_JUMP: i64 = 1 << 40;
 /// JavaScript numbers.
 const ID_JUMP_SPREAD: u128 = 1 << 52;
 
-type Outcome = Result<(), ApiError>;
+type MirrorResult = Result<(), ApiError>;
 
 fn refusal(text: String) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REQUEST, text)
 }
 
 /// Converts an error code and message from the response of a nested request into a result.
-fn outcome(code: i16, message: Option<&str>) -> Outcome {
+fn outcome(code: i16, message: Option<&str>) -> MirrorResult {
     if code == 0 {
         Ok(())
     } else {
@@ -51,55 +51,60 @@ impl DecisionBuilder<'_, '_> {
     pub(crate) fn alter_mirror(&mut self, request: &OttlaAlterMirrorRequest) -> OttlaAlterMirrorResponse {
         let altered = from_json(&request.json).map_err(refusal).and_then(|it| self.change_mirror(it));
         let Err(error) = altered else { return OttlaAlterMirrorResponse::default() };
-        self.facts.clear();
+        self.records.clear();
         OttlaAlterMirrorResponse::default()
             .with_error_code(error.code.0)
             .with_error_message(error.message.unwrap_or_default().into_owned().into())
     }
 
-    fn change_mirror(&mut self, Alteration { mirror: name, change }: Alteration) -> Outcome {
+    fn change_mirror(
+        &mut self,
+        AlterMirrorRequest { mirror: name, change }: AlterMirrorRequest,
+    ) -> MirrorResult {
         let Some(mirror) = Mirror::find(self.image(), &name)? else {
             return match change {
-                Change::Create(values, cluster_id) => self.create_mirror(&name, &values, &cluster_id),
-                _ => Err(refusal(format!("there is no mirror {}. See --list", quoted(&name)))),
+                MirrorChange::Create(values, cluster_id) => self.create_mirror(&name, &values, &cluster_id),
+                _ => Err(refusal(format!("there is no mirror {}. See --list", truncate_name(&name)))),
             };
         };
         match change {
-            Change::Create(values, id)
+            MirrorChange::Create(values, id)
                 if !mirror.is_stopped && values == mirror.values && id == mirror.cluster_id =>
             {
                 Ok(())
             }
-            Change::Create(..) => Err(refusal(format!("the mirror {name} exists. Use --alter or --start"))),
-            Change::Alter(values, id) if id == mirror.cluster_id => {
+            MirrorChange::Create(..) => {
+                Err(refusal(format!("the mirror {name} exists. Use --alter or --start")))
+            }
+            MirrorChange::Alter(values, id) if id == mirror.cluster_id => {
                 Settings::parse(&values).map_err(refusal)?;
                 self.set_mirror_values(&name, &mirror.values, &values)
             }
-            Change::Alter(..) => Err(refusal(format!(
+            MirrorChange::Alter(..) => Err(refusal(format!(
                 "the mirror {name} copies cluster {}. Create another mirror for another cluster",
                 mirror.cluster_id
             ))),
-            Change::Delete => self.delete_mirror(&name, &mirror.values),
-            Change::Start(topics) => self.start_copies(&name, &topics),
-            Change::Pause(topics) => self.set_copy_states(&name, &topics, MirrorState::Paused),
-            Change::Resume(topics) => self.set_copy_states(&name, &topics, MirrorState::Mirroring),
-            Change::Stop(topics) => self.stop_copies(&name, &topics),
-            Change::StopAt(topics) => self.stop_drained_copies(&name, topics),
-            Change::Recover(consents) => self.store_consents(&name, &consents),
-            Change::Finish(topics) => self.finish_copies(&name, &topics),
-            Change::Cancel(topic, own_epoch) => self.cancel_switch(&name, &topic, own_epoch),
+            MirrorChange::Delete => self.delete_mirror(&name, &mirror.values),
+            MirrorChange::Start(topics) => self.start_mirror_topics(&name, &topics),
+            MirrorChange::Pause(topics) => self.set_copy_states(&name, &topics, MirrorState::Paused),
+            MirrorChange::Resume(topics) => self.set_copy_states(&name, &topics, MirrorState::Mirroring),
+            MirrorChange::Stop(topics) => self.stop_mirror_topics(&name, &topics),
+            MirrorChange::StopAt(topics) => self.stop_drained_copies(&name, topics),
+            MirrorChange::Recover(consents) => self.store_consents(&name, &consents),
+            MirrorChange::Finish(topics) => self.finish_cutover(&name, &topics),
+            MirrorChange::Cancel(topic, own_epoch) => self.cancel_cutover(&name, &topic, own_epoch),
             _ if mirror.is_stopped => Err(refusal(format!("the mirror {name} has stopped"))),
-            Change::CopyTopic(topic) => self.copy_topic(&name, &topic),
-            Change::RaiseEpochs(partitions) => self.raise_copy_epochs(&name, &partitions),
-            Change::AddAcls(acls) => self.add_copied_acls(mirror.acl_tag, &acls),
-            Change::RemoveAcls(ids) => {
+            MirrorChange::CopyTopic(topic) => self.copy_topic(&name, &topic),
+            MirrorChange::RaiseEpochs(partitions) => self.raise_copy_epochs(&name, &partitions),
+            MirrorChange::AddAcls(acls) => self.add_copied_acls(mirror.acl_tag, &acls),
+            MirrorChange::RemoveAcls(ids) => {
                 self.remove_copied_acls(mirror.acl_tag, ids);
                 Ok(())
             }
         }
     }
 
-    fn create_mirror(&mut self, name: &str, values: &Values, cluster_id: &str) -> Outcome {
+    fn create_mirror(&mut self, name: &str, values: &Values, cluster_id: &str) -> MirrorResult {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
         if !(1..=MAX_NAME).contains(&name.len()) || !name.bytes().all(is_allowed) {
             return Err(refusal(format!("a mirror name needs 1 to {MAX_NAME} letters, digits, - and _")));
@@ -119,8 +124,8 @@ impl DecisionBuilder<'_, '_> {
         self.separate_producer_ids()
     }
 
-    fn check_all_know_mirrors(&self) -> Outcome {
-        let Some(broker) = self.image().brokers.values().find(|broker| !broker.knows_mirrors()) else {
+    fn check_all_know_mirrors(&self) -> MirrorResult {
+        let Some(broker) = self.image().brokers.values().find(|broker| !broker.supports_mirrors()) else {
             return Ok(());
         };
         let id = broker.id;
@@ -131,7 +136,7 @@ impl DecisionBuilder<'_, '_> {
 
     /// Advances the next producer id far beyond the ids of any source cluster. Otherwise, a new local
     /// producer could get the id of a mirrored one, and its first batch could be taken for a duplicate.
-    fn separate_producer_ids(&mut self) -> Outcome {
+    fn separate_producer_ids(&mut self) -> MirrorResult {
         if OLD_PRODUCER_IDS.is_set(self.defaults()) {
             return Ok(());
         }
@@ -148,20 +153,20 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    fn set_mirror_values(&mut self, name: &str, before: &Values, after: &Values) -> Outcome {
+    fn set_mirror_values(&mut self, name: &str, before: &Values, after: &Values) -> MirrorResult {
         for key in before.keys().filter(|key| !after.contains_key(*key)).chain(after.keys()) {
             self.write_cluster([stored::setting(name, key).write(self.defaults(), after.get(key))?])?;
         }
         Ok(())
     }
 
-    fn set_stopped(&mut self, name: &str, is_stopped: bool) -> Outcome {
+    fn set_stopped(&mut self, name: &str, is_stopped: bool) -> MirrorResult {
         let key = MIRRORS.at(name);
         let mirror = key.get(self.defaults())?.map(|mirror| Mirror { is_stopped, ..mirror });
         self.write_cluster([key.write(self.defaults(), mirror.as_ref())?])
     }
 
-    fn delete_mirror(&mut self, name: &str, values: &Values) -> Outcome {
+    fn delete_mirror(&mut self, name: &str, values: &Values) -> MirrorResult {
         let state = self.state;
         for (topic, configs) in state.image.configs.iter() {
             let Some(copy) = TOPIC.get(configs)?.filter(|copy| copy.name == name) else { continue };
@@ -174,7 +179,7 @@ impl DecisionBuilder<'_, '_> {
         self.write_cluster([MIRRORS.at(name).write(self.defaults(), None)?])
     }
 
-    fn add_copied_acls(&mut self, tag: u64, acls: &[Acl]) -> Outcome {
+    fn add_copied_acls(&mut self, tag: u64, acls: &[Acl]) -> MirrorResult {
         let creations = acls.iter().map(|acl| {
             AclCreation::default()
                 .with_resource_type(acl.resource_type)
@@ -186,8 +191,8 @@ impl DecisionBuilder<'_, '_> {
                 .with_permission_type(acl.permission)
         });
         let response = self.create_acls(&CreateAclsRequest::default().with_creations(creations.collect()));
-        for fact in &mut self.facts {
-            if let Fact::Record(MetadataRecord::AccessControlEntry(acl), _) = fact {
+        for entry in &mut self.records {
+            if let MetadataEntry::Record(MetadataRecord::AccessControlEntry(acl), _) = entry {
                 acl.id = Uuid::from_u64_pair(tag, acl.id.as_u64_pair().1);
             }
         }
@@ -209,15 +214,24 @@ impl DecisionBuilder<'_, '_> {
         self.image().configs.broker_default()
     }
 
-    fn write_cluster(&mut self, writes: impl IntoIterator<Item = Write>) -> Outcome {
+    fn write_cluster(&mut self, writes: impl IntoIterator<Item = StateWrite>) -> MirrorResult {
         self.write_state(&ConfigResource::broker_default(), writes)
     }
 
     /// Adds the records for the writes that change a value. No comparison is needed, because the decision
     /// has read the current metadata. It does not see its own writes, so it must write each key only once.
-    fn write_state(&mut self, resource: &ConfigResource, writes: impl IntoIterator<Item = Write>) -> Outcome {
+    fn write_state(
+        &mut self,
+        resource: &ConfigResource,
+        writes: impl IntoIterator<Item = StateWrite>,
+    ) -> MirrorResult {
         for write in writes.into_iter().filter(|write| write.value != write.expected) {
-            self.facts.push(own_state::fact(self.state, resource, &write.key, write.value.as_deref())?);
+            self.records.push(internal_state::entry(
+                self.state,
+                resource,
+                &write.key,
+                write.value.as_deref(),
+            )?);
         }
         Ok(())
     }

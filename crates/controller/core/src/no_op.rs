@@ -7,7 +7,7 @@ use crate::{DecisionBuilder, brokers::Timer};
 
 impl DecisionBuilder<'_, '_> {
     /// Schedules the next `NoOpRecord`, if `metadata.max.idle.interval.ms` is set.
-    pub(crate) fn plan_no_op(&mut self) {
+    pub(crate) fn schedule_no_op(&mut self) {
         if let Some(interval_ms) = self.state.settings.config.controller.max_idle_interval_ms {
             self.soft.timers.set(Timer::NoOp, self.ctx.now.plus(interval_ms));
         }
@@ -16,6 +16,6 @@ impl DecisionBuilder<'_, '_> {
     /// Writes a `NoOpRecord`, and schedules the next one.
     pub(crate) fn write_no_op(&mut self) {
         self.add(NoOpRecord::default());
-        self.plan_no_op();
+        self.schedule_no_op();
     }
 }

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use ottla_config::Layers;
-use ottla_metadata::{Image, Partition, Topic, directory::WITHDRAWN};
+use ottla_metadata::{Image, Partition, Topic, directory::INELIGIBLE};
 use ottla_types::{NodeId, TopicId, TopicPartitionId};
 
 use crate::{
     DecisionBuilder, State,
     bootstrap::MIN_ISR,
     invariants::broken_by,
-    leadership::{Change, Rules},
+    leadership::{ElectionConfig, PartitionChangeBuilder},
     recovery::Recovery,
 };
 
@@ -20,24 +20,30 @@ pub(crate) const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 /// The partitions that an event affects, and the broker that becomes unavailable or available through it.
 #[derive(Clone, Copy)]
-pub(crate) struct Affected<'a> {
+pub(crate) struct AffectedPartitions<'a> {
     /// True if the event affects the partition.
-    pub(crate) which: &'a dyn Fn(&Partition) -> bool,
+    pub(crate) filter: &'a dyn Fn(&Partition) -> bool,
     /// Broker that leaves all ISRs and may not lead.
-    pub(crate) without: Option<NodeId>,
-    /// True if `without` may have lost records of the partition. Then this broker also leaves the eligible
+    pub(crate) removed_broker: Option<NodeId>,
+    /// True if `removed_broker` may have lost records of the partition. Then this broker also leaves the eligible
     /// leader replicas.
     pub(crate) unclean: &'a dyn Fn(&Partition) -> bool,
     /// Broker that this decision unfences. The image still shows this broker as fenced.
-    pub(crate) back: Option<NodeId>,
+    pub(crate) unfenced_broker: Option<NodeId>,
     /// Maximum number of partitions to change in this decision.
     pub(crate) limit: usize,
 }
 
-impl<'a> Affected<'a> {
+impl<'a> AffectedPartitions<'a> {
     /// Selects partitions for an event that does not change the availability of any broker.
-    pub(crate) fn which(which: &'a dyn Fn(&Partition) -> bool) -> Self {
-        Self { which, without: None, unclean: &|_| false, back: None, limit: usize::MAX }
+    pub(crate) fn matching(which: &'a dyn Fn(&Partition) -> bool) -> Self {
+        Self {
+            filter: which,
+            removed_broker: None,
+            unclean: &|_| false,
+            unfenced_broker: None,
+            limit: usize::MAX,
+        }
     }
 }
 
@@ -51,16 +57,16 @@ impl State {
     pub(crate) fn layers(&self) -> Layers {
         let configs = &self.image.configs;
         Layers::new(
-            self.settings.config.layers.fixed.clone(),
+            self.settings.config.layers.static_config.clone(),
             configs.broker_default().as_ref().clone(),
             configs.broker(self.settings.node_id).as_ref().clone(),
         )
     }
 
     /// Returns the rules for topics without configuration of their own.
-    pub(crate) fn default_rules(&self) -> Rules {
+    pub(crate) fn default_rules(&self) -> ElectionConfig {
         let layers = self.layers();
-        Rules {
+        ElectionConfig {
             min_isr: usize::try_from(layers.int(MIN_ISR)).unwrap_or(1),
             unclean_election: layers.flag(UNCLEAN_ELECTION),
             elr_enabled: self.elr_enabled(),
@@ -69,11 +75,11 @@ impl State {
     }
 
     /// Returns the rules for one topic.
-    pub(crate) fn rules(&self, default: Rules, topic: &Topic) -> Rules {
+    pub(crate) fn rules(&self, default: ElectionConfig, topic: &Topic) -> ElectionConfig {
         let own = self.image.configs.topic(&topic.name);
         let min_isr = own.get(MIN_ISR).and_then(|value| value.trim().parse().ok());
         let unclean = own.get(UNCLEAN_ELECTION).map(|value| value.trim().eq_ignore_ascii_case("true"));
-        Rules {
+        ElectionConfig {
             min_isr: min_isr.unwrap_or(default.min_isr),
             unclean_election: unclean.unwrap_or(default.unclean_election),
             ..default
@@ -98,7 +104,7 @@ pub(crate) fn dir_online(image: &Image, partition: &Partition, node: NodeId) -> 
 
 /// True if the state of a replica's log allows it to become or stay the leader.
 ///
-/// A replica that won an election while it was marked ineligible ([`WITHDRAWN`]) stays the leader, because
+/// A replica that won an election while it was marked ineligible ([`INELIGIBLE`]) stays the leader, because
 /// its broker can clear the mark only after it has learned of the election.
 fn log_may_lead(
     image: &Image,
@@ -107,7 +113,7 @@ fn log_may_lead(
     partition: &Partition,
     node: NodeId,
 ) -> bool {
-    let is_elected = partition.leader == node && partition.directory_of(node) == Some(WITHDRAWN);
+    let is_elected = partition.leader == node && partition.directory_of(node) == Some(INELIGIBLE);
     (is_elected || dir_online(image, partition, node)) && !reports.has_lost(node, id, partition)
 }
 
@@ -118,7 +124,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Returns the rules for one topic. Reads the cluster's defaults only once per decision.
-    pub(crate) fn rules(&mut self, topic: &Topic) -> Rules {
+    pub(crate) fn rules(&mut self, topic: &Topic) -> ElectionConfig {
         let state = self.state;
         state.rules(*self.rules.get_or_insert_with(|| state.default_rules()), topic)
     }
@@ -128,18 +134,18 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         topic: &Topic,
         index: i32,
-        intent: impl FnOnce(&mut Change<'_>),
+        intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
     ) -> Option<Arc<Partition>> {
         self.change_where(topic, index, |_| true, intent)
     }
 
-    /// Like [`Self::change`], but `without` may not lead even if that broker is active.
+    /// Like [`Self::change`], but `removed_broker` may not lead even if that broker is active.
     pub(crate) fn change_without(
         &mut self,
         topic: &Topic,
         index: i32,
         without: NodeId,
-        intent: impl FnOnce(&mut Change<'_>),
+        intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
     ) -> Option<Arc<Partition>> {
         self.change_where(topic, index, |node| node != without, intent)
     }
@@ -151,7 +157,7 @@ impl DecisionBuilder<'_, '_> {
         topic: &Topic,
         index: i32,
         may: impl Fn(NodeId) -> bool,
-        intent: impl FnOnce(&mut Change<'_>),
+        intent: impl FnOnce(&mut PartitionChangeBuilder<'_>),
     ) -> Option<Arc<Partition>> {
         let state = self.state;
         let old = self.partition(topic, index)?;
@@ -161,22 +167,22 @@ impl DecisionBuilder<'_, '_> {
         let may_lead =
             |node| may(node) && state.is_active(node) && log_may_lead(&state.image, reports, id, &old, node);
         let new_dir = |node| state.new_dir(node);
-        let cuts = |node| self.soft.reach.cuts(state, &old.replicas, node);
+        let cuts = |node| self.soft.reach.unreachable_count(state, &old.replicas, node);
         let reports_syncs = |node| state.runs_ottla(node);
         let is_active = |node| state.is_active(node);
         let may_be_dead = |node| reports.may_be_dead(node);
-        let mut change = Change::new(&old, rules, &may_lead, &new_dir);
+        let mut change = PartitionChangeBuilder::new(&old, rules, &may_lead, &new_dir);
         change.may_be_dead = &may_be_dead;
         change.is_active = &is_active;
-        change.cuts = &cuts;
+        change.unreachable_count = &cuts;
         change.reports_syncs = &reports_syncs;
-        change.waits_for_reports = reports.is_awaited(&old);
+        change.waits_for_reports = reports.waits_for_reports(&old);
         intent(&mut change);
         let record = change.record(topic.id, index)?;
         debug_assert_eq!(broken_by(&old, &record), None, "{old:?} gets {record:?}");
         let mut after = Partition::clone(&old);
         after.apply(&record);
-        self.facts.push(state.fact(record));
+        self.records.push(state.entry(record));
         let after = Arc::new(after);
         self.changed.insert((topic.id, index), Arc::clone(&after));
         Some(after)
@@ -184,37 +190,38 @@ impl DecisionBuilder<'_, '_> {
 
     /// Changes every affected partition. Returns true if the limit was reached, so that some partitions may
     /// be left.
-    pub(crate) fn change_partitions(&mut self, affected: &Affected<'_>) -> bool {
+    pub(crate) fn change_partitions(&mut self, affected: &AffectedPartitions<'_>) -> bool {
         let state = self.state;
         let up = |node: NodeId| {
-            Some(node) != affected.without && (Some(node) == affected.back || state.is_active(node))
+            Some(node) != affected.removed_broker
+                && (Some(node) == affected.unfenced_broker || state.is_active(node))
         };
         let new_dir = |node| state.new_dir(node);
         let mut made = 0;
-        for topic in topics_with(&state.image, affected.which) {
+        for topic in topics_with(&state.image, affected.filter) {
             let rules = self.rules(topic);
-            for (index, partition) in topic.iter().filter(|(_, partition)| (affected.which)(partition)) {
+            for (index, partition) in topic.iter().filter(|(_, partition)| (affected.filter)(partition)) {
                 if made == affected.limit {
                     return true;
                 }
                 let reports = &self.soft.recovery;
                 let id = TopicPartitionId { topic: topic.id, partition: index };
                 let may_lead = |node| up(node) && log_may_lead(&state.image, reports, id, partition, node);
-                let cuts = |node| self.soft.reach.cuts(state, &partition.replicas, node);
+                let cuts = |node| self.soft.reach.unreachable_count(state, &partition.replicas, node);
                 let reports_syncs = |node| state.runs_ottla(node);
                 let may_be_dead = |node| reports.may_be_dead(node);
-                let mut change = Change::new(partition, rules, &may_lead, &new_dir);
+                let mut change = PartitionChangeBuilder::new(partition, rules, &may_lead, &new_dir);
                 change.may_be_dead = &may_be_dead;
                 change.is_active = &up;
-                change.cuts = &cuts;
+                change.unreachable_count = &cuts;
                 change.reports_syncs = &reports_syncs;
-                change.waits_for_reports = reports.is_awaited(partition);
-                change.isr.retain(|node| Some(*node) != affected.without);
-                change.unclean = if (affected.unclean)(partition) { affected.without } else { None };
+                change.waits_for_reports = reports.waits_for_reports(partition);
+                change.isr.retain(|node| Some(*node) != affected.removed_broker);
+                change.unclean = if (affected.unclean)(partition) { affected.removed_broker } else { None };
                 if let Some(record) = change.record(topic.id, index) {
                     debug_assert_eq!(broken_by(partition, &record), None, "{partition:?} gets {record:?}");
                     made += 1;
-                    self.facts.push(state.fact(record));
+                    self.records.push(state.entry(record));
                 }
             }
         }

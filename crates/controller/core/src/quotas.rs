@@ -15,7 +15,7 @@ use ottla_metadata::QuotaEntity;
 use ottla_security_core::quotas::{Requester, Window};
 use ottla_types::{ApiError, ErrorCode, java_string_hash};
 
-use crate::{Answer, Command, DecisionBuilder};
+use crate::{Command, CommandResponse, DecisionBuilder};
 
 /// Maximum number of values that one request may change, as in Kafka.
 const MAX_RECORDS: usize = 10_000;
@@ -27,7 +27,7 @@ const MAX_CLIENT_ID: usize = 1000;
 type Entity<'a> = BTreeMap<&'a str, Option<&'a str>>;
 
 /// The client whose quota is charged for a command.
-pub(crate) struct Payer {
+pub(crate) struct ChargedClient {
     client: Requester,
     window: Window,
     /// The throttle time for the response.
@@ -36,7 +36,7 @@ pub(crate) struct Payer {
 
 /// The kind of value that a quota accepts.
 #[derive(Clone, Copy)]
-enum Number {
+enum QuotaValueType {
     Any,
     /// An integer up to this limit, with the name of its type.
     Integer(f64, &'static str),
@@ -44,17 +44,21 @@ enum Number {
 
 impl DecisionBuilder<'_, '_> {
     /// Runs a command, and charges the partitions that it creates or deletes to the client's quota.
-    pub(crate) fn carry_out_metered(&mut self, mut client: Requester, command: Command) -> Option<Answer> {
+    pub(crate) fn execute_metered(
+        &mut self,
+        mut client: Requester,
+        command: Command,
+    ) -> Option<CommandResponse> {
         client.client_id.truncate(client.client_id.floor_char_boundary(MAX_CLIENT_ID));
         let config = &self.state.settings.config.controller;
         let window = Window::new(config.quota_samples, config.quota_sample_seconds);
-        self.payer = Some(Payer { client, window, throttle_ms: 0 });
-        let mut answer = self.carry_out(command)?;
+        self.payer = Some(ChargedClient { client, window, throttle_ms: 0 });
+        let mut answer = self.execute(command)?;
         let throttle_ms = self.payer.take().map_or(0, |payer| payer.throttle_ms);
         match &mut answer {
-            Answer::CreateTopics(response) => response.throttle_time_ms = throttle_ms,
-            Answer::CreatePartitions(response) => response.throttle_time_ms = throttle_ms,
-            Answer::DeleteTopics(response) => response.throttle_time_ms = throttle_ms,
+            CommandResponse::CreateTopics(response) => response.throttle_time_ms = throttle_ms,
+            CommandResponse::CreatePartitions(response) => response.throttle_time_ms = throttle_ms,
+            CommandResponse::DeleteTopics(response) => response.throttle_time_ms = throttle_ms,
             _ => {}
         }
         Some(answer)
@@ -198,21 +202,21 @@ fn check_entity(entity: &Entity<'_>) -> Result<(), ApiError> {
 /// Checks the key and the value of a quota.
 fn check_value(is_address: bool, key: &str, value: f64) -> Result<(), ApiError> {
     let number = match key {
-        "connection_creation_rate" if is_address => Number::Integer(f64::from(i32::MAX), "an INT"),
+        "connection_creation_rate" if is_address => QuotaValueType::Integer(f64::from(i32::MAX), "an INT"),
         "producer_byte_rate" | "consumer_byte_rate" if !is_address => {
-            Number::Integer(i64::MAX as f64, "a LONG")
+            QuotaValueType::Integer(i64::MAX as f64, "a LONG")
         }
-        "request_percentage" | "controller_mutation_rate" if !is_address => Number::Any,
+        "request_percentage" | "controller_mutation_rate" if !is_address => QuotaValueType::Any,
         _ => return Err(invalid(format!("Invalid configuration key {key}"))),
     };
     if value <= 0.0 {
         return Err(invalid(format!("Quota {key} must be greater than 0")));
     }
     match number {
-        Number::Integer(most, name) if value > most => {
+        QuotaValueType::Integer(most, name) if value > most => {
             Err(invalid(format!("Proposed value for {key} is too large for {name}.")))
         }
-        Number::Integer(..) if (value % 1.0).abs() > 1e-6 => {
+        QuotaValueType::Integer(..) if (value % 1.0).abs() > 1e-6 => {
             Err(invalid(format!("{key} cannot be a fractional value.")))
         }
         _ => Ok(()),

@@ -88,8 +88,9 @@ impl DecisionBuilder<'_, '_> {
         let index = wanted.partition_index;
         let unknown = |why: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, why);
         let topic = self.image().topic(name).cloned();
-        let topic =
-            topic.ok_or_else(|| unknown(format!("Unable to find a topic named {}.", crate::quoted(name))))?;
+        let topic = topic.ok_or_else(|| {
+            unknown(format!("Unable to find a topic named {}.", crate::truncate_name(name)))
+        })?;
         let partition = self.partition(&topic, index);
         let partition =
             partition.ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
@@ -117,7 +118,7 @@ impl DecisionBuilder<'_, '_> {
         target: &[NodeId],
         may_grow: bool,
     ) -> Result<(), ApiError> {
-        self.check_manual(target, None)?;
+        self.check_manual_assignment(target, None)?;
         let mut lasting = partition.replicas.clone();
         lasting.extend(without(&partition.adding_replicas, &partition.replicas));
         let factor = without(&lasting, &partition.removing_replicas).len();
@@ -131,7 +132,7 @@ impl DecisionBuilder<'_, '_> {
         adding.sort_unstable();
         // A reassignment that only waits for the leader's sync, or that is cancelled, would already be over
         // in Kafka, so the new one inherits nothing from it.
-        let is_over = partition.awaits_sync() || partition.is_cancelled();
+        let is_over = partition.reassignment_awaits_fsync() || partition.is_reassignment_canceled();
         self.change(topic, index, |change| {
             change.election = Election::Online;
             change.is_cancelled = false;

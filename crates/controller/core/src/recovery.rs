@@ -11,16 +11,16 @@ mod model_tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::messages::BrokerHeartbeatRequest;
-use ottla_metadata::{BrokerRegistration, Image, Partition, Topic, directory::WITHDRAWN};
+use ottla_metadata::{BrokerRegistration, Image, Partition, Topic, directory::INELIGIBLE};
 use ottla_replica_core::election::{LogReport, REPORTS_TAG, decode_reports};
 use ottla_types::{LeaderEpoch, Millis, NodeId, TopicPartitionId};
 
-use self::choice::{Ballot, Presence};
+use self::choice::{Candidates, ReplicaStatus};
 use crate::{
     DecisionBuilder,
     brokers::Timer,
     elections::MAX_ELECTIONS_PER_DECISION,
-    leadership::Rules,
+    leadership::ElectionConfig,
     partitions::{dir_online, topics_with},
 };
 
@@ -86,7 +86,7 @@ impl Recovery {
 
     /// True if the election should wait for reports, because the log of the last known leader can be compared
     /// with the logs of other replicas.
-    pub(crate) fn is_awaited(&self, partition: &Partition) -> bool {
+    pub(crate) fn waits_for_reports(&self, partition: &Partition) -> bool {
         partition.replicas.len() > 1
             && partition.last_known_leader().is_none_or(|last| !self.cannot_report(last))
     }
@@ -94,7 +94,11 @@ impl Recovery {
 
 impl DecisionBuilder<'_, '_> {
     /// Stores the log reports of a heartbeat, and schedules a recovery if they can lead to an election.
-    pub(crate) fn note_reports(&mut self, broker: &BrokerRegistration, request: &BrokerHeartbeatRequest) {
+    pub(crate) fn store_log_reports(
+        &mut self,
+        broker: &BrokerRegistration,
+        request: &BrokerHeartbeatRequest,
+    ) {
         let field = request.unknown_tagged_fields.get(&REPORTS_TAG);
         let reports: Reports = field.map(|bytes| decode_reports(bytes).into_iter().flatten().collect());
         let has_reports = reports.as_ref().is_some_and(|reports| !reports.is_empty());
@@ -119,7 +123,7 @@ impl DecisionBuilder<'_, '_> {
         // A partition with a single replica needs a recovery only if its log is closed, which means that its
         // files contradict its checkpoint. The replica is then marked ineligible.
         let leaderless =
-            |it: &Partition| !it.has_leader() && (it.replicas.len() > 1 || it.directories == [WITHDRAWN]);
+            |it: &Partition| !it.has_leader() && (it.replicas.len() > 1 || it.directories == [INELIGIBLE]);
         let before = std::mem::take(&mut self.soft.recovery.waiting);
         for topic in topics_with(&state.image, &leaderless) {
             let rules = self.rules(topic);
@@ -139,7 +143,7 @@ impl DecisionBuilder<'_, '_> {
                     true => ballot.unclean_winner(),
                     false => ballot.automatic_winner(has_timed_out),
                 };
-                if self.facts.len() >= MAX_ELECTIONS_PER_DECISION {
+                if self.records.len() >= MAX_ELECTIONS_PER_DECISION {
                     self.soft.timers.set(Timer::Recover, now);
                 } else {
                     self.change(topic, index, |change| change.most_complete = leader);
@@ -159,20 +163,20 @@ impl DecisionBuilder<'_, '_> {
         self.ballot(id, &*self.partition(topic, index)?, rules).unclean_winner()
     }
 
-    fn ballot(&self, id: TopicPartitionId, partition: &Partition, rules: Rules) -> Ballot<'_> {
+    fn ballot(&self, id: TopicPartitionId, partition: &Partition, rules: ElectionConfig) -> Candidates<'_> {
         let recovery = &self.soft.recovery;
         let presence = |node| match recovery.report(node, id, partition) {
-            _ if !self.state.is_active(node) || recovery.may_be_dead(node) => Presence::Absent,
+            _ if !self.state.is_active(node) || recovery.may_be_dead(node) => ReplicaStatus::Absent,
             // A replica that has lost records stays marked ineligible until it has resynced from a leader, so
             // its report must count despite the mark.
-            Some(report) if report.loss.is_some() && partition.directory_of(node) == Some(WITHDRAWN) => {
-                Presence::Reported(report)
+            Some(report) if report.loss.is_some() && partition.directory_of(node) == Some(INELIGIBLE) => {
+                ReplicaStatus::Reported(report)
             }
-            _ if !dir_online(self.image(), partition, node) => Presence::Absent,
-            Some(report) => Presence::Reported(report),
-            None if recovery.cannot_report(node) => Presence::Silent,
-            None => Presence::Absent,
+            _ if !dir_online(self.image(), partition, node) => ReplicaStatus::Absent,
+            Some(report) => ReplicaStatus::Reported(report),
+            None if recovery.cannot_report(node) => ReplicaStatus::CannotReport,
+            None => ReplicaStatus::Absent,
         };
-        Ballot::new(partition, rules.members(partition), presence)
+        Candidates::new(partition, rules.members(partition), presence)
     }
 }

@@ -11,7 +11,7 @@ pub struct Release {
     /// Name, such as `4.3-IV0`.
     pub name: &'static str,
     /// True if this level added records or fields to the metadata log.
-    pub changed: bool,
+    pub changed_metadata_format: bool,
 }
 
 /// Levels of `metadata.version` from which the controller writes other records or applies other rules.
@@ -39,19 +39,20 @@ pub(crate) mod levels {
 }
 
 /// First level of `metadata.version` that allows eligible leader replicas (KIP-966).
-pub const ELR_NEEDS: Release = release(23, "4.0-IV1", true);
+pub const MIN_RELEASE_FOR_ELR: Release = release(23, "4.0-IV1", true);
 
 /// First level of `metadata.version` with credentials for SCRAM (KIP-900).
-pub const SCRAM_NEEDS: Release = release(levels::SCRAM, "3.5-IV2", true);
+pub const MIN_RELEASE_FOR_SCRAM: Release = release(levels::SCRAM, "3.5-IV2", true);
 
 /// First level of `metadata.version` at which controllers register, so that clients find them (KIP-919).
-pub const DIRECT_CLIENTS_NEED: Release = release(levels::CONTROLLER_REGISTRATION, "3.7-IV0", true);
+pub const MIN_RELEASE_FOR_CONTROLLER_CLIENTS: Release =
+    release(levels::CONTROLLER_REGISTRATION, "3.7-IV0", true);
 
 /// First level of `metadata.version` whose Kafka release can read the records of a dynamic quorum (KIP-853).
-pub(crate) const DYNAMIC_QUORUM_NEEDS: Release = release(21, "3.9-IV0", false);
+pub(crate) const MIN_RELEASE_FOR_DYNAMIC_QUORUM: Release = release(21, "3.9-IV0", false);
 
 const fn release(level: i16, name: &'static str, changed: bool) -> Release {
-    Release { level, name, changed }
+    Release { level, name, changed_metadata_format: changed }
 }
 
 /// All supported levels, oldest first.
@@ -133,7 +134,9 @@ impl Release {
     /// records or fields.
     #[must_use]
     pub fn reachable_from(self, current: i16) -> bool {
-        !RELEASES.iter().any(|known| known.level > self.level && known.level <= current && known.changed)
+        !RELEASES
+            .iter()
+            .any(|known| known.level > self.level && known.level <= current && known.changed_metadata_format)
     }
 }
 

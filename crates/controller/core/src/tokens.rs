@@ -48,13 +48,13 @@ impl DecisionBuilder<'_, '_> {
             Ok(secret) => secret,
             Err(code) => return response.with_error_code(code.0),
         };
-        if !token::are_users(request) {
+        if !token::renewers_are_users(request) {
             return response.with_error_code(ErrorCode::INVALID_PRINCIPAL_TYPE.0);
         }
         if !token::fits(request, client) {
             return response.with_error_code(ErrorCode::INVALID_REQUEST.0);
         }
-        if !token::has_room(&owner, self.state.image.security.tokens.values()) {
+        if !token::is_below_owner_limit(&owner, self.state.image.security.tokens.values()) {
             return response.with_error_code(ErrorCode::POLICY_VIOLATION.0);
         }
         let config = &self.state.settings.config.tokens;
@@ -189,6 +189,6 @@ impl DecisionBuilder<'_, '_> {
 
 /// Checks that the client may change a token.
 fn check_owner(token: &DelegationTokenRecord, client: &Principal) -> Result<(), ErrorCode> {
-    let is_owner = token::belongs_to(token, client.as_str());
+    let is_owner = token::is_owner_or_renewer(token, client.as_str());
     if is_owner { Ok(()) } else { Err(ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH) }
 }

@@ -59,7 +59,11 @@ impl DecisionBuilder<'_, '_> {
 
     /// Checks the replicas that an operator assigned to one partition. `factor` is the replica count of the
     /// topic's other partitions.
-    pub(crate) fn check_manual(&self, replicas: &[NodeId], factor: Option<usize>) -> Result<(), ApiError> {
+    pub(crate) fn check_manual_assignment(
+        &self,
+        replicas: &[NodeId],
+        factor: Option<usize>,
+    ) -> Result<(), ApiError> {
         let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
         if replicas.is_empty() {
             return refuse("The manual partition assignment includes an empty replica list.".into());
@@ -103,7 +107,7 @@ impl DecisionBuilder<'_, '_> {
         replicas: Vec<NodeId>,
     ) -> Result<PartitionRecord, ApiError> {
         let isr: Vec<NodeId> = replicas.iter().filter(|node| self.state.is_active(**node)).copied().collect();
-        let cuts = |node: &NodeId| self.soft.reach.cuts(self.state, &replicas, *node);
+        let cuts = |node: &NodeId| self.soft.reach.unreachable_count(self.state, &replicas, *node);
         let Some(leader) = isr.iter().copied().min_by_key(cuts) else {
             let message = format!(
                 "All brokers specified in the manual partition assignment for partition {index} are fenced or in \

@@ -3,8 +3,8 @@
 mod active;
 mod catch_up;
 mod channel;
-mod own;
-mod search;
+mod node_requests;
+mod retry;
 
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ use ottla_service::Task;
 use ottla_types::NodeId;
 use tokio::sync::watch;
 
-pub use active::{ActiveController, ControllerAccess, KRaftVersion, Question};
+pub use active::{ActiveController, ActiveControllerCall, ControllerAccess, KRaftVersion};
 pub use channel::Channel;
-pub use own::{OwnRequest, has_not_controller, is_not_controller};
+pub use node_requests::{NodeRequest, has_not_controller, is_not_controller};
 
 /// Watches the address of the active controller. `None` if this node is the active controller, or if the
 /// address is unknown.
@@ -94,7 +94,7 @@ pub(crate) fn registered<'a>(config: &BrokerConfig, image: &'a Image, id: NodeId
 #[cfg(test)]
 mod tests {
     use ottla_codec::persisted::metadata::{RegisterControllerRecord, register_controller_record};
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
 
     use super::*;
 
@@ -110,7 +110,7 @@ mod tests {
             .with_controller_id(2)
             .with_end_points(vec![endpoint("PLAIN", 1), endpoint("SECURE", 2)]);
         let mut image = Image::new();
-        image.apply(&Fact::at_level(record, i16::MAX));
+        image.apply(&MetadataEntry::at_level(record, i16::MAX));
         let mut config = BrokerConfig::default();
         config.listeners.controllers = vec!["SECURE".into(), "PLAIN".into()];
         assert_eq!(registered(&config, &image, 2).map(|at| at.port), Some(2));

@@ -10,7 +10,7 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_controller_core::{DIRECT_CLIENTS_NEED, supported_features};
+use ottla_controller_core::{MIN_RELEASE_FOR_CONTROLLER_CLIENTS, supported_features};
 use ottla_metadata::{Endpoint, Image, ImageCell, feature};
 use ottla_types::{Backoff, ErrorCode};
 use tracing::{info, warn};
@@ -47,12 +47,15 @@ pub fn register(
                     }
                 }
                 Ok(answer) if answer.error_code == ErrorCode::UNSUPPORTED_VERSION.0 => {
-                    let needed = DIRECT_CLIENTS_NEED.name;
+                    let needed = MIN_RELEASE_FOR_CONTROLLER_CLIENTS.name;
                     info!(
                         "[ControllerRegistrationManager id={node_id}] Waiting for metadata.version {needed}"
                     );
                     let level = |image: &Image| image.feature_level(feature::METADATA_VERSION);
-                    image.watch().until(|image| level(image) >= DIRECT_CLIENTS_NEED.level).await;
+                    image
+                        .watch()
+                        .until(|image| level(image) >= MIN_RELEASE_FOR_CONTROLLER_CLIENTS.level)
+                        .await;
                 }
                 Ok(answer) => warn!(
                     "[ControllerRegistrationManager id={node_id}] The active controller refused to register this controller: {}",
@@ -73,7 +76,8 @@ fn has_registration(image: &Image, node_id: i32, incarnation: Uuid) -> bool {
 /// True if the image is newer than this controller's startup, as shown by its own registration. With a
 /// `metadata.version` that predates controller registrations, it is enough to know a leader.
 pub fn has_caught_up(image: &Image, node_id: i32, incarnation: Uuid, has_leader: bool) -> bool {
-    let is_old = (1..DIRECT_CLIENTS_NEED.level).contains(&image.feature_level(feature::METADATA_VERSION));
+    let is_old = (1..MIN_RELEASE_FOR_CONTROLLER_CLIENTS.level)
+        .contains(&image.feature_level(feature::METADATA_VERSION));
     if is_old { has_leader } else { has_registration(image, node_id, incarnation) }
 }
 

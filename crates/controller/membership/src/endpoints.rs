@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc};
 use dns_lookup::AddrInfoHints;
 use ottla_config::{BrokerConfig, SecurityProtocol};
 use ottla_metadata::Endpoint;
-use ottla_net::Bound;
+use ottla_net::BoundListener;
 
 /// Ports of open listeners, by name.
 pub type Ports = BTreeMap<Arc<str>, u16>;
 
 /// Returns the ports of bound listeners.
-pub fn ports(bound: &[Bound]) -> Ports {
-    let port = |bound: &Bound| Some((bound.name().clone(), bound.local_addr().ok()?.port()));
+pub fn ports(bound: &[BoundListener]) -> Ports {
+    let port = |bound: &BoundListener| Some((bound.name().clone(), bound.local_addr().ok()?.port()));
     bound.iter().filter_map(port).collect()
 }
 

@@ -1,22 +1,22 @@
 //! Tracks what this node knows about the liveness of every other broker's process (ADR 0011).
 //!
-//! The information comes from two connections to each broker. [`neighbours`] maintains the one on which a
-//! broker sends probes, and [`ports`] maintains an idle one on which a controller sends nothing. They cannot
+//! The information comes from two connections to each broker. [`neighbors`] maintains the one on which a
+//! broker sends probes, and [`idle_connections`] maintains an idle one on which a controller sends nothing. They cannot
 //! be the same connection: killing a process that has an unread probe resets the connection, and only an
 //! orderly close (FIN) proves that the process has exited.
 //!
 //! Three modules read this state. `responses` delays Metadata responses, [`presence`](crate::presence) fences
-//! a killed broker, and [`standing`](crate::standing) does not count a killed broker as unresponsive.
+//! a killed broker, and [`connectivity`](crate::connectivity) does not count a killed broker as unresponsive.
 
-pub mod neighbours;
-pub(crate) mod ports;
+pub(crate) mod idle_connections;
+pub mod neighbors;
 mod probes;
 mod responses;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_metadata::{BrokerRegistration, ImageCell};
-use ottla_net::peer::Contact;
+use ottla_net::peer::LivenessConnection;
 use ottla_service::Task;
 use ottla_types::NodeId;
 use parking_lot::Mutex;
@@ -28,12 +28,12 @@ pub use self::probes::ProbedConnection;
 const LINGER: Duration = Duration::from_secs(5);
 
 /// One run of a broker's process: broker id and broker epoch.
-pub type Process = (NodeId, i64);
+pub type BrokerIncarnation = (NodeId, i64);
 
 /// The health of the other brokers.
 pub struct PeerHealth {
     image: Arc<ImageCell>,
-    table: Mutex<HashMap<Process, Health>>,
+    table: Mutex<HashMap<BrokerIncarnation, Health>>,
     /// Notified when a broker is no longer missing.
     found: Notify,
 }
@@ -42,9 +42,9 @@ pub struct PeerHealth {
 #[derive(Default)]
 struct Health {
     /// The probe state of the connection to the process, while that connection is open.
-    probes: Option<Arc<probes::Line>>,
+    probes: Option<Arc<probes::ProbeState>>,
     /// This controller's latest idle connection to the process, which may have been closed.
-    idle: Option<Arc<Contact>>,
+    idle: Option<Arc<LivenessConnection>>,
     /// When contact was lost. Cleared once the process responds or the controller has handled the loss.
     missing: Option<Instant>,
     /// True if the process closed its connection in an orderly way and its port then refused a new one. A
@@ -56,12 +56,12 @@ struct Health {
 }
 
 impl Health {
-    fn has_just_gone(&self) -> bool {
+    fn was_recently_fenced(&self) -> bool {
         self.gone.is_some_and(|at| at.elapsed() < LINGER)
     }
 
     fn is_needed(&self) -> bool {
-        self.probes.is_some() || self.idle.is_some() || self.missing.is_some() || self.has_just_gone()
+        self.probes.is_some() || self.idle.is_some() || self.missing.is_some() || self.was_recently_fenced()
     }
 }
 
@@ -72,12 +72,12 @@ impl PeerHealth {
     }
 
     /// Records that the connection to a broker was lost, or that its port refuses connections.
-    pub fn missing(&self, process: Process) {
+    pub fn mark_missing(&self, process: BrokerIncarnation) {
         self.update(process, |health| _ = health.missing.get_or_insert_with(Instant::now));
     }
 
     /// Records that a broker has responded, or that the controller has handled its loss.
-    pub fn found(&self, process: Process) {
+    pub fn clear_missing(&self, process: BrokerIncarnation) {
         self.update(process, |health| {
             health.has_ended = false;
             if health.missing.take().is_some() {
@@ -87,20 +87,20 @@ impl PeerHealth {
     }
 
     /// Records that a broker was fenced because it was lost.
-    pub fn gone(&self, process: Process) {
+    pub fn mark_fenced(&self, process: BrokerIncarnation) {
         self.update(process, |health| health.gone = Some(Instant::now()));
     }
 
     /// True if the process has exited, but the controller has not fenced it yet.
-    pub(crate) fn has_ended(&self, process: Process) -> bool {
+    pub(crate) fn has_ended(&self, process: BrokerIncarnation) -> bool {
         self.holds(process, |health| health.has_ended)
     }
 
-    fn holds(&self, process: Process, fact: impl FnOnce(&Health) -> bool) -> bool {
-        self.table.lock().get(&process).is_some_and(fact)
+    fn holds(&self, process: BrokerIncarnation, predicate: impl FnOnce(&Health) -> bool) -> bool {
+        self.table.lock().get(&process).is_some_and(predicate)
     }
 
-    fn update(&self, process: Process, change: impl FnOnce(&mut Health)) {
+    fn update(&self, process: BrokerIncarnation, change: impl FnOnce(&mut Health)) {
         let mut table = self.table.lock();
         change(table.entry(process).or_default());
         table.retain(|_, health| health.is_needed());

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 pub use self::{
-    batches::{Position, VerifiedBatches},
+    batches::{ReadPosition, VerifiedBatches},
     local::{LeaderRead, check_position, wait_for_records},
 };
 use crate::controller::ActiveController;
@@ -134,7 +134,7 @@ async fn keep_reading<S: Subscriber>(subscriber: Arc<S>, source: S::Source, cloc
             sleep(READ_BACKOFF * failures).await;
         } else {
             failures = 0;
-            if trouble.ends() {
+            if trouble.resolve() {
                 info!("{} can read {} again", S::FEATURE, S::TOPIC);
             }
             ottla_service::yield_now().await;

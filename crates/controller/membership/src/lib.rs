@@ -6,27 +6,27 @@
 //! - [`internal_topic`]: creates an internal topic, and follows it at any leader;
 //! - [`endpoints`]: advertised addresses;
 //! - [`failed_dirs`]: decides when failed log directories require the process to exit;
-//! - [`feed`]: the metadata fetcher of a broker without the controller role;
+//! - [`metadata_fetcher`]: the metadata fetcher of a broker without the controller role;
 //! - [`quorum`]: this node's member of the metadata quorum, and messages between controllers;
 //! - [`presence`]: how the active controller detects killed brokers;
 //! - [`network`]: compares clocks with other nodes, and reports which nodes cannot reach each other;
-//! - [`standing`]: how a broker detects that it is isolated from the cluster;
+//! - [`connectivity`]: how a broker detects that it is isolated from the cluster;
 //! - [`health`]: what this node knows about the liveness of other brokers.
 
 mod broker_client;
+pub mod connectivity;
 pub mod controller;
 pub mod controller_registration;
 pub mod endpoints;
 pub mod failed_dirs;
-pub mod feed;
 pub mod health;
 pub mod internal_topic;
+pub mod metadata_fetcher;
 pub mod network;
 pub mod presence;
 pub mod producer;
 pub mod quorum;
 pub mod registration;
-pub mod standing;
 
 pub use broker_client::broker_client;
 pub use health::{PeerHealth, ProbedConnection};

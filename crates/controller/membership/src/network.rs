@@ -4,14 +4,14 @@
 //! from a few other nodes, its *witnesses*. One such exchange is a *round*. [`ottla_clock::Keeper`] decides
 //! which time to trust, and this module sends and handles the requests.
 
-mod answer;
+mod handler;
 mod notices;
 mod witnesses;
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
-use ottla_clock::{Company, NodeClock, Origin, Round};
+use ottla_clock::{ClockOffset, ClockRound, Connectivity, NodeClock};
 use ottla_config::BrokerConfig;
 use ottla_metadata::ImageCell;
 use ottla_net::peer::{Connections, PeerId, PeerOptions};
@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::controller::ActiveController;
 pub use notices::ClockMetrics;
-use notices::Notices;
-use witnesses::Told;
+use notices::ClockReporter;
+use witnesses::TimeResponse;
 
 /// Interval between checks of the machine's clock. If the clock has jumped, a round starts immediately.
 const TICK: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// The components of a node that [`NetworkWatch`] needs.
-pub struct NetworkParts {
+pub struct NetworkContext {
     /// Version and commit of this node.
     pub build: Build,
     /// The configuration at startup.
@@ -54,18 +54,18 @@ pub struct NetworkParts {
 
 /// Requests the time from other nodes, and handles their requests.
 pub struct NetworkWatch {
-    parts: NetworkParts,
+    parts: NetworkContext,
     brokers: Connections<NodeId>,
     controllers: Connections<NodeId>,
 }
 
 /// The conditions under which a round began. If they change, the next round starts early.
-struct Basis {
-    machine: Origin,
+struct RoundConditions {
+    machine: ClockOffset,
     witnesses: Vec<PeerId>,
 }
 
-impl Basis {
+impl RoundConditions {
     fn is_like(&self, other: &Self) -> bool {
         self.machine.agrees(other.machine) && self.witnesses == other.witnesses
     }
@@ -73,7 +73,7 @@ impl Basis {
 
 impl NetworkWatch {
     /// Returns an instance that handles requests, but sends none until it is started.
-    pub fn new(parts: NetworkParts) -> Arc<Self> {
+    pub fn new(parts: NetworkContext) -> Arc<Self> {
         let connections = |options: &PeerOptions| {
             let options = PeerOptions {
                 request_timeout: ROUND_TIMEOUT,
@@ -96,11 +96,11 @@ impl NetworkWatch {
     pub fn start(self: Arc<Self>, controller: ActiveController, metrics: Arc<ClockMetrics>) -> Task {
         Task::start("clock", async move {
             let clock = &self.parts.clock;
-            let notices = Notices::new(metrics, clock.ticks());
+            let notices = ClockReporter::new(metrics, clock.ticks());
             loop {
                 let basis = self.basis(&controller);
                 let round = self.round(&controller, false).await;
-                notices.update(clock.keeper(), clock.ticks());
+                notices.update(clock.corrector(), clock.ticks());
                 self.pause(&controller, &basis, &round).await;
             }
         })
@@ -109,26 +109,26 @@ impl NetworkWatch {
     /// Checks the clock now, unless it is confirmed. A broker calls this before it writes any timestamp.
     pub fn check_clock<'a>(&'a self, controller: &'a ActiveController) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            if self.parts.clock.keeper().confirmed().is_none() {
+            if self.parts.clock.corrector().confirmed().is_none() {
                 self.round(controller, true).await;
             }
         })
     }
 
-    fn basis(&self, controller: &ActiveController) -> Basis {
+    fn basis(&self, controller: &ActiveController) -> RoundConditions {
         let witnesses = self.witnesses(controller).iter().map(|witness| witness.id).collect();
-        Basis { machine: self.parts.clock.machine(), witnesses }
+        RoundConditions { machine: self.parts.clock.machine(), witnesses }
     }
 
     /// Waits until the round after `last` is due.
-    async fn pause(&self, controller: &ActiveController, basis: &Basis, last: &Round) {
+    async fn pause(&self, controller: &ActiveController, basis: &RoundConditions, last: &ClockRound) {
         let clock = &self.parts.clock;
-        if last.company == Company::Alone {
+        if last.connectivity == Connectivity::Alone {
             self.parts.image.watch().until(|image| self.knows_others(image)).await;
             return;
         }
-        let keeper = clock.keeper();
-        let pause_ms = if keeper.is_paused() && last.company == Company::CutOff {
+        let keeper = clock.corrector();
+        let pause_ms = if keeper.is_expiry_paused() && last.connectivity == Connectivity::Isolated {
             0
         } else if keeper.confirmed().is_none() || keeper.is_skewed() || last.silent > 0 {
             RETRY_MS
@@ -146,21 +146,21 @@ impl NetworkWatch {
     }
 
     /// Queries the witnesses and sets the clock. An urgent round ends as soon as a majority agrees.
-    async fn round(&self, controller: &ActiveController, is_urgent: bool) -> Round {
+    async fn round(&self, controller: &ActiveController, is_urgent: bool) -> ClockRound {
         let clock = &self.parts.clock;
         let witnesses = self.witnesses(controller);
         let company = self.company(controller);
-        let mut round = Round { company, readings: Vec::new(), silent: witnesses.len() };
+        let mut round = ClockRound { connectivity: company, readings: Vec::new(), silent: witnesses.len() };
         let deadline = Instant::now() + ROUND_TIMEOUT;
         let mut asked: FuturesUnordered<_> = witnesses.iter().map(|witness| self.ask_time(witness)).collect();
         while let Ok(Some(told)) = timeout_at(deadline, asked.next()).await {
             match told {
-                Told::Time(reading) => round.readings.push(reading),
-                Told::NoTime => {}
-                Told::Nothing => continue,
+                TimeResponse::Time(reading) => round.readings.push(reading),
+                TimeResponse::NoTime => {}
+                TimeResponse::NoResponse => continue,
             }
             round.silent -= 1;
-            round.company = Company::Working;
+            round.connectivity = Connectivity::Connected;
             if round.majority(clock.machine()).is_some() {
                 clock.decide(&round);
                 if is_urgent {
@@ -173,13 +173,13 @@ impl NetworkWatch {
     }
 
     /// Returns this node's connectivity, assuming that no other node responds.
-    fn company(&self, controller: &ActiveController) -> Company {
+    fn company(&self, controller: &ActiveController) -> Connectivity {
         // Only the active controller can be sure that its image has all nodes.
         let quorum = controller.access().quorum.as_ref();
         match quorum.is_some_and(|quorum| quorum.status().borrow().is_active) {
-            true if self.knows_others(&self.parts.image.get()) => Company::Working,
-            true => Company::Alone,
-            false => Company::CutOff,
+            true if self.knows_others(&self.parts.image.get()) => Connectivity::Connected,
+            true => Connectivity::Alone,
+            false => Connectivity::Isolated,
         }
     }
 }

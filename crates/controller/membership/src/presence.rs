@@ -26,9 +26,9 @@ use std::{
 };
 
 use ottla_config::BrokerConfig;
-use ottla_controller_core::{Command, Controller, Evidence};
+use ottla_controller_core::{BrokerLossEvidence, Command, Controller};
 use ottla_metadata::ImageCell;
-use ottla_net::peer::{Contact, PeerOptions};
+use ottla_net::peer::{LivenessConnection, PeerOptions};
 use ottla_raft::{Handle, PeerConnections, SubmitError};
 use ottla_service::{Task, spawn_job};
 use ottla_types::{Clock, LeaderEpoch, Millis, NodeId};
@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::{debug, info};
 
-use crate::health::{PeerHealth, ports::ReachedPorts};
+use crate::health::{PeerHealth, idle_connections::IdleConnections};
 
 /// Interval between checks for a new heartbeat while a broker is suspected of having exited.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -68,13 +68,13 @@ impl BrokerConnections for () {
 }
 
 /// Detects lost brokers.
-pub struct Presence {
+pub struct BrokerLossDetector {
     /// Id of this node. A broker on this node exits together with the controller, so it is not checked.
     node_id: NodeId,
     quorum: Handle<Controller>,
     image: Arc<ImageCell>,
     clock: Arc<dyn Clock>,
-    ports: Arc<ReachedPorts>,
+    ports: Arc<IdleConnections>,
     /// Connections of the last heartbeats, with the broker epochs.
     connections: Mutex<PeerConnections<i64>>,
     /// True once a node has connected through a proxy.
@@ -92,7 +92,7 @@ struct Suspect {
     term: LeaderEpoch,
 }
 
-impl Presence {
+impl BrokerLossDetector {
     /// Starts to watch the brokers. `peers` has the settings for connections to them.
     pub fn new(
         config: &BrokerConfig,
@@ -103,7 +103,7 @@ impl Presence {
         health: Arc<PeerHealth>,
     ) -> Arc<Self> {
         let node_id = config.node_id;
-        let ports = Arc::new(ReachedPorts::new(config.listeners.inter_broker.clone(), peers, health));
+        let ports = Arc::new(IdleConnections::new(config.listeners.inter_broker.clone(), peers, health));
         Task::start("broker-ports", ports.clone().follow(node_id)).detach();
         let connections = Mutex::default();
         let has_proxy = AtomicBool::new(false);
@@ -145,7 +145,7 @@ impl Presence {
 
     /// Reports the broker to the controller if its process has exited. Returns early after a new heartbeat.
     async fn check(self: Arc<Self>, suspect: Suspect) {
-        while self.is_in_doubt(suspect) {
+        while self.is_still_suspected(suspect) {
             let Some(closed) = self.closed_by_broker(suspect).await else { continue };
             match self.ports.connect(closed.socket()).await {
                 // An exiting process may accept a connection and then reset it.
@@ -162,7 +162,7 @@ impl Presence {
 
     /// Returns the idle connection once the broker has closed it in an orderly way, or `None` after
     /// [`CHECK_INTERVAL`].
-    async fn closed_by_broker(&self, suspect: Suspect) -> Option<Arc<Contact>> {
+    async fn closed_by_broker(&self, suspect: Suspect) -> Option<Arc<LivenessConnection>> {
         let deadline = Instant::now() + CHECK_INTERVAL;
         if let Some(idle) = self.ports.get((suspect.id, suspect.epoch))
             && timeout_at(deadline, idle.lost()).await.is_ok()
@@ -179,11 +179,11 @@ impl Presence {
         let Suspect { id, epoch, since, .. } = suspect;
         // Discard the evidence, so that a wrong conclusion is not drawn from it a second time.
         self.ports.forget((id, epoch));
-        if !self.is_in_doubt(suspect) {
+        if !self.is_still_suspected(suspect) {
             return;
         }
         info!("Broker {id} is gone: its heartbeats have ended, and its port refuses connections");
-        let lost = Command::BrokerLost { id, epoch, since, evidence: Evidence::RefusedConnection };
+        let lost = Command::BrokerLost { id, epoch, since, evidence: BrokerLossEvidence::RefusedConnection };
         while let Err(SubmitError::Busy) = self.quorum.submit(lost.clone()).await {
             sleep(RETRY).await;
         }
@@ -191,7 +191,7 @@ impl Presence {
 
     /// True while the broker is still suspected. False if it has reconnected, was fenced or was replaced, if
     /// this controller's term is over, or if a proxy makes the signs unreliable.
-    fn is_in_doubt(&self, suspect: Suspect) -> bool {
+    fn is_still_suspected(&self, suspect: Suspect) -> bool {
         let status = self.quorum.status().borrow().clone();
         let image = self.image.load();
         status.is_active
@@ -202,7 +202,7 @@ impl Presence {
     }
 }
 
-impl BrokerConnections for Presence {
+impl BrokerConnections for BrokerLossDetector {
     fn heartbeat(&self, connection: u64, broker: NodeId, epoch: i64) {
         // A replaced process may still send heartbeats, with its old epoch.
         if self.image.get().broker(broker).is_some_and(|known| known.epoch == epoch) {

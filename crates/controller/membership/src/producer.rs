@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_client::{Client, Error, PeerOptions, ProduceOptions};
 use ottla_net::blocking::block_in_place;
-use ottla_replica_manager::{AppendOptions, ReplicaManager, Ticket};
+use ottla_replica_manager::{AppendOptions, PendingAck, ReplicaManager};
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, NodeId, TopicPartition, TopicPartitionId};
 
@@ -45,7 +45,7 @@ impl BatchWriter {
         Box::pin(async move {
             if leader == self.replicas.node() {
                 return Ok(match self.append(id, &batch) {
-                    Ok(ticket) => Ticket::wait_all(&[ticket], TIMEOUT).await[0],
+                    Ok(pending_ack) => PendingAck::wait_all(&[pending_ack], TIMEOUT).await[0],
                     Err(error) => error,
                 });
             }
@@ -61,7 +61,7 @@ impl BatchWriter {
         })
     }
 
-    fn append(&self, id: TopicPartitionId, batch: &Bytes) -> Result<Ticket, ErrorCode> {
+    fn append(&self, id: TopicPartitionId, batch: &Bytes) -> Result<PendingAck, ErrorCode> {
         let replica = self.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let options = AppendOptions {
             acks: -1,
@@ -71,6 +71,6 @@ impl BatchWriter {
             leader_epoch: None,
         };
         let appended = block_in_place(|| self.replicas.append(&replica, batch, &options));
-        appended.map(|appended| appended.ticket).map_err(|refusal| refusal.code)
+        appended.map(|appended| appended.pending_ack).map_err(|refusal| refusal.code)
     }
 }

@@ -14,7 +14,7 @@ use ottla_codec::{
 use ottla_config::BrokerConfig;
 use ottla_controller_core::registration_request;
 use ottla_metadata::{Endpoint, Image, ImageCell, directory, feature};
-use ottla_replica_manager::{REPORTS_TAG, ReplicaManager, STANDING_TAG, encode_reports};
+use ottla_replica_manager::{CONNECTIVITY_TAG, REPORTS_TAG, ReplicaManager, encode_reports};
 use ottla_service::{Task, halt};
 use ottla_storage::LogDir;
 use ottla_types::{Backoff, ErrorCode, NodeId, WarnOnce, warn_once};
@@ -37,7 +37,7 @@ const SHUTDOWN: Duration = Duration::from_secs(60);
 
 /// The components of this node that registration and heartbeats need.
 #[derive(Clone)]
-pub struct Links {
+pub struct RegistrationContext {
     /// Sends requests to the active controller.
     pub controller: ActiveController,
     /// The metadata image that this node has applied.
@@ -52,7 +52,7 @@ pub struct Registration {
     node_id: NodeId,
     epoch: i64,
     request: Arc<BrokerRegistrationRequest>,
-    links: Links,
+    links: RegistrationContext,
 }
 
 /// Registers this broker, retrying until `initial.broker.registration.timeout.ms` expires.
@@ -65,7 +65,7 @@ pub struct Registration {
 pub fn register(
     config: &BrokerConfig,
     request: BrokerRegistrationRequest,
-    links: Links,
+    links: RegistrationContext,
 ) -> BoxFuture<'_, Result<Registration>> {
     Box::pin(async move {
         let timeout = config.initial_broker_registration_timeout_ms.max(0).unsigned_abs();
@@ -227,7 +227,7 @@ impl Registration {
     /// next startup.
     pub fn advertise(&self, listeners: Vec<Endpoint>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let Links { controller, image, replicas } = &self.links;
+            let RegistrationContext { controller, image, replicas } = &self.links;
             let id = self.node_id;
             if image.load().feature_level(feature::METADATA_VERSION) < directory::LEVEL {
                 return warn!(
@@ -270,7 +270,7 @@ impl Registration {
     }
 
     async fn heartbeat(&self, shut_down: bool) -> Result<BrokerHeartbeatResponse> {
-        let Links { controller, image, replicas } = &self.links;
+        let RegistrationContext { controller, image, replicas } = &self.links;
         let image = image.load();
         let level = image.feature_level(feature::METADATA_VERSION);
         // Controllers with a lower `metadata.version` may not know these fields.
@@ -286,12 +286,12 @@ impl Registration {
         drop(image);
         // The field is sent even without reports, so that the controller knows that it can wait for them.
         request.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&replicas.log_reports()));
-        let standing = replicas.standing();
-        request.unknown_tagged_fields.insert(STANDING_TAG, standing.report().encode());
-        let sent = standing.now();
+        let connectivity = replicas.connectivity();
+        request.unknown_tagged_fields.insert(CONNECTIVITY_TAG, connectivity.report().encode());
+        let sent = connectivity.now();
         let answer = controller.send(request).await;
         if let Ok(answer) = &answer {
-            standing.heartbeat_answered(sent, answer);
+            connectivity.heartbeat_answered(sent, answer);
         }
         match answer {
             Ok(answer) => match ErrorCode(answer.error_code) {
@@ -332,7 +332,7 @@ impl Registration {
                 () = dirs.failed() => {}
                 () = self.links.replicas.new_log_report() => {}
                 () = self.links.replicas.cordon_changed() => {}
-                () = self.links.replicas.standing().report_changed.notified() => {}
+                () = self.links.replicas.connectivity().report_changed.notified() => {}
             }
             if let Some(why) = dirs.fatal(Instant::now()) {
                 return why;
@@ -347,7 +347,7 @@ impl Registration {
             wait = match answer {
                 Ok(answer) => {
                     dirs.reported(failed);
-                    warnings.ends();
+                    warnings.resolve();
                     if answer.is_fenced { interval.min(WAITING_INTERVAL * 5) } else { interval }
                 }
                 Err(e) => {
@@ -360,7 +360,7 @@ impl Registration {
 
     /// Performs a controlled shutdown: waits until the controller has moved the leadership of this broker's
     /// partitions to other brokers, where possible. The broker keeps serving clients in the meantime.
-    pub fn leave(&self) -> BoxFuture<'_, ()> {
+    pub fn controlled_shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let began = Instant::now();
             let mut answered = began;

@@ -16,8 +16,8 @@ mod settings;
 pub mod stored;
 
 pub use acls::{Acl, AclRules};
-pub use messages::{Alteration, Change, Consent, TopicCopy, from_json, to_json};
-pub use settings::{Patterns, Settings, Values, first_copied};
+pub use messages::{AlterMirrorRequest, Consent, MirrorChange, MirrorTopicSpec, from_json, to_json};
+pub use settings::{Patterns, Settings, Values, first_mirrored_config};
 
 /// Number of leader epochs by which a mirrored partition stays ahead of its source. The source would need
 /// that many elections to reach an epoch that this cluster has used.

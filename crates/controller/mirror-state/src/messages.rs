@@ -24,16 +24,16 @@ pub fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T, String> {
 
 /// An idempotent request to the controller.
 #[derive(Serialize, Deserialize)]
-pub struct Alteration {
+pub struct AlterMirrorRequest {
     /// Name of the mirror.
     pub mirror: String,
     /// The change.
-    pub change: Change,
+    pub change: MirrorChange,
 }
 
 /// A change of a mirror, or of the named topics.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum MirrorChange {
     /// Creates the mirror with these settings, for the cluster with this id.
     Create(Values, String),
     /// Replaces the settings. The cluster id must be the same.
@@ -57,7 +57,7 @@ pub enum Change {
     /// Cancels the cutover of the topic with this first local leader epoch, so that it is mirrored again.
     Cancel(String, LeaderEpoch),
     /// Creates or updates a topic.
-    CopyTopic(TopicCopy),
+    CopyTopic(MirrorTopicSpec),
     /// Raises the leader epochs of partitions above the given ones.
     RaiseEpochs(Vec<(String, i32, LeaderEpoch)>),
     /// Creates ACLs.
@@ -68,7 +68,7 @@ pub enum Change {
 
 /// The desired state of a mirror topic.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopicCopy {
+pub struct MirrorTopicSpec {
     /// Name in both clusters.
     pub name: String,
     /// Id at the source. It is zero before Kafka 2.8.

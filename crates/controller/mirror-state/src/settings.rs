@@ -2,7 +2,7 @@
 
 use std::{cell::LazyCell, collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use ottla_config::{Pattern, SaslLogin, SecurityProtocol, TlsConfig, client_tls_config, closest};
+use ottla_config::{Pattern, SaslCredentials, SecurityProtocol, TlsConfig, client_tls_config, closest};
 
 use crate::acls::AclRules;
 
@@ -82,7 +82,7 @@ pub struct Settings {
     /// `None` without TLS.
     pub tls: Option<TlsConfig>,
     /// `None` without SASL.
-    pub login: Option<SaslLogin>,
+    pub auth: Option<SaslCredentials>,
     topics: [Patterns; 2],
     groups: [Patterns; 2],
     local_configs: Patterns,
@@ -126,7 +126,7 @@ impl Settings {
         Ok(Self {
             servers: from.text("bootstrap.servers").split(',').map(address).collect::<Result<_, _>>()?,
             tls: has_tls.then(|| client_tls_config(&|key| values.get(key).map(String::as_str))),
-            login: protocol.sasl().then(|| from.login()).transpose()?,
+            auth: protocol.sasl().then(|| from.auth()).transpose()?,
             topics: [from.patterns("topics.include")?, from.patterns("topics.exclude")?],
             groups: [from.patterns("groups.include")?, from.patterns("groups.exclude")?],
             local_configs: from.patterns("topic.properties.exclude")?,
@@ -167,7 +167,7 @@ impl Settings {
 }
 
 /// Returns the first of these topic configs that a mirror with the settings `values` takes from the source.
-pub fn first_copied<'a>(values: &Values, keys: &[&'a str]) -> Option<&'a str> {
+pub fn first_mirrored_config<'a>(values: &Values, keys: &[&'a str]) -> Option<&'a str> {
     let excluded = LazyCell::new(|| Patterns::parse(values.get("topic.properties.exclude")?));
     keys.iter().copied().find(|key| !is_local(key) && !excluded.as_ref().is_some_and(|it| it.matches(key)))
 }
@@ -235,18 +235,20 @@ impl Reader<'_> {
         }
     }
 
-    fn login(&self) -> Result<SaslLogin, String> {
+    fn auth(&self) -> Result<SaslCredentials, String> {
         // With the other mechanisms, a client could make the broker send out the contents of files and URLs
         // of the client's choice.
         if !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&self.text("sasl.mechanism")) {
             return Err("set sasl.mechanism to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned());
         }
         // The parser's own error may quote a part of the password.
-        SaslLogin::of_client(&|key| self.0.get(key).map(|value| value.trim().to_owned())).map_err(|_| {
-            "set sasl.jaas.config to org.apache.kafka.common.security.scram.ScramLoginModule required \
+        SaslCredentials::of_client(&|key| self.0.get(key).map(|value| value.trim().to_owned())).map_err(
+            |_| {
+                "set sasl.jaas.config to org.apache.kafka.common.security.scram.ScramLoginModule required \
              username=\"...\" password=\"...\";"
-                .to_owned()
-        })
+                    .to_owned()
+            },
+        )
     }
 }
 

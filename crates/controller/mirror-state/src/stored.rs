@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_config::{
     mirror::{TOPIC, TopicMirror},
-    state::{StateKey, Unreadable, Write},
+    state::{StateKey, StateWrite, UnreadableState},
 };
 use ottla_metadata::{ConfigValues, Image, ResourceType, Topic};
 use ottla_types::{LeaderEpoch, Millis, MirrorState, Offset, ProducerId, TopicId};
@@ -23,7 +23,7 @@ const SETTINGS: StateKey<String> = StateKey::new("ottla.state.mirror.setting.", 
 const SECRETS: StateKey<String> = StateKey::new("ottla.state.secret.mirror.setting.", 1);
 /// See [`old_producer_ids`].
 pub const OLD_PRODUCER_IDS: StateKey<ProducerId> = StateKey::new("ottla.state.mirror.old-producer-ids", 1);
-/// A topic's [`TopicCopy::complete_at`](crate::TopicCopy::complete_at), by chunk of partitions. Each value
+/// A topic's [`MirrorTopicSpec::complete_at`](crate::MirrorTopicSpec::complete_at), by chunk of partitions. Each value
 /// holds the earliest time among the chunk's partitions, and the offset of each.
 pub const COMPLETE: StateKey<(i64, Vec<Offset>)> = StateKey::new("ottla.state.mirror.complete.", 1);
 /// A topic's [`MirroredTopic::drained_ends`], by chunk of partitions.
@@ -61,7 +61,7 @@ fn stored_time(configs: &ConfigValues, partition: usize, log_end: Offset) -> Opt
 ///
 /// # Errors
 /// A value is unreadable.
-pub fn clear_partitions(configs: &ConfigValues) -> Result<Vec<Write>, Unreadable> {
+pub fn clear_partitions(configs: &ConfigValues) -> Result<Vec<StateWrite>, UnreadableState> {
     Ok([COMPLETE.clear(configs)?, DRAINED.clear(configs)?, CONSENTS.clear(configs)?].concat())
 }
 
@@ -69,7 +69,7 @@ pub fn clear_partitions(configs: &ConfigValues) -> Result<Vec<Write>, Unreadable
 ///
 /// # Errors
 /// A value is unreadable.
-pub fn release(configs: &ConfigValues) -> Result<Vec<Write>, Unreadable> {
+pub fn release(configs: &ConfigValues) -> Result<Vec<StateWrite>, UnreadableState> {
     Ok([clear_partitions(configs)?, vec![TOPIC.write(configs, None)?]].concat())
 }
 
@@ -113,7 +113,7 @@ impl Mirror {
     ///
     /// # Errors
     /// A value that the mirror depends on is unreadable.
-    pub fn find(image: &Image, name: &str) -> Result<Option<Self>, Unreadable> {
+    pub fn find(image: &Image, name: &str) -> Result<Option<Self>, UnreadableState> {
         let defaults = image.configs.broker_default();
         OLD_PRODUCER_IDS.get(defaults)?;
         let mut values = Values::new();
@@ -189,7 +189,7 @@ impl MirroredTopic {
     }
 
     /// True if the source topic with this id is a different topic from the one that was mirrored.
-    pub fn is_other(&self, id: TopicId) -> bool {
+    pub fn is_different_source_topic(&self, id: TopicId) -> bool {
         self.source_id.is_some_and(|known| !known.is_zero() && !id.is_zero() && known != id)
     }
 }

@@ -20,11 +20,11 @@ impl Membership {
             Err(RaftError::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(None);
             }
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
         };
         let mut found = Self::default();
         for batch in batches {
-            found.learn(&batch).map_err(|why| RaftError::InvalidRecords { offset: 0, why })?;
+            found.apply_batch(&batch).map_err(|why| RaftError::InvalidRecords { offset: 0, why })?;
         }
         Ok(Some(found).filter(|found| !found.voters.is_empty()))
     }
@@ -35,9 +35,9 @@ impl Membership {
 ///
 /// # Errors
 /// If the file cannot be renamed.
-pub fn set_aside_damaged_bootstrap(dir: &Path) -> Result<(), RaftError> {
+pub fn set_aside_corrupt_bootstrap(dir: &Path) -> Result<(), RaftError> {
     match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
-        Err(RaftError::DamagedSnapshot { why, .. }) => {
+        Err(RaftError::CorruptSnapshot { why, .. }) => {
             checkpoint::set_aside(dir, SnapshotId::BOOTSTRAP, &why)
         }
         _ => Ok(()),
@@ -47,12 +47,12 @@ pub fn set_aside_damaged_bootstrap(dir: &Path) -> Result<(), RaftError> {
 /// Writes the bootstrap snapshot of a node that is being formatted. Creates the metadata log's directory if
 /// necessary.
 ///
-/// `quorum` has the initial voters; it is empty for a node that joins later. `facts` is one batch of metadata
+/// `quorum` has the initial voters; it is empty for a node that joins later. `records` is one batch of metadata
 /// records.
 ///
 /// # Errors
 /// If the snapshot cannot be written.
-pub fn write_bootstrap(dir: &Path, quorum: &Membership, facts: Bytes, at: Millis) -> Result<(), RaftError> {
+pub fn write_bootstrap(dir: &Path, quorum: &Membership, records: Bytes, at: Millis) -> Result<(), RaftError> {
     std::fs::create_dir_all(dir).map_err(|source| RaftError::File { path: dir.to_owned(), source })?;
-    checkpoint::add(dir, SnapshotId::BOOTSTRAP, &checkpoint::assemble(quorum, [facts], at, at))
+    checkpoint::add(dir, SnapshotId::BOOTSTRAP, &checkpoint::assemble(quorum, [records], at, at))
 }

@@ -41,7 +41,7 @@ impl SnapshotId {
     }
 }
 
-fn fault(path: &Path) -> impl FnOnce(io::Error) -> RaftError {
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RaftError {
     let path = path.to_owned();
     move |source| RaftError::File { path, source }
 }
@@ -59,11 +59,11 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<SnapshotId>, RaftError> {
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(fault(dir)(error)),
+        Err(error) => return Err(io_error(dir)(error)),
     };
     let mut found = Vec::new();
     for entry in entries {
-        let name = entry.map_err(fault(dir))?.file_name();
+        let name = entry.map_err(io_error(dir))?.file_name();
         found.extend(name.to_str().and_then(SnapshotId::parse).filter(|id| id.end_offset > 0));
     }
     found.sort_unstable();
@@ -73,9 +73,9 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<SnapshotId>, RaftError> {
 /// Reads a snapshot and checks its batches.
 ///
 /// # Errors
-/// [`RaftError::DamagedSnapshot`], or [`RaftError::File`] if the file cannot be read.
+/// [`RaftError::CorruptSnapshot`], or [`RaftError::File`] if the file cannot be read.
 pub fn read(dir: &Path, id: SnapshotId) -> Result<Vec<Batch>, RaftError> {
-    split(bytes(dir, id)?).map_err(|why| RaftError::DamagedSnapshot { path: id.path(dir), why })
+    split(bytes(dir, id)?).map_err(|why| RaftError::CorruptSnapshot { path: id.path(dir), why })
 }
 
 /// Renames a corrupt snapshot, so that neither this node nor others read it again. Logs the reason `why`.
@@ -85,7 +85,7 @@ pub fn read(dir: &Path, id: SnapshotId) -> Result<Vec<Batch>, RaftError> {
 pub fn set_aside(dir: &Path, id: SnapshotId, why: &str) -> Result<(), RaftError> {
     let path = id.path(dir);
     let to = path.with_extension("checkpoint.damaged");
-    fs::rename(&path, &to).map_err(fault(&path))?;
+    fs::rename(&path, &to).map_err(io_error(&path))?;
     tracing::warn!(
         "The metadata snapshot {} is corrupt ({why}). It was renamed to {} and may be deleted. This node gets \
          the records from an older snapshot, its logs or the active controller",
@@ -98,19 +98,19 @@ pub fn set_aside(dir: &Path, id: SnapshotId, why: &str) -> Result<(), RaftError>
 /// Reads the bytes of a snapshot.
 pub(crate) fn bytes(dir: &Path, id: SnapshotId) -> Result<Bytes, RaftError> {
     let path = id.path(dir);
-    fs::read(&path).map(Bytes::from).map_err(fault(&path))
+    fs::read(&path).map(Bytes::from).map_err(io_error(&path))
 }
 
 /// Returns the size of a snapshot in bytes.
 pub(crate) fn size(dir: &Path, id: SnapshotId) -> Result<u64, RaftError> {
     let path = id.path(dir);
-    fs::metadata(&path).map(|metadata| metadata.len()).map_err(fault(&path))
+    fs::metadata(&path).map(|metadata| metadata.len()).map_err(io_error(&path))
 }
 
 /// Deletes a snapshot.
 pub(crate) fn remove(dir: &Path, id: SnapshotId) -> Result<(), RaftError> {
     let path = id.path(dir);
-    fs::remove_file(&path).map_err(fault(&path))
+    fs::remove_file(&path).map_err(io_error(&path))
 }
 
 /// Splits a snapshot into its batches and checks each.
@@ -137,17 +137,17 @@ pub(crate) fn split(bytes: Bytes) -> Result<Vec<Batch>, String> {
 }
 
 /// Assembles a snapshot: a header with the voters, batches of metadata records, and a footer. Every batch in
-/// `facts` must have base offset 0. `last` is the append time of the last record; `at` is the current time.
+/// `records` must have base offset 0. `last` is the append time of the last record; `at` is the current time.
 pub fn assemble(
     quorum: &Membership,
-    facts: impl IntoIterator<Item = Bytes>,
+    records: impl IntoIterator<Item = Bytes>,
     last: Millis,
     at: Millis,
 ) -> Vec<Bytes> {
     let mut batches = vec![control::snapshot_header(quorum, last, at)];
     let mut offset = offset_after(&batches[0], 0);
-    for facts in facts {
-        let batch = set_offset(facts, offset);
+    for records in records {
+        let batch = set_offset(records, offset);
         offset = offset_after(&batch, offset);
         batches.push(batch);
     }
@@ -186,15 +186,15 @@ pub fn write(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftEr
 ///
 /// # Errors
 /// If the disk fails.
-pub fn if_room(
+pub fn write_if_space(
     dir: &Path,
     batches: &[Bytes],
     write: impl FnOnce() -> Result<(), RaftError>,
 ) -> Result<bool, RaftError> {
-    let room = ottla_storage::check_room(dir, batches.iter().map(|batch| batch.len() as u64).sum());
+    let room = ottla_storage::check_free_space(dir, batches.iter().map(|batch| batch.len() as u64).sum());
     match room.map_err(RaftError::from).and_then(|()| write()) {
-        Err(fault) if fault.is_disk_full() => {
-            tracing::warn!("The metadata snapshot was skipped until the next one is due: {fault}");
+        Err(io_error) if io_error.is_disk_full() => {
+            tracing::warn!("The metadata snapshot was skipped until the next one is due: {io_error}");
             Ok(false)
         }
         written => written.map(|()| true),
@@ -206,12 +206,12 @@ pub(crate) fn add(dir: &Path, id: SnapshotId, batches: &[Bytes]) -> Result<(), R
     let path = id.path(dir);
     // Kafka uses the same name for unfinished checkpoints, and deletes them at startup.
     let part = path.with_extension("checkpoint.part");
-    let mut file = File::create(&part).map_err(fault(&part))?;
+    let mut file = File::create(&part).map_err(io_error(&part))?;
     let written = batches.iter().try_for_each(|batch| file.write_all(batch)).and_then(|()| file.sync_all());
     // Delete the partial file after an error, so that it does not keep the disk full.
-    written.map_err(fault(&part)).inspect_err(|_| drop(fs::remove_file(&part)))?;
-    fs::rename(&part, &path).map_err(fault(&path))?;
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(fault(dir))
+    written.map_err(io_error(&part)).inspect_err(|_| drop(fs::remove_file(&part)))?;
+    fs::rename(&part, &path).map_err(io_error(&path))?;
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error(dir))
 }
 
 #[cfg(test)]

@@ -15,17 +15,17 @@ const MAX_REPLACED: usize = 16;
 
 /// The accepted directory of each node.
 #[derive(Debug, Default)]
-pub(crate) struct Claims(HashMap<NodeId, Holder>);
+pub(crate) struct Claims(HashMap<NodeId, AcceptedDirectory>);
 
 #[derive(Debug, Default)]
-struct Holder {
+struct AcceptedDirectory {
     directory: Uuid,
     /// True if a request has failed or a connection has closed since the last message of this process.
     is_silent: bool,
     replaced: VecDeque<Uuid>,
 }
 
-impl Holder {
+impl AcceptedDirectory {
     fn accept(&mut self, directory: Uuid) {
         self.is_silent = false;
         if directory != self.directory {
@@ -66,12 +66,16 @@ impl Claims {
 
     /// Returns the node's state, initialized with `directory` if it is new. `None` if there are too many
     /// nodes.
-    fn holder(&mut self, node: NodeId, directory: Uuid) -> Option<&mut Holder> {
+    fn holder(&mut self, node: NodeId, directory: Uuid) -> Option<&mut AcceptedDirectory> {
         if self.0.len() >= MAX_MEMBERS {
             self.0.retain(|id, holder| *id == node || !holder.is_silent);
         }
         let has_room = self.0.len() < MAX_MEMBERS || self.0.contains_key(&node);
-        has_room.then(|| self.0.entry(node).or_insert_with(|| Holder { directory, ..Holder::default() }))
+        has_room.then(|| {
+            self.0
+                .entry(node)
+                .or_insert_with(|| AcceptedDirectory { directory, ..AcceptedDirectory::default() })
+        })
     }
 }
 

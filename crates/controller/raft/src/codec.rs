@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use ottla_records::Batch;
-use ottla_state_machine::Machine;
+use ottla_state_machine::StateMachine;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 /// Records of a batch, or the reason why it is invalid.
-pub type Decoded<M> = Result<Vec<<M as Machine>::Record>, String>;
+pub type Decoded<M> = Result<Vec<<M as StateMachine>::Record>, String>;
 
 /// Functions that translate a machine's records.
 ///
 /// `decode(encode(records))` must return `stamp(..)` followed by `records`, because the leader applies the
 /// original records, and all other members apply the decoded ones.
-pub struct Codec<M: Machine> {
+pub struct Codec<M: StateMachine> {
     /// Encodes records as one batch with base offset 0 and the given append time. Returns the reason if a
     /// record cannot be encoded, for example because a client sent a text that is too long.
     pub encode: fn(&[M::Record], Millis) -> Result<Bytes, String>,
@@ -31,13 +31,13 @@ pub struct Codec<M: Machine> {
     pub empty: fn(&M::State) -> M::State,
     /// Sets the log position of a state that was restored from a snapshot: next offset, and epoch of the last
     /// record.
-    pub place: fn(&mut M::State, Offset, LeaderEpoch),
+    pub set_position: fn(&mut M::State, Offset, LeaderEpoch),
 }
 
-impl<M: Machine> Clone for Codec<M> {
+impl<M: StateMachine> Clone for Codec<M> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<M: Machine> Copy for Codec<M> {}
+impl<M: StateMachine> Copy for Codec<M> {}

@@ -150,7 +150,7 @@ impl Membership {
     ///
     /// # Errors
     /// A description of the problem, if the batch is invalid.
-    pub fn learn(&mut self, batch: &Batch) -> Result<(), String> {
+    pub fn apply_batch(&mut self, batch: &Batch) -> Result<(), String> {
         if !batch.header.is_control() {
             return Ok(());
         }
@@ -204,7 +204,7 @@ mod tests {
         }
         let header = snapshot_header(&quorum, Millis(1), Millis(5));
         let mut found = Membership::default();
-        found.learn(&Batch::parse(&header, 0).expect("just built")).expect("valid batch");
+        found.apply_batch(&Batch::parse(&header, 0).expect("just built")).expect("valid batch");
         assert_eq!(found.replaced, [9, 8].map(Uuid::from_u128));
     }
 
@@ -223,16 +223,16 @@ mod tests {
             upgrade(1, &quorum.voters, Millis(5)),
         ] {
             let mut found = Membership::default();
-            found.learn(&parse(&batch)).expect("valid batch");
+            found.apply_batch(&parse(&batch)).expect("valid batch");
             assert_eq!(found, quorum);
         }
         let mut found = quorum;
-        found.learn(&parse(&voters(&[voter(3)], Millis(9)))).expect("valid batch");
+        found.apply_batch(&parse(&voters(&[voter(3)], Millis(9)))).expect("valid batch");
         let replaced = vec![voter(2).directory_id, voter(1).directory_id];
         assert_eq!(found, Membership { replaced, ..Membership::new(1, vec![voter(3)]) });
         let fixed = Membership::new(0, vec![voter(1)]);
         let mut found = Membership::default();
-        found.learn(&parse(&election(1, &fixed, true, Millis(5)))).expect("valid batch");
+        found.apply_batch(&parse(&election(1, &fixed, true, Millis(5)))).expect("valid batch");
         assert_eq!(found, Membership::default(), "static voters must not be recorded");
     }
 }

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use ottla_state_machine::{Ctx, Decision, Machine, Replicated, Token};
+use ottla_state_machine::{Ctx, Decision, Replicated, RequestToken, StateMachine};
 use ottla_types::{ApiError, LeaderEpoch, Millis, NodeId, Offset};
 use raft::{
     Config, RawNode, StateRole,
@@ -18,7 +18,7 @@ use raft::{
 
 use crate::{
     Codec, Disk, Membership, MetadataLog, Options, RaftError, Status, SubmitError, VoterEndpoint,
-    disk::Files, ids::node_of, logger::logger, recover, store::RaftStore, stranded::Stranded,
+    disk::Files, ids::node_of, logger::logger, recover, store::RaftStore, stranded::StrandedObservers,
 };
 
 mod decide;
@@ -38,7 +38,7 @@ pub use view::{QuorumView, ReplicaView};
 pub use voters::{PeerInfo, VoterChange};
 
 /// Effects of a round, in the order in which they must happen.
-pub enum Output<'a, M: Machine> {
+pub enum Output<'a, M: StateMachine> {
     /// Messages for other members. They may be lost.
     Send(Vec<Message>),
     /// The committed state changed.
@@ -46,9 +46,9 @@ pub enum Output<'a, M: Machine> {
     /// A decision was committed, and this line was written to the audit log.
     Audited(ottla_state_machine::AuditLine),
     /// Answer to a command. Every token gets exactly one answer, at the latest when the core stops.
-    Answer(Token, Result<M::Answer, SubmitError>),
+    Answer(RequestToken, Result<M::Answer, SubmitError>),
     /// Answer to a change of the voters.
-    Changed(Token, Result<(), ApiError>),
+    VoterChangeResult(RequestToken, Result<(), ApiError>),
     /// New addresses of members: raft id and endpoints to try.
     Addresses(Vec<(u64, Vec<VoterEndpoint>)>),
 }
@@ -57,7 +57,7 @@ pub enum Output<'a, M: Machine> {
 pub type Sink<'a, M> = dyn FnMut(Output<'_, M>) + 'a;
 
 /// A member of the quorum.
-pub struct Core<M: Machine> {
+pub struct Core<M: StateMachine> {
     options: Options,
     codec: Codec<M>,
     raw: RawNode<RaftStore>,
@@ -69,8 +69,8 @@ pub struct Core<M: Machine> {
     /// Voters as of the last applied entry.
     quorum: Membership,
     /// Accepted commands without an answer yet.
-    waiting: BTreeSet<Token>,
-    answers: VecDeque<(Token, Result<M::Answer, SubmitError>)>,
+    waiting: BTreeSet<RequestToken>,
+    answers: VecDeque<(RequestToken, Result<M::Answer, SubmitError>)>,
     changes: voters::VoterChanges,
     /// Term in which this member proposed a leader change record.
     opened_term: u64,
@@ -91,7 +91,7 @@ pub struct Core<M: Machine> {
     rejoining: Option<rejoin::Rejoining>,
     /// Messages that this crate generates itself, rather than raft-rs. They are sent in the next round.
     own_messages: Vec<Message>,
-    stranded: Stranded,
+    stranded: StrandedObservers,
     /// Earliest time of the next handover, on the clock [`time::Timers::awake`].
     next_handover: Millis,
     /// True once this member is shutting down. It accepts no commands, and transfers its leadership if it
@@ -109,7 +109,7 @@ pub(crate) fn epoch_of(term: u64) -> LeaderEpoch {
     LeaderEpoch::try_from(term).expect("messages with larger terms are rejected")
 }
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Opens a member and recovers its state from disk.
     ///
     /// # Errors
@@ -154,7 +154,7 @@ impl<M: Machine> Core<M> {
             applied: (found.applied, applied_term),
             last_epoch: replayed.epoch,
             last_timestamp: replayed.timestamp,
-            stranded: Stranded::new(timers.fetch_timeout_ms),
+            stranded: StrandedObservers::new(timers.fetch_timeout_ms),
             timers,
             snapshots: snapshots::SnapshotState::new(replayed.snapshot, replayed.bytes, ctx.now),
             sync_due: None,
@@ -205,7 +205,7 @@ impl<M: Machine> Core<M> {
             awaits_vote: self.awaits_vote(),
             high_watermark: self.log.end(),
             kraft_version: self.quorum.kraft_version,
-            fault: None,
+            error: None,
         }
     }
 
@@ -234,7 +234,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// True if this member needs no timers: it is a single voter without learners.
-    fn is_quiet(&self) -> bool {
+    fn needs_no_ticks(&self) -> bool {
         self.is_sole_voter() && self.conf().learners.is_empty()
     }
 
@@ -254,7 +254,7 @@ impl<M: Machine> Core<M> {
         let from = message.from;
         let raft = &self.raw.raft;
         match message.msg_type() {
-            MessageType::MsgUnreachable => return self.record_search(&message),
+            MessageType::MsgUnreachable => return self.record_observer_report(&message),
             // A pre-vote from the leader means that it has resigned or restarted, so its followers need not
             // wait for the election timeout.
             MessageType::MsgRequestPreVote if from == raft.leader_id && message.term > raft.term => {
@@ -282,7 +282,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Passes a command to the machine. `token` identifies the answer and must not be reused.
-    pub fn command(&mut self, token: Token, command: M::Command, ctx: &mut Ctx<'_>) {
+    pub fn command(&mut self, token: RequestToken, command: M::Command, ctx: &mut Ctx<'_>) {
         debug_assert!(!self.waiting.contains(&token), "a token is not reused");
         if !self.machine.is_active() || self.leaving {
             let leader = self.leader().filter(|id| *id != self.options.node_id);
@@ -293,7 +293,7 @@ impl<M: Machine> Core<M> {
         self.decide(token, command, ctx);
     }
 
-    fn answer(&mut self, token: Token, answer: Result<M::Answer, SubmitError>) {
+    fn answer(&mut self, token: RequestToken, answer: Result<M::Answer, SubmitError>) {
         if self.waiting.remove(&token) {
             self.answers.push_back((token, answer));
         }
@@ -309,7 +309,7 @@ impl<M: Machine> Core<M> {
             out(Output::Answer(token, answer));
         }
         while let Some((token, answer)) = self.changes.answers.pop_front() {
-            out(Output::Changed(token, answer));
+            out(Output::VoterChangeResult(token, answer));
         }
         if let Some(addresses) = self.new_addresses() {
             out(Output::Addresses(addresses));
@@ -328,7 +328,7 @@ impl<M: Machine> Core<M> {
             self.tick(ctx);
             self.update_leadership(ctx)?;
             for command in self.machine.due(ctx.now) {
-                self.decide(Token(0), command, ctx);
+                self.decide(RequestToken(0), command, ctx);
             }
             while let Some((token, answer)) = self.machine.poll_answer() {
                 self.answer(token, Ok(answer));
@@ -390,7 +390,7 @@ impl<M: Machine> Core<M> {
         let bad = |why| RaftError::InvalidRecords { offset: self.log.end(), why };
         let batch = ottla_records::Batch::parse(batch, 0).expect("this member built the batch");
         let records = (self.codec.decode)(&batch, epoch_of(self.raw.raft.term)).map_err(bad)?;
-        self.machine.accept(Decision { records, answers: Vec::new() });
+        self.machine.accept(Decision { records, responses: Vec::new() });
         Ok(())
     }
 

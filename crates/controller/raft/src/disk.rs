@@ -31,7 +31,7 @@ pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// A change to the key-value store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum KeyChange {
     /// Sets a key.
     Put(Vec<u8>, Vec<u8>),
     /// Removes all keys from the first one (inclusive) to the second (exclusive).
@@ -39,7 +39,7 @@ pub enum Change {
 }
 
 /// Ordered key-value store for raft's entries, hard state and voters.
-pub trait Keys: Send + 'static {
+pub trait KeyValueStore: Send + 'static {
     /// Returns the value of a key.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError>;
     /// Returns the pair with the greatest key in `from <= key < to`.
@@ -47,7 +47,7 @@ pub trait Keys: Send + 'static {
     /// Passes every pair with `from <= key < to` to `visit`, in order, until `visit` returns `Break`.
     fn scan(&self, from: &[u8], to: &[u8], visit: &mut Visitor<'_>) -> Result<(), RaftError>;
     /// Applies all changes in order, or none of them.
-    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), RaftError>;
+    fn write(&mut self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError>;
 }
 
 /// Snapshots, and the `quorum-state` file.
@@ -81,7 +81,7 @@ pub trait Files: Send + 'static {
 /// All persistent data of a member.
 pub struct Disk {
     /// The key-value store with raft's log and hard state.
-    pub keys: Box<dyn Keys>,
+    pub keys: Box<dyn KeyValueStore>,
     /// Log for committed batches.
     pub log: Box<dyn MetadataLog>,
     /// Snapshots and `quorum-state`.
@@ -102,7 +102,7 @@ impl Disk {
 /// Raft's column family in the log directory's RocksDB store, and [`Disk::stopping`].
 struct StoreKeys(Store, Arc<AtomicBool>);
 
-impl Keys for StoreKeys {
+impl KeyValueStore for StoreKeys {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError> {
         Ok(self.0.get(Family::Raft, key)?)
     }
@@ -115,13 +115,13 @@ impl Keys for StoreKeys {
         Ok(self.0.scan(Family::Raft, from, to, visit)?)
     }
 
-    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), RaftError> {
-        wait_for_room(&self.1, || {
+    fn write(&mut self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError> {
+        retry_while_disk_full(&self.1, || {
             let mut batch = self.0.changes();
             for change in &changes {
                 match change {
-                    Change::Put(key, value) => batch.put(Family::Raft, key, value),
-                    Change::DeleteRange(from, to) => batch.delete_range(Family::Raft, from, to),
+                    KeyChange::Put(key, value) => batch.put(Family::Raft, key, value),
+                    KeyChange::DeleteRange(from, to) => batch.delete_range(Family::Raft, from, to),
                 }
             }
             if sync { batch.commit_synced() } else { batch.commit() }
@@ -131,16 +131,16 @@ impl Keys for StoreKeys {
 
 /// Retries a write until the disk has space or the node shuts down, because the quorum cannot continue
 /// without it.
-pub(crate) fn wait_for_room<T, E: Into<RaftError>>(
+pub(crate) fn retry_while_disk_full<T, E: Into<RaftError>>(
     stopping: &AtomicBool,
     mut write: impl FnMut() -> Result<T, E>,
 ) -> Result<T, RaftError> {
     let mut is_reported = false;
     loop {
         match write().map_err(Into::into) {
-            Err(fault) if fault.is_disk_full() && !stopping.load(Ordering::Relaxed) => {
+            Err(error) if error.is_disk_full() && !stopping.load(Ordering::Relaxed) => {
                 if !is_reported {
-                    tracing::error!("The metadata quorum waits for disk space: {fault}");
+                    tracing::error!("The metadata quorum waits for disk space: {error}");
                     is_reported = true;
                 }
                 std::thread::sleep(FULL_DISK_PAUSE);
@@ -167,11 +167,11 @@ impl Files for DirFiles {
     }
 
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError> {
-        wait_for_room(&self.1, || checkpoint::add(&self.0, id, batches))
+        retry_while_disk_full(&self.1, || checkpoint::add(&self.0, id, batches))
     }
 
     fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {
-        checkpoint::if_room(&self.0, batches, || checkpoint::add(&self.0, id, batches))
+        checkpoint::write_if_space(&self.0, batches, || checkpoint::add(&self.0, id, batches))
     }
 
     fn remove(&mut self, id: SnapshotId) -> Result<(), RaftError> {

@@ -14,16 +14,16 @@ use std::{
     time::Duration,
 };
 
-use ottla_metrics::{Decision, Metrics};
+use ottla_metrics::{AuditEntry, Metrics};
 use ottla_service::Thread;
-use ottla_state_machine::{AuditLine, Ctx, Machine, Token};
+use ottla_state_machine::{AuditLine, Ctx, RequestToken, StateMachine};
 use ottla_types::{Clock, Millis, NodeId, millis};
 use raft::eraftpb::Message;
 use tokio::sync::watch;
 
 use crate::{
     Codec, Core, Disk, Handle, Membership, Options, Output, RaftError, Status, SubmitError, VoterEndpoint,
-    handle::{Changed, Event, HandleState, Reply},
+    handle::{Event, HandleState, Reply, VoterChangeReply},
 };
 
 /// Capacity of the event queue. Beyond it, commands fail with [`SubmitError::Busy`] and messages are dropped.
@@ -36,7 +36,7 @@ const MAX_VIEW_AGE_MS: i64 = 50;
 const RESIGNATION_MS: i64 = 1000;
 
 /// Receives the committed state.
-pub type Publish<M> = Box<dyn FnMut(&<M as Machine>::State) + Send>;
+pub type Publish<M> = Box<dyn FnMut(&<M as StateMachine>::State) + Send>;
 
 /// Sends messages to other members. Runs on the driver's thread and must not block.
 pub trait Transport: Send + 'static {
@@ -58,7 +58,7 @@ impl<F: FnMut(Vec<Message>) + Send + 'static> Transport for F {
 }
 
 /// Components that the driver uses.
-pub struct Parts<M: Machine> {
+pub struct DriverContext<M: StateMachine> {
     /// Translates the machine's records.
     pub codec: Codec<M>,
     /// State before the first record.
@@ -78,7 +78,7 @@ pub struct Parts<M: Machine> {
 }
 
 /// A running driver thread, and the handle to it.
-pub struct Running<M: Machine> {
+pub struct RunningDriver<M: StateMachine> {
     /// Sends commands to the thread.
     pub handle: Handle<M>,
     thread: Thread,
@@ -86,7 +86,7 @@ pub struct Running<M: Machine> {
     stopping: Arc<AtomicBool>,
 }
 
-impl<M: Machine> Running<M> {
+impl<M: StateMachine> RunningDriver<M> {
     /// Processes the queued events, stops the thread and waits for it. The member first
     /// [resigns](Core::has_resigned), which needs a working transport. Syncs the metadata log.
     pub fn stop(self) {
@@ -100,15 +100,15 @@ impl<M: Machine> Running<M> {
 
 /// Recovers the state from disk, publishes it and starts the thread. Commands can be submitted at once. They
 /// wait until this member leads, which a single voter does almost immediately.
-pub fn start<M>(options: Options, parts: Parts<M>) -> Result<Running<M>, RaftError>
+pub fn start<M>(options: Options, parts: DriverContext<M>) -> Result<RunningDriver<M>, RaftError>
 where
-    M: Machine + 'static,
+    M: StateMachine + 'static,
     M::State: Send,
     M::SoftState: Send,
     M::Command: Send,
     M::Answer: Send,
 {
-    let Parts { codec, initial, disk, metrics, clock, mut rng, mut publish, transport } = parts;
+    let DriverContext { codec, initial, disk, metrics, clock, mut rng, mut publish, transport } = parts;
     let (events, queue) = sync_channel(QUEUE_CAPACITY);
     let (status, watching) = watch::channel(Status::default());
     let stopping = Arc::clone(&disk.stopping);
@@ -137,21 +137,21 @@ where
     };
     let thread = Thread::start("raft-io-thread", move || driver.run())
         .map_err(|source| RaftError::File { path: PathBuf::from("raft-io-thread"), source })?;
-    Ok(Running { handle, thread, stopping })
+    Ok(RunningDriver { handle, thread, stopping })
 }
 
 /// Destinations of the core's effects.
-struct Effects<M: Machine> {
+struct Effects<M: StateMachine> {
     publish: Publish<M>,
     transport: Box<dyn Transport>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
     /// Callers, each with the monotonic time of its command.
-    waiting: HashMap<Token, (Duration, Reply<M>)>,
-    changing: HashMap<Token, Changed>,
+    waiting: HashMap<RequestToken, (Duration, Reply<M>)>,
+    changing: HashMap<RequestToken, VoterChangeReply>,
 }
 
-impl<M: Machine> Effects<M> {
+impl<M: StateMachine> Effects<M> {
     /// Performs one effect of the core.
     fn perform(&mut self, output: Output<'_, M>) {
         match output {
@@ -160,7 +160,7 @@ impl<M: Machine> Effects<M> {
             Output::Audited(line) if line.is_internal && !line.is_warning => {}
             Output::Audited(AuditLine { is_warning, message, change, principal, through, .. }) => {
                 let time = self.clock.wall().0;
-                self.metrics.decisions.add(Decision {
+                self.metrics.decisions.add(AuditEntry {
                     time,
                     is_warning,
                     message,
@@ -179,7 +179,7 @@ impl<M: Machine> Effects<M> {
                 }
                 let _ = reply.send(answer);
             }
-            Output::Changed(token, answer) => {
+            Output::VoterChangeResult(token, answer) => {
                 let _ = self.changing.remove(&token).map(|reply| reply.send(answer));
             }
         }
@@ -187,7 +187,7 @@ impl<M: Machine> Effects<M> {
 }
 
 /// State of the driver's thread.
-struct Driver<M: Machine> {
+struct Driver<M: StateMachine> {
     core: Core<M>,
     effects: Effects<M>,
     clock: Arc<dyn Clock>,
@@ -204,24 +204,24 @@ struct Driver<M: Machine> {
     leaderless_since: Option<Duration>,
 }
 
-impl<M: Machine> Driver<M> {
+impl<M: StateMachine> Driver<M> {
     /// Runs until [`Event::Stop`] or a fatal error. In both cases, every caller gets an answer.
     fn run(mut self) {
-        let mut fault = self.serve().err();
+        let mut error = self.serve().err();
         // Answers the callers whose commands are still in the queue.
         while let Ok(event) = self.queue.try_recv() {
             self.handle(event);
         }
         let Self { core, effects, .. } = &mut self;
-        fault = fault.or(core.stop(&mut |output| effects.perform(output)).err());
-        if let Some(fault) = &fault {
-            tracing::error!("The metadata quorum's driver stops: {fault}");
+        error = error.or(core.stop(&mut |output| effects.perform(output)).err());
+        if let Some(error) = &error {
+            tracing::error!("The metadata quorum's driver stops: {error}");
         }
         self.effects.waiting.drain().for_each(|(_, (_, reply))| {
             let _ = reply.send(Err(SubmitError::Stopped));
         });
         self.status.send_modify(|status| {
-            status.fault = fault.map(|fault| fault.to_string()).or(status.fault.take());
+            status.error = error.map(|error| error.to_string()).or(status.error.take());
             status.is_active = false;
         });
     }
@@ -259,9 +259,9 @@ impl<M: Machine> Driver<M> {
         }
     }
 
-    fn token(&mut self) -> Token {
+    fn token(&mut self) -> RequestToken {
         self.next_token += 1;
-        Token(self.next_token)
+        RequestToken(self.next_token)
     }
 
     /// Passes an event to the core. [`Self::process`] performs the effects.
@@ -283,7 +283,7 @@ impl<M: Machine> Driver<M> {
                 self.core.change_voters(token, change, &mut ctx);
             }
             Event::Step(message) => self.core.step(*message, &mut ctx),
-            Event::Seen(seen, sender_raft_id) => self.core.seen(seen, Some(sender_raft_id)),
+            Event::PeerAnnounced(seen, sender_raft_id) => self.core.record_peer(seen, Some(sender_raft_id)),
             Event::Lost(node) => self.core.node_lost(node, &mut ctx),
             Event::Contested(raft_id) => self.effects.transport.probe(raft_id),
             Event::ObserverAsked(observer) => self.core.observer_asked(observer),
@@ -305,12 +305,12 @@ impl<M: Machine> Driver<M> {
         // Callers read the voters as soon as their change is answered. Publish the new view first.
         let mut changed = Vec::new();
         core.process(&mut ctx, &mut |output| match output {
-            Output::Changed(token, result) => changed.push((token, result)),
+            Output::VoterChangeResult(token, result) => changed.push((token, result)),
             output => effects.perform(output),
         })?;
         self.publish_status();
         for (token, result) in changed {
-            self.effects.perform(Output::Changed(token, result));
+            self.effects.perform(Output::VoterChangeResult(token, result));
         }
         Ok(())
     }

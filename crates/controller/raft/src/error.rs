@@ -9,7 +9,7 @@ use ottla_types::Offset;
 pub enum RaftError {
     /// The log directory's RocksDB store or the log failed.
     #[error("metadata log dir: {0}")]
-    Storage(#[from] ottla_storage::Fault),
+    Storage(#[from] ottla_storage::StorageError),
     /// The store holds data that this version cannot read.
     #[error("raft store: cannot read {what}; the store is corrupt or was written by a newer version")]
     BadStore {
@@ -59,7 +59,7 @@ pub enum RaftError {
          .checkpoint file from the __cluster_metadata-0 of another node",
         self.problem()
     )]
-    DamagedSnapshot {
+    CorruptSnapshot {
         /// Path of the file.
         path: PathBuf,
         /// Description of the problem.
@@ -71,7 +71,7 @@ pub enum RaftError {
          metadata snapshot (a .checkpoint file) that ends after this offset",
         self.problem()
     )]
-    Damaged {
+    Corrupt {
         /// First unreadable offset.
         offset: Offset,
         /// Description of the problem.
@@ -91,7 +91,7 @@ impl RaftError {
     pub fn is_disk_full(&self) -> bool {
         use std::io::ErrorKind::{QuotaExceeded, StorageFull};
         match self {
-            Self::Storage(fault) => fault.is_disk_full(),
+            Self::Storage(error) => error.is_disk_full(),
             Self::File { source, .. } => matches!(source.kind(), StorageFull | QuotaExceeded),
             _ => false,
         }
@@ -103,10 +103,10 @@ impl RaftError {
     pub fn problem(&self) -> String {
         match self {
             Self::Gap { from, to } => format!("the metadata records from offset {from} up to {to} are lost"),
-            Self::DamagedSnapshot { path, why } => {
+            Self::CorruptSnapshot { path, why } => {
                 format!("the metadata snapshot {} is corrupt ({why})", path.display())
             }
-            Self::Damaged { offset, why } => {
+            Self::Corrupt { offset, why } => {
                 format!("the metadata log is corrupt at offset {offset} ({why})")
             }
             Self::Contradiction { offset } => {

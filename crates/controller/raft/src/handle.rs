@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use ottla_state_machine::Machine;
+use ottla_state_machine::StateMachine;
 use ottla_types::{ApiError, ErrorCode, Millis, NodeId, Offset};
 use parking_lot::Mutex;
 use raft::eraftpb::Message;
@@ -33,15 +33,15 @@ pub enum RejectedSender {
     DuplicateNodeId,
 }
 
-pub(crate) type Reply<M> = oneshot::Sender<Result<<M as Machine>::Answer, SubmitError>>;
-pub(crate) type Changed = oneshot::Sender<Result<(), ApiError>>;
+pub(crate) type Reply<M> = oneshot::Sender<Result<<M as StateMachine>::Answer, SubmitError>>;
+pub(crate) type VoterChangeReply = oneshot::Sender<Result<(), ApiError>>;
 
 /// Events for the driver's thread.
-pub(crate) enum Event<M: Machine> {
+pub(crate) enum Event<M: StateMachine> {
     Command(M::Command, Reply<M>),
-    Change(VoterChange, Changed),
+    Change(VoterChange, VoterChangeReply),
     Step(Box<Message>),
-    Seen(PeerInfo, u64),
+    PeerAnnounced(PeerInfo, u64),
     Lost(NodeId),
     /// A second process claims this raft id.
     Contested(u64),
@@ -80,7 +80,7 @@ struct Observer {
 }
 
 /// Sends commands to the driver. Cheap to clone.
-pub struct Handle<M: Machine> {
+pub struct Handle<M: StateMachine> {
     pub(crate) events: SyncSender<Event<M>>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) shared: Arc<HandleState>,
@@ -88,7 +88,7 @@ pub struct Handle<M: Machine> {
     pub(crate) directory_id: Uuid,
 }
 
-impl<M: Machine> Clone for Handle<M> {
+impl<M: StateMachine> Clone for Handle<M> {
     fn clone(&self) -> Self {
         Self {
             events: self.events.clone(),
@@ -100,7 +100,7 @@ impl<M: Machine> Clone for Handle<M> {
     }
 }
 
-impl<M: Machine> Handle<M> {
+impl<M: StateMachine> Handle<M> {
     /// Queues a command immediately, in the order of the calls, and returns a future for its answer.
     ///
     /// The answer comes once the command's records are committed and the new state is published. The command
@@ -191,7 +191,7 @@ impl<M: Machine> Handle<M> {
         let mut messages = messages.into_iter().filter(|message| names.contains(&message.from)).peekable();
         // A node that is not a member yet sends no messages, so every announcement is passed on.
         if known.as_ref() != Some(&sender) || messages.peek().is_none() {
-            self.notify(Event::Seen(sender, sender_raft_id));
+            self.notify(Event::PeerAnnounced(sender, sender_raft_id));
         }
         messages.for_each(|one| self.step(one));
         Ok(())

@@ -47,12 +47,12 @@ mod testing;
 mod wire;
 
 pub use audit::AUDIT_LOGGER;
-pub use bootstrap::{set_aside_damaged_bootstrap, write_bootstrap};
+pub use bootstrap::{set_aside_corrupt_bootstrap, write_bootstrap};
 pub use checkpoint::SnapshotId;
 pub use codec::{Codec, Decoded};
 pub use core::{Core, Output, PeerInfo, QuorumView, ReplicaView, Sink, VoterChange};
-pub use disk::{Change, Disk, Files, Keys, Pair, Visitor};
-pub use driver::{Parts, Publish, Running, Transport, start};
+pub use disk::{Disk, Files, KeyChange, KeyValueStore, Pair, Visitor};
+pub use driver::{DriverContext, Publish, RunningDriver, Transport, start};
 pub use error::RaftError;
 pub use handle::{Handle, RejectedSender};
 pub use ids::{node_of, raft_id};

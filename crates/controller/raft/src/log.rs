@@ -1,6 +1,6 @@
 //! Interface to the Kafka-format log that receives committed entries.
 
-use ottla_records::{Batch, Stamped};
+use ottla_records::{Batch, StampedBatch};
 use ottla_types::Offset;
 
 use crate::RaftError;
@@ -13,13 +13,13 @@ pub trait MetadataLog: Send + 'static {
     /// Returns the offset of the next record.
     fn end(&self) -> Offset;
     /// Appends batches. Their offsets must continue the log without a gap.
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError>;
+    fn append(&mut self, batches: &[StampedBatch]) -> Result<(), RaftError>;
     /// Makes all appended batches durable.
     fn sync(&mut self) -> Result<(), RaftError>;
     /// Same as [`sync`](Self::sync), but returns false if the process is out of file descriptors.
     fn try_sync(&mut self) -> Result<bool, RaftError> {
         match self.sync() {
-            Err(RaftError::Storage(fault)) if fault.is_out_of_descriptors() => Ok(false),
+            Err(RaftError::Storage(error)) if error.is_out_of_descriptors() => Ok(false),
             synced => synced.map(|()| true),
         }
     }

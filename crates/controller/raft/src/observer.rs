@@ -107,7 +107,7 @@ pub enum Action {
     /// Send the request again, to the leader that the response names.
     AskLeader,
     /// The controller belongs to another cluster, so ignore its response. The text is for the operator.
-    Foreign(String),
+    WrongCluster(String),
     /// Retry after a backoff. The text, if any, is a warning for the operator.
     Wait(Option<String>),
 }
@@ -365,7 +365,7 @@ impl Observer {
     fn refused(&mut self, error: ErrorCode) -> Action {
         self.failed();
         if error == ErrorCode::INCONSISTENT_CLUSTER_ID {
-            return Action::Foreign(format!(
+            return Action::WrongCluster(format!(
                 "The controllers belong to another cluster than this node's log directories, which are formatted for \
                  cluster {} ({error}).",
                 self.identity.cluster_id

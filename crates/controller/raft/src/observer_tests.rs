@@ -138,7 +138,7 @@ fn reports_malformed_answers_and_foreign_clusters() {
         assert!(matches!(observer().fetched(wrong, END), Action::Wait(Some(_))));
     }
     let foreign = FetchResponse::default().with_error_code(ErrorCode::INCONSISTENT_CLUSTER_ID.0);
-    assert!(matches!(observer().fetched(foreign, END), Action::Foreign(_)));
+    assert!(matches!(observer().fetched(foreign, END), Action::WrongCluster(_)));
     let mut half = answer(ErrorCode::NONE, 3, 5);
     partition(&mut half).diverging_epoch = EpochEndOffset::default().with_epoch(2);
     assert!(matches!(observer().fetched(half, END), Action::Wait(Some(_))));

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ottla_records::Batch;
-use ottla_state_machine::Machine;
+use ottla_state_machine::StateMachine;
 use ottla_types::Offset;
 use raft::eraftpb::{ConfChange, ConfChangeSingle, ConfChangeV2, Entry, EntryType};
 
@@ -23,12 +23,12 @@ mod replay;
 mod snapshot;
 
 pub(crate) use replay::restore;
-use replay::{Header, Replayed};
-use snapshot::Chosen;
+use replay::{Header, ReplayedState};
+use snapshot::SnapshotSelection;
 
 /// Result of the recovery.
 pub(crate) struct Recovered<S> {
-    pub(crate) replayed: Replayed<S>,
+    pub(crate) replayed: ReplayedState<S>,
     pub(crate) store: RaftStore,
     pub(crate) log: Box<dyn MetadataLog>,
     pub(crate) files: Box<dyn Files>,
@@ -39,7 +39,7 @@ pub(crate) struct Recovered<S> {
 }
 
 /// Recovers a member. `options` has the initial voters, in case raft has never run here.
-pub(crate) fn recover<M: Machine>(
+pub(crate) fn recover<M: StateMachine>(
     codec: &Codec<M>,
     initial: M::State,
     disk: Disk,
@@ -50,20 +50,21 @@ pub(crate) fn recover<M: Machine>(
     let raft_end = old.as_ref().ok().map(end_of).transpose()?.flatten();
     let raft_end = raft_end.filter(|end| !is_longer(&*log, *end));
     let raft = if raft_end.is_some() { old.as_ref().ok() } else { None };
-    let mut chosen = Chosen::read(&*files, raft_end)?;
-    let mut replayed = Replayed::begin(codec, initial, options.initial_voters.membership(), &mut chosen)?;
-    let raft_start = raft.map(|raft| raft.cut().offset);
-    let mut damage = replayed.read_log(codec, &mut *log, &*files, &chosen, raft_start)?;
+    let mut chosen = SnapshotSelection::read(&*files, raft_end)?;
+    let mut replayed =
+        ReplayedState::begin(codec, initial, options.initial_voters.membership(), &mut chosen)?;
+    let raft_start = raft.map(|raft| raft.compaction_point().offset);
+    let mut corruption = replayed.read_log(codec, &mut *log, &*files, &chosen, raft_start)?;
     let raft = raft.filter(|raft| !is_outdated(raft, &replayed));
     let mut progress = None;
     if let Some(raft) = raft
-        && damage.is_none()
+        && corruption.is_none()
     {
-        let mut points = CompactionPoints::new(raft.cut(), options.max_entries);
+        let mut points = CompactionPoints::new(raft.compaction_point(), options.max_entries);
         match last_applied(raft, log.end(), &replayed.headers, &mut points) {
             Ok(applied) => progress = Some((applied, points)),
-            Err(fault @ RaftError::Contradiction { .. }) => damage = Some(fault),
-            Err(fault) => return Err(fault),
+            Err(error @ RaftError::Contradiction { .. }) => corruption = Some(error),
+            Err(error) => return Err(error),
         }
     }
     let noted_term = u64::try_from(files.noted_epoch()?.unwrap_or(0)).unwrap_or(0);
@@ -73,18 +74,19 @@ pub(crate) fn recover<M: Machine>(
         raft.is_none() && replayed.end == 0 && noted_term > 0 && replayed.quorum.kraft_version > 0;
     let is_alone = new_store::is_alone(raft, &replayed.quorum, options);
     if is_alone && has_lost_all {
-        damage = Some(RaftError::Damaged { offset: 0, why: format!("it is empty in epoch {noted_term}") });
+        corruption =
+            Some(RaftError::Corrupt { offset: 0, why: format!("it is empty in epoch {noted_term}") });
     }
     let is_alone = is_alone && !has_lost_all;
-    let (mut store, (applied, compaction_points)) = match (old, progress, damage) {
-        (_, _, Some(fault)) if is_alone => return Err(fault),
+    let (mut store, (applied, compaction_points)) = match (old, progress, corruption) {
+        (_, _, Some(error)) if is_alone => return Err(error),
         (Ok(store), Some(progress), _) => (store, progress),
-        (old, _, damage) => {
+        (old, _, corruption) => {
             let store = match is_alone {
                 true => new_store::for_single_voter(old, &replayed, noted_term, &mut *log, options)?,
-                false => new_store::for_rejoining(old, &replayed, damage, &mut *log, options)?,
+                false => new_store::for_rejoining(old, &replayed, corruption, &mut *log, options)?,
             };
-            let cut = store.cut();
+            let cut = store.compaction_point();
             (store, (cut.index, CompactionPoints::new(cut, options.max_entries)))
         }
     };
@@ -95,7 +97,7 @@ pub(crate) fn recover<M: Machine>(
         );
         store.set_rejoining(true)?;
     }
-    chosen.damaged.iter().try_for_each(|(id, why)| files.set_aside(*id, why))?;
+    chosen.corrupt.iter().try_for_each(|(id, why)| files.set_aside(*id, why))?;
     // A stored membership change was necessarily committed, so raise the commit index to it. A leader cannot
     // offer a snapshot until it has applied that change, and the quorum may depend on a voter that is waiting
     // for a snapshot.
@@ -120,8 +122,8 @@ fn is_longer(log: &dyn MetadataLog, raft_end: Offset) -> bool {
 
 /// True if raft's state must be discarded, because it does not match the metadata log or holds nothing worth
 /// keeping.
-fn is_outdated<S>(raft: &RaftStore, replayed: &Replayed<S>) -> bool {
-    if raft.lost_term().is_some() && raft.last() <= 1 {
+fn is_outdated<S>(raft: &RaftStore, replayed: &ReplayedState<S>) -> bool {
+    if raft.lost_term().is_some() && raft.last_entry_index() <= 1 {
         // No leader has reached this member yet. The operator may still change `controller.quorum.voters`.
         return replayed.quorum.kraft_version == 0;
     }
@@ -133,11 +135,11 @@ fn is_outdated<S>(raft: &RaftStore, replayed: &Replayed<S>) -> bool {
 /// Returns the end offset of the metadata log after all entries of raft's log are applied. `None` if entries
 /// are missing in between.
 fn end_of(raft: &RaftStore) -> Result<Option<Offset>, RaftError> {
-    let cut = raft.cut();
+    let cut = raft.compaction_point();
     let mut index = cut.index;
     let mut end = cut.offset;
-    while index < raft.last() {
-        let entries = raft.read(index + 1, raft.last() + 1, 1 << 20)?;
+    while index < raft.last_entry_index() {
+        let entries = raft.read(index + 1, raft.last_entry_index() + 1, 1 << 20)?;
         if entries.is_empty() {
             return Ok(None);
         }
@@ -189,7 +191,7 @@ pub(crate) struct CompactionPoints {
 }
 
 impl CompactionPoints {
-    /// Records points after `cut`, two for every `max_entries` entries.
+    /// Records points after `compaction_point`, two for every `max_entries` entries.
     pub(crate) fn new(cut: CompactionPoint, max_entries: u64) -> Self {
         Self { last: cut.index, step: (max_entries / 2).max(1), points: VecDeque::new() }
     }
@@ -221,11 +223,11 @@ fn last_applied(
     headers: &[Header],
     compaction_points: &mut CompactionPoints,
 ) -> Result<u64, RaftError> {
-    let cut = raft.cut();
+    let cut = raft.compaction_point();
     let mut applied = cut.index;
     let mut offset = cut.offset;
-    while applied < raft.last() && offset < log_end {
-        let entries = raft.read(applied + 1, raft.last() + 1, 1 << 20)?;
+    while applied < raft.last_entry_index() && offset < log_end {
+        let entries = raft.read(applied + 1, raft.last_entry_index() + 1, 1 << 20)?;
         if entries.is_empty() {
             return Err(RaftError::BadStore { what: "an entry" });
         }

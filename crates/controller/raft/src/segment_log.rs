@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use ottla_records::{Batch, Stamped};
-use ottla_storage::{Collect, Loader, Log, LogConfig, LogDir, ReadError};
+use ottla_records::{Batch, StampedBatch};
+use ottla_storage::{CollectingLoader, Loader, Log, LogConfig, LogDir, ReadError};
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
-use crate::{MetadataLog, RaftError, disk::wait_for_room};
+use crate::{MetadataLog, RaftError, disk::retry_while_disk_full};
 
 /// The metadata log of a log directory.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ impl SegmentLog {
     /// If the disk fails.
     pub fn open(dir: &LogDir, config: LogConfig) -> Result<Self, RaftError> {
         let partition = TopicPartition::new(METADATA_TOPIC, 0);
-        let collect = Collect::new(config);
+        let collect = CollectingLoader::new(config);
         let loader = collect.begin(&partition, TopicId::METADATA);
         dir.open_log(&partition, TopicId::METADATA, loader)?;
         let log = collect.into_logs().pop().expect("one log was opened");
@@ -54,8 +54,8 @@ impl MetadataLog for SegmentLog {
         self.log.log_end()
     }
 
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError> {
-        wait_for_room(&self.stopping, || {
+    fn append(&mut self, batches: &[StampedBatch]) -> Result<(), RaftError> {
+        retry_while_disk_full(&self.stopping, || {
             // An earlier attempt may have written the first batches.
             let end = self.log.log_end();
             let written = batches.partition_point(|batch| batch.header.base_offset < end);
@@ -82,8 +82,8 @@ impl MetadataLog for SegmentLog {
         let mut next = from;
         for batch in self.log.reader().batches_from(from) {
             let batch = batch.map_err(|error| match error {
-                ReadError::Fault(ottla_storage::Fault::Segment { what, .. }) => {
-                    RaftError::Damaged { offset: next, why: what.into() }
+                ReadError::StorageError(ottla_storage::StorageError::Segment { what, .. }) => {
+                    RaftError::Corrupt { offset: next, why: what.into() }
                 }
                 error => RaftError::Log(error.to_string()),
             })?;

@@ -51,5 +51,5 @@ pub struct Status {
     /// `kraft.version`.
     pub kraft_version: i16,
     /// The message of the error that stopped the driver, if any.
-    pub fault: Option<String>,
+    pub error: Option<String>,
 }

@@ -22,13 +22,13 @@ use raft::{
 
 use crate::{
     RaftError,
-    disk::{Change, Keys},
+    disk::{KeyChange, KeyValueStore},
 };
 
 const HARD_STATE: &[u8] = b"h";
 const CONF_STATE: &[u8] = b"c";
 const CONF_INDEX: &[u8] = b"d";
-const CUT: &[u8] = b"t";
+const COMPACTION_POINT: &[u8] = b"t";
 const RAFT_ID: &[u8] = b"n";
 const REJOINING: &[u8] = b"r";
 
@@ -73,7 +73,7 @@ impl CompactionPoint {
 }
 
 /// The initial state of a new store.
-pub(crate) struct Beginning {
+pub(crate) struct InitialState {
     pub(crate) raft_id: u64,
     /// Without voters, the member waits for a leader's snapshot.
     pub(crate) voters: Vec<u64>,
@@ -87,7 +87,7 @@ pub(crate) struct Beginning {
 
 /// Storage of raft-rs. Serves recent entries from memory. Each round writes once.
 pub(crate) struct RaftStore {
-    keys: Box<dyn Keys>,
+    keys: Box<dyn KeyValueStore>,
     hard_state: HardState,
     conf_state: ConfState,
     /// Index of the last entry whose change is in `conf_state`.
@@ -102,12 +102,12 @@ pub(crate) struct RaftStore {
     snapshot_requested: std::cell::Cell<bool>,
 }
 
-fn put(key: &[u8], value: Vec<u8>) -> Change {
-    Change::Put(key.to_vec(), value)
+fn put(key: &[u8], value: Vec<u8>) -> KeyChange {
+    KeyChange::Put(key.to_vec(), value)
 }
 
-fn delete_entries(from: u64, to: u64) -> Change {
-    Change::DeleteRange(entry_key(from).to_vec(), entry_key(to).to_vec())
+fn delete_entries(from: u64, to: u64) -> KeyChange {
+    KeyChange::DeleteRange(entry_key(from).to_vec(), entry_key(to).to_vec())
 }
 
 fn decoded<T: Message + Default>(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<T>, RaftError> {
@@ -122,8 +122,10 @@ fn number(bytes: Option<Vec<u8>>, what: &'static str) -> Result<Option<u64>, Raf
 impl RaftStore {
     /// Opens an existing store. Returns `keys` unchanged as the inner error if raft has never run on them, or
     /// if the keys written at creation have been lost.
-    pub(crate) fn open(keys: Box<dyn Keys>) -> Result<Result<Self, Box<dyn Keys>>, RaftError> {
-        let Some(cut) = keys.get(CUT)? else { return Ok(Err(keys)) };
+    pub(crate) fn open(
+        keys: Box<dyn KeyValueStore>,
+    ) -> Result<Result<Self, Box<dyn KeyValueStore>>, RaftError> {
+        let Some(cut) = keys.get(COMPACTION_POINT)? else { return Ok(Err(keys)) };
         let cut = CompactionPoint::decode(&cut)?;
         let hard_state = decoded(keys.get(HARD_STATE)?, "the hard state")?.unwrap_or_default();
         let Some(conf_state) = decoded(keys.get(CONF_STATE)?, "the members")? else { return Ok(Err(keys)) };
@@ -145,8 +147,11 @@ impl RaftStore {
     }
 
     /// Creates raft's state. The same write deletes the `old` state, or the remains of one.
-    pub(crate) fn create(old: Result<Self, Box<dyn Keys>>, beginning: Beginning) -> Result<Self, RaftError> {
-        let Beginning { raft_id, voters, term, offset, lost_term } = beginning;
+    pub(crate) fn create(
+        old: Result<Self, Box<dyn KeyValueStore>>,
+        beginning: InitialState,
+    ) -> Result<Self, RaftError> {
+        let InitialState { raft_id, voters, term, offset, lost_term } = beginning;
         // Index 1 stands for all records before raft started. A new member lacks this entry, so the leader
         // sends it a snapshot.
         let cut = if voters.is_empty() {
@@ -157,8 +162,8 @@ impl RaftStore {
         let conf_state = ConfState { voters, ..ConfState::default() };
         let hard_state = HardState { term: cut.term, vote: 0, commit: cut.index };
         let mut changes = vec![
-            Change::DeleteRange(Vec::new(), vec![u8::MAX; 16]),
-            put(CUT, cut.encode().to_vec()),
+            KeyChange::DeleteRange(Vec::new(), vec![u8::MAX; 16]),
+            put(COMPACTION_POINT, cut.encode().to_vec()),
             put(RAFT_ID, raft_id.to_be_bytes().to_vec()),
             put(CONF_STATE, conf_state.encode_to_vec()),
             put(CONF_INDEX, cut.index.to_be_bytes().to_vec()),
@@ -187,13 +192,13 @@ impl RaftStore {
         self.lost_term = is_rejoining.then_some(0);
         let change = match self.lost_term {
             Some(term) => put(REJOINING, term.to_be_bytes().to_vec()),
-            None => Change::DeleteRange(REJOINING.to_vec(), [REJOINING, &[0]].concat()),
+            None => KeyChange::DeleteRange(REJOINING.to_vec(), [REJOINING, &[0]].concat()),
         };
         self.keys.write(vec![change], true)
     }
 
     fn with(
-        keys: Box<dyn Keys>,
+        keys: Box<dyn KeyValueStore>,
         raft_id: u64,
         hard_state: HardState,
         (conf_state, conf_index): (ConfState, u64),
@@ -216,7 +221,7 @@ impl RaftStore {
         }
     }
 
-    pub(crate) fn cut(&self) -> CompactionPoint {
+    pub(crate) fn compaction_point(&self) -> CompactionPoint {
         self.cut
     }
 
@@ -225,7 +230,7 @@ impl RaftStore {
         self.raft_id
     }
 
-    pub(crate) fn last(&self) -> u64 {
+    pub(crate) fn last_entry_index(&self) -> u64 {
         self.last
     }
 
@@ -317,8 +322,10 @@ impl RaftStore {
 
     /// Deletes entries up to `cut`. The metadata log must hold them durably.
     pub(crate) fn compact(&mut self, cut: CompactionPoint) -> Result<(), RaftError> {
-        let changes =
-            vec![put(CUT, cut.encode().to_vec()), delete_entries(self.cut.index + 1, cut.index + 1)];
+        let changes = vec![
+            put(COMPACTION_POINT, cut.encode().to_vec()),
+            delete_entries(self.cut.index + 1, cut.index + 1),
+        ];
         self.cut = cut;
         while self.cache.front().is_some_and(|entry| entry.index <= cut.index) {
             let gone = self.cache.pop_front().expect("checked above");
@@ -337,7 +344,7 @@ impl RaftStore {
     ) -> Result<(), RaftError> {
         let changes = vec![
             delete_entries(0, u64::MAX),
-            put(CUT, cut.encode().to_vec()),
+            put(COMPACTION_POINT, cut.encode().to_vec()),
             put(CONF_INDEX, cut.index.to_be_bytes().to_vec()),
             put(CONF_STATE, conf_state.encode_to_vec()),
             put(HARD_STATE, hard_state.encode_to_vec()),
@@ -394,23 +401,23 @@ impl RaftStore {
             let _ = self.cache.iter().skip(skip).take(count).cloned().try_for_each(take);
             return Ok(entries);
         }
-        let mut damaged = false;
+        let mut corrupt = false;
         self.keys.scan(&entry_key(low), &entry_key(high), &mut |_, value| match Entry::decode(value) {
             Ok(entry) => take(entry),
             Err(_) => {
-                damaged = true;
+                corrupt = true;
                 ControlFlow::Break(())
             }
         })?;
-        if damaged {
+        if corrupt {
             return Err(RaftError::BadStore { what: "an entry" });
         }
         Ok(entries)
     }
 }
 
-fn other(fault: RaftError) -> raft::Error {
-    raft::Error::Store(StorageError::Other(Box::new(fault)))
+fn other(error: RaftError) -> raft::Error {
+    raft::Error::Store(StorageError::Other(Box::new(error)))
 }
 
 impl Storage for RaftStore {
@@ -482,12 +489,13 @@ mod tests {
     fn refuses_numbers_of_wrong_length() {
         let founded = || {
             let mut disk = MemoryDisk::default();
-            let beginning = Beginning { raft_id: 7, voters: vec![7, 8], term: 3, offset: 0, lost_term: None };
+            let beginning =
+                InitialState { raft_id: 7, voters: vec![7, 8], term: 3, offset: 0, lost_term: None };
             RaftStore::create(Err(Box::new(disk.clone())), beginning).expect("memory");
             let opened = RaftStore::open(Box::new(disk.clone())).expect("whole").ok().expect("created");
             assert_eq!((opened.raft_id(), opened.conf_index()), (7, 1));
             move |key: &[u8], value: &[u8]| {
-                Keys::write(&mut disk, vec![put(key, value.to_vec())], true).expect("memory");
+                KeyValueStore::write(&mut disk, vec![put(key, value.to_vec())], true).expect("memory");
                 RaftStore::open(Box::new(disk.clone())).err()
             }
         };

@@ -13,19 +13,19 @@ use ottla_types::{Millis, NodeId};
 pub(crate) const MAX_OBSERVERS: usize = 10_000;
 /// Number of fetch timeouts after which a request is forgotten. An observer tries the controllers in turn, so
 /// its requests to any one follower are several timeouts apart.
-const MEMORY_TIMEOUTS: i64 = 6;
+const CONTACT_EXPIRY_FETCH_TIMEOUTS: i64 = 6;
 
 /// The leader's record of which controllers the observers have contacted during its term.
 #[derive(Debug)]
-pub(crate) struct Stranded {
+pub(crate) struct StrandedObservers {
     /// `controller.quorum.fetch.timeout.ms`.
     timeout_ms: i64,
-    observers: BTreeMap<NodeId, Requests>,
+    observers: BTreeMap<NodeId, ObserverContacts>,
 }
 
 /// Times of one observer's requests.
 #[derive(Debug, Default)]
-struct Requests {
+struct ObserverContacts {
     /// The last request to the leader.
     to_leader: Option<Millis>,
     /// The first request to a follower after that.
@@ -34,20 +34,20 @@ struct Requests {
     to_followers: BTreeMap<u64, Millis>,
 }
 
-impl Stranded {
+impl StrandedObservers {
     pub(crate) fn new(timeout_ms: i64) -> Self {
         Self { timeout_ms, observers: BTreeMap::new() }
     }
 
     /// Records a request of an observer to the leader.
-    pub(crate) fn asked_leader(&mut self, observer: NodeId, now: Millis) {
+    pub(crate) fn record_leader_contact(&mut self, observer: NodeId, now: Millis) {
         if let Some(requests) = self.requests(observer) {
-            *requests = Requests { to_leader: Some(now), ..Requests::default() };
+            *requests = ObserverContacts { to_leader: Some(now), ..ObserverContacts::default() };
         }
     }
 
     /// Records a request of an observer to the follower with this raft id.
-    pub(crate) fn asked_follower(&mut self, observer: NodeId, follower: u64, now: Millis) {
+    pub(crate) fn record_follower_contact(&mut self, observer: NodeId, follower: u64, now: Millis) {
         let margin_ms = self.timeout_ms / 2;
         let Some(requests) = self.requests(observer) else { return };
         // Ignore a report that arrives just after a request to the leader, because the observer's next
@@ -58,7 +58,7 @@ impl Stranded {
         }
     }
 
-    fn requests(&mut self, observer: NodeId) -> Option<&mut Requests> {
+    fn requests(&mut self, observer: NodeId) -> Option<&mut ObserverContacts> {
         let has_room = self.observers.len() < MAX_OBSERVERS || self.observers.contains_key(&observer);
         has_room.then(|| self.observers.entry(observer).or_default())
     }
@@ -74,7 +74,7 @@ impl Stranded {
         now: Millis,
     ) -> Option<(u64, Vec<NodeId>)> {
         let timeout_ms = self.timeout_ms;
-        let is_recent = |at: Millis| now.since(at) < MEMORY_TIMEOUTS * timeout_ms;
+        let is_recent = |at: Millis| now.since(at) < CONTACT_EXPIRY_FETCH_TIMEOUTS * timeout_ms;
         self.observers.retain(|_, requests| {
             requests.to_followers.retain(|_, at| is_recent(*at));
             !requests.to_followers.is_empty() || requests.to_leader.is_some_and(is_recent)
@@ -95,40 +95,40 @@ mod tests {
     use super::*;
 
     /// Returns a state in which observers 1 to 3 have contacted the leader at time 0.
-    fn connected() -> Stranded {
-        let mut stranded = Stranded::new(2000);
-        (1..=3).for_each(|id| stranded.asked_leader(id, Millis(0)));
+    fn connected() -> StrandedObservers {
+        let mut stranded = StrandedObservers::new(2000);
+        (1..=3).for_each(|id| stranded.record_leader_contact(id, Millis(0)));
         stranded
     }
 
-    fn better(stranded: &mut Stranded, now: i64) -> Option<(u64, Vec<NodeId>)> {
+    fn better(stranded: &mut StrandedObservers, now: i64) -> Option<(u64, Vec<NodeId>)> {
         stranded.better_leader([20, 30].into_iter(), Millis(now))
     }
 
     #[test]
     fn names_a_follower_when_most_observers_are_stranded() {
         let mut stranded = connected();
-        stranded.asked_follower(1, 20, Millis(2000));
-        stranded.asked_follower(2, 20, Millis(3000));
+        stranded.record_follower_contact(1, 20, Millis(2000));
+        stranded.record_follower_contact(2, 20, Millis(3000));
         assert_eq!(better(&mut stranded, 4999), None);
         assert_eq!(better(&mut stranded, 5000), Some((20, vec![1, 2])));
-        stranded.asked_leader(2, Millis(5000));
+        stranded.record_leader_contact(2, Millis(5000));
         assert_eq!(better(&mut stranded, 5000), None);
     }
 
     #[test]
     fn keeps_the_leader_when_observers_are_dead() {
         let mut stranded = connected();
-        (1..=3).for_each(|id| stranded.asked_follower(id, 20, Millis(100)));
+        (1..=3).for_each(|id| stranded.record_follower_contact(id, 20, Millis(100)));
         assert_eq!(better(&mut stranded, 8000), None);
     }
 
     #[test]
     fn hands_over_once_when_each_observer_reaches_another_voter() {
-        for (mut stranded, hands_over) in [(connected(), true), (Stranded::new(2000), false)] {
-            stranded.asked_follower(1, 20, Millis(2000));
-            stranded.asked_follower(2, 30, Millis(2000));
-            stranded.asked_leader(3, Millis(2000));
+        for (mut stranded, hands_over) in [(connected(), true), (StrandedObservers::new(2000), false)] {
+            stranded.record_follower_contact(1, 20, Millis(2000));
+            stranded.record_follower_contact(2, 30, Millis(2000));
+            stranded.record_leader_contact(3, Millis(2000));
             assert_eq!(better(&mut stranded, 4000).is_some(), hands_over);
         }
     }

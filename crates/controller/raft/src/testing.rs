@@ -7,12 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_records::{Batch, Stamped};
+use ottla_records::{Batch, StampedBatch};
 use ottla_types::{LeaderEpoch, NodeId, Offset};
 
 use crate::{
     Disk, MetadataLog, RaftError, SnapshotId,
-    disk::{Change, Files, Keys, Pair, Visitor},
+    disk::{Files, KeyChange, KeyValueStore, Pair, Visitor},
 };
 
 /// A metadata log in memory.
@@ -43,7 +43,7 @@ impl MetadataLog for MemoryLog {
         self.batches.last().map_or(self.start, |batch| batch.header.next_offset())
     }
 
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError> {
+    fn append(&mut self, batches: &[StampedBatch]) -> Result<(), RaftError> {
         for stamped in batches {
             assert_eq!(stamped.header.base_offset, self.end(), "offsets are not consecutive");
             self.batches.push(stamped.to_batch());
@@ -146,13 +146,13 @@ impl MemoryDisk {
     }
 
     /// Makes every write after the next `writes` fail, as if the process had been killed at that point.
-    /// Writes succeed again after [`crash`](Self::crash) or [`keep`](Self::keep).
+    /// Writes succeed again after [`crash`](Self::crash) or [`restart_without_data_loss`](Self::restart_without_data_loss).
     pub fn fail_after(&self, writes: u64) {
         self.contents().writes_left = Some(writes);
     }
 
     /// Simulates the restart of a killed process: keeps the unsynced data, and accepts writes again.
-    pub fn keep(&self) {
+    pub fn restart_without_data_loss(&self) {
         self.contents().writes_left = None;
     }
 
@@ -162,7 +162,7 @@ impl MemoryDisk {
     }
 }
 
-impl Keys for MemoryDisk {
+impl KeyValueStore for MemoryDisk {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError> {
         Ok(self.contents().keys.get(key).cloned())
     }
@@ -180,15 +180,15 @@ impl Keys for MemoryDisk {
         Ok(())
     }
 
-    fn write(&mut self, changes: Vec<Change>, sync: bool) -> Result<(), RaftError> {
+    fn write(&mut self, changes: Vec<KeyChange>, sync: bool) -> Result<(), RaftError> {
         let mut contents = self.contents();
         contents.write()?;
         for change in changes {
             match change {
-                Change::Put(key, value) => {
+                KeyChange::Put(key, value) => {
                     contents.keys.insert(key, value);
                 }
-                Change::DeleteRange(from, to) => {
+                KeyChange::DeleteRange(from, to) => {
                     contents.keys.retain(|key, _| *key < from || *key >= to);
                 }
             }
@@ -209,7 +209,7 @@ impl MetadataLog for MemoryDisk {
         self.contents().log.end()
     }
 
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError> {
+    fn append(&mut self, batches: &[StampedBatch]) -> Result<(), RaftError> {
         self.change(|contents| contents.log.append(batches))
     }
 

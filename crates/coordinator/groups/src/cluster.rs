@@ -62,20 +62,20 @@ pub(crate) struct ClusterView {
     /// Incremented when the hash of a topic may have changed.
     pub(crate) topics_version: u64,
     /// Incremented when a regular expression may match a different set of topics.
-    pub(crate) names_version: u64,
+    pub(crate) regex_inputs_version: u64,
     /// Cached hashes of the existing topics that groups use.
     hashes: HashMap<Arc<str>, u64>,
 }
 
 impl ClusterView {
     pub(crate) fn new(image: Arc<Image>) -> Self {
-        Self { image, topics_version: 0, names_version: 0, hashes: HashMap::new() }
+        Self { image, topics_version: 0, regex_inputs_version: 0, hashes: HashMap::new() }
     }
 
     pub(crate) fn apply(&mut self, change: &MetadataChange) {
         self.image = change.image.clone();
         self.topics_version += u64::from(!change.reshaped.is_empty());
-        self.names_version += u64::from(change.affects_regexes);
+        self.regex_inputs_version += u64::from(change.affects_regexes);
         for name in &change.reshaped {
             self.hashes.remove(name);
         }
@@ -140,7 +140,7 @@ pub struct DeletedTopic {
 #[cfg(test)]
 mod tests {
     use ottla_codec::persisted::metadata::{PartitionRecord, RegisterBrokerRecord, TopicRecord};
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
 
     use super::*;
 
@@ -150,16 +150,16 @@ mod tests {
         let topic_id = uuid::Uuid::from_u128(7);
         for (broker_id, rack) in [(1, Some("bü")), (2, None), (3, Some("a"))] {
             let broker = RegisterBrokerRecord { broker_id, rack: rack.map(Into::into), ..Default::default() };
-            image.apply(&Fact::at_level(broker, i16::MAX));
+            image.apply(&MetadataEntry::at_level(broker, i16::MAX));
         }
-        image.apply(&Fact::at_level(
+        image.apply(&MetadataEntry::at_level(
             TopicRecord { name: "orders".into(), topic_id, ..Default::default() },
             i16::MAX,
         ));
         for partition_id in 0..2 {
             let partition =
                 PartitionRecord { topic_id, partition_id, replicas: vec![1, 2, 3], ..Default::default() };
-            image.apply(&Fact::at_level(partition, i16::MAX));
+            image.apply(&MetadataEntry::at_level(partition, i16::MAX));
         }
         let mut cluster = ClusterView::new(Arc::new(image));
         // The number comes from hash4j, the library that Kafka uses.

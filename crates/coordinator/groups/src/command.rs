@@ -77,13 +77,13 @@ pub enum OffsetsCommand {
     /// OffsetFetch (9).
     Fetch(OffsetFetch),
     /// Reads all offsets of a group for a backup.
-    Positions(Positions),
+    Positions(FetchBackupOffsets),
     /// OffsetDelete (47).
     Delete(OffsetDelete),
     /// Stores offsets from a mirror's source cluster.
-    Copy(CopyOffsets),
+    Copy(CommitMirroredOffsets),
     /// Caps offsets at the log end offsets of mirrored partitions.
-    Lower(LowerOffsets),
+    Lower(CapMirroredOffsets),
 }
 
 /// Work that the driver performs without holding the shard's lock. The driver must submit the result as a
@@ -129,7 +129,7 @@ pub enum Timer {
     /// The next check for expired offsets of a group. This check also deletes an empty group without offsets.
     Expiry(Arc<str>),
     /// The next attempt to write the missing tombstones for the records of a group's previous type.
-    Repair(Arc<str>),
+    MissingTombstones(Arc<str>),
 }
 
 /// Timers of a classic group.
@@ -330,12 +330,12 @@ pub struct OffsetFetch {
 /// Fetches all offsets of the group with this id. If a topic's only offsets are in an open transaction, it is
 /// listed with offset -1, once for each such partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Positions(pub Arc<str>);
+pub struct FetchBackupOffsets(pub Arc<str>);
 
 /// Stores the offsets that a group has committed in a mirror's source cluster. An offset that a client of
 /// this cluster has committed is not overwritten; its partition gets `GROUP_SUBSCRIBED_TO_TOPIC`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CopyOffsets {
+pub struct CommitMirroredOffsets {
     /// The offsets. The fields about members are ignored.
     pub commit: OffsetCommit,
     /// Wall-clock time in milliseconds at which the topics became mirror topics. Local commits from before
@@ -347,7 +347,7 @@ pub struct CopyOffsets {
 /// otherwise skip records that are produced later. Also renews the mirrored offsets of these partitions, so
 /// that they do not expire.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LowerOffsets {
+pub struct CapMirroredOffsets {
     /// The group.
     pub group_id: Arc<str>,
     /// The highest valid offset of each partition.

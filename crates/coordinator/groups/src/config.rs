@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::types::consumer::Assignor;
 
-pub use ottla_config::Bounded;
+pub use ottla_config::BoundedDefault;
 
 /// Limits and timeouts of the group coordinator. Each field is named after its setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,11 +63,11 @@ impl Default for GroupsConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ModernConfig {
     /// `session.timeout.ms`.
-    pub session_timeout_ms: Bounded,
+    pub session_timeout_ms: BoundedDefault,
     /// `heartbeat.interval.ms`.
-    pub heartbeat_interval_ms: Bounded,
+    pub heartbeat_interval_ms: BoundedDefault,
     /// `assignment.interval.ms`: shortest time between two target assignments (KIP-1263).
-    pub assignment_interval_ms: Bounded,
+    pub assignment_interval_ms: BoundedDefault,
     /// `assignor.offload.enable`: large groups are assigned without the shard's lock.
     pub offloads_assignor: bool,
     /// `max.size`: maximum members of a group. Further members get `GROUP_MAX_SIZE_REACHED`.
@@ -77,9 +77,9 @@ pub struct ModernConfig {
 impl Default for ModernConfig {
     fn default() -> Self {
         Self {
-            session_timeout_ms: Bounded { value: 45_000, min: 45_000, max: 60_000 },
-            heartbeat_interval_ms: Bounded { value: 5_000, min: 5_000, max: 15_000 },
-            assignment_interval_ms: Bounded { value: 1_000, min: 0, max: 15_000 },
+            session_timeout_ms: BoundedDefault { value: 45_000, min: 45_000, max: 60_000 },
+            heartbeat_interval_ms: BoundedDefault { value: 5_000, min: 5_000, max: 15_000 },
+            assignment_interval_ms: BoundedDefault { value: 1_000, min: 0, max: 15_000 },
             offloads_assignor: true,
             max_size: i32::MAX as usize,
         }
@@ -127,11 +127,11 @@ pub struct StreamsConfig {
     /// `initial.rebalance.delay.ms`: time that the first assignment waits for more members.
     pub initial_rebalance_delay_ms: i32,
     /// `num.standby.replicas`.
-    pub standby_replicas: Bounded,
+    pub standby_replicas: BoundedDefault,
     /// `rack.aware.assignment.tags`.
     pub rack_aware_tags: Vec<Arc<str>>,
     /// `task.offset.interval.ms`.
-    pub task_offset_interval_ms: Bounded,
+    pub task_offset_interval_ms: BoundedDefault,
     /// `acceptable.recovery.lag`, in records.
     pub acceptable_recovery_lag: i64,
     /// True if `topology.description.plugin.class` names Kafka's in-memory plugin (KIP-1331).
@@ -143,9 +143,9 @@ impl Default for StreamsConfig {
         Self {
             modern: ModernConfig::default(),
             initial_rebalance_delay_ms: 3_000,
-            standby_replicas: Bounded { value: 0, min: 0, max: 2 },
+            standby_replicas: BoundedDefault { value: 0, min: 0, max: 2 },
             rack_aware_tags: Vec::new(),
-            task_offset_interval_ms: Bounded { value: 60_000, min: 15_000, max: i32::MAX },
+            task_offset_interval_ms: BoundedDefault { value: 60_000, min: 15_000, max: i32::MAX },
             acceptable_recovery_lag: 10_000,
             keeps_descriptions: false,
         }

@@ -19,11 +19,14 @@ use ottla_types::{CollectTree, TopicId, TopicPartitionId};
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record, memory,
-    modern::{self, Assigned, Keys, MemberView, ModernGroup, ModernRecord, Profile, Rules},
-    turn::Turn,
+    modern::{
+        self, ComputedAssignment, GroupConfigKeys, GroupTypeRules, MemberMetadata, MemberView, ModernGroup,
+        ModernRecord,
+    },
+    turn::DecisionContext,
 };
 use assignor::Subscriber;
-use regexes::Refresh;
+use regexes::RegexRefresh;
 
 pub use crate::types::consumer::*;
 pub(crate) use heartbeat::is_too_large;
@@ -38,7 +41,7 @@ pub(crate) struct Subscriptions {
     assignors: BTreeMap<Arc<str>, usize>,
     resolved: BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
     old_topics: Option<Bytes>,
-    refresh: Refresh,
+    refresh: RegexRefresh,
     /// True if a downgrade was rolled back because the log refused its records, perhaps because the classic
     /// group's record was too large. The next removal of a member then does not attempt a downgrade.
     pub(crate) skips_downgrade: bool,
@@ -47,14 +50,14 @@ pub(crate) struct Subscriptions {
 impl Subscriptions {
     /// Returns the topics of all members by name, without those that do not exist.
     fn existing_topics(&self, image: &Image) -> BTreeMap<Arc<str>, Arc<Topic>> {
-        let named = existing(&self.topics, image);
+        let named = existing_topics(&self.topics, image);
         let matched =
             self.resolved.values().flat_map(|regex| &regex.topics).filter_map(|name| image.topic(name));
         named.into_iter().chain(matched).map(|topic| (topic.name.clone(), topic.clone())).collect_tree()
     }
 
     /// Returns the hash of the topics of all members.
-    fn hash(&self, turn: &mut Turn<'_, '_>) -> i64 {
+    fn hash(&self, turn: &mut DecisionContext<'_, '_>) -> i64 {
         let topics = self.existing_topics(&turn.cluster.image);
         turn.cluster.hash(topics.keys())
     }
@@ -68,12 +71,16 @@ impl Subscriptions {
 
 impl ConsumerGroup {
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        self.own.topics.contains_key(topic) || self.own.resolved.values().any(|it| it.topics.contains(topic))
+        self.type_state.topics.contains_key(topic)
+            || self.type_state.resolved.values().any(|it| it.topics.contains(topic))
     }
 }
 
 /// Returns the topics among `names` that exist, in any order.
-pub(crate) fn existing<'a>(names: &BTreeMap<Arc<str>, usize>, image: &'a Image) -> Vec<&'a Arc<Topic>> {
+pub(crate) fn existing_topics<'a>(
+    names: &BTreeMap<Arc<str>, usize>,
+    image: &'a Image,
+) -> Vec<&'a Arc<Topic>> {
     // Members may name far more topics than the cluster has.
     if names.len() > image.topics.len() {
         image.topics.iter().filter(|topic| names.contains_key(&topic.name)).collect()
@@ -82,7 +89,7 @@ pub(crate) fn existing<'a>(names: &BTreeMap<Arc<str>, usize>, image: &'a Image) 
     }
 }
 
-pub(crate) fn count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, comes: bool) {
+pub(crate) fn adjust_count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, comes: bool) {
     let count = counts.entry(key.clone()).or_default();
     *count = if comes { *count + 1 } else { count.saturating_sub(1) };
     if *count == 0 {
@@ -90,10 +97,10 @@ pub(crate) fn count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, come
     }
 }
 
-impl Rules for Consumer {
+impl GroupTypeRules for Consumer {
     type State = Subscriptions;
     const TYPE: GroupType = GroupType::Consumer;
-    const KEYS: Keys = Keys {
+    const KEYS: GroupConfigKeys = GroupConfigKeys {
         session_timeout: "consumer.session.timeout.ms",
         heartbeat_interval: "consumer.heartbeat.interval.ms",
         assignment_interval: "consumer.assignment.interval.ms",
@@ -114,32 +121,34 @@ impl Rules for Consumer {
         memory::ENTRY * (state.topics.len() + resolved) + state.old_topics.as_ref().map_or(0, Bytes::len)
     }
 
-    fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {
-        Record::Consumer(group, fact)
+    fn record(group: Arc<str>, record: ModernRecord<Self>) -> Record {
+        Record::Consumer(group, record)
     }
 
-    fn command(assigned: Assigned<Self>) -> Command {
+    fn command(assigned: ComputedAssignment<Self>) -> Command {
         Command::Consumer(ConsumerCommand::Assigned(assigned))
     }
 
-    fn apply(state: &mut Subscriptions, own: ConsumerFact) -> ConsumerFact {
+    fn apply(state: &mut Subscriptions, own: ConsumerGroupRecord) -> ConsumerGroupRecord {
         match own {
-            ConsumerFact::Regex(regex, topics) => {
+            ConsumerGroupRecord::Regex(regex, topics) => {
                 let former = modern::replace(&mut state.resolved, &regex, topics);
-                ConsumerFact::Regex(regex, former)
+                ConsumerGroupRecord::Regex(regex, former)
             }
-            ConsumerFact::OldTopics(value) => {
-                ConsumerFact::OldTopics(mem::replace(&mut state.old_topics, value))
+            ConsumerGroupRecord::LegacyPartitionMetadata(value) => {
+                ConsumerGroupRecord::LegacyPartitionMetadata(mem::replace(&mut state.old_topics, value))
             }
         }
     }
 
-    fn own_records(state: &Subscriptions) -> Vec<[ConsumerFact; 2]> {
+    fn own_records(state: &Subscriptions) -> Vec<[ConsumerGroupRecord; 2]> {
         let regexes = (state.resolved.iter()).map(|(regex, topics)| {
-            [Some(topics.clone()), None].map(|it| ConsumerFact::Regex(regex.clone(), it))
+            [Some(topics.clone()), None].map(|it| ConsumerGroupRecord::Regex(regex.clone(), it))
         });
-        let old =
-            state.old_topics.iter().map(|value| [Some(value.clone()), None].map(ConsumerFact::OldTopics));
+        let old = state
+            .old_topics
+            .iter()
+            .map(|value| [Some(value.clone()), None].map(ConsumerGroupRecord::LegacyPartitionMetadata));
         regexes.chain(old).collect()
     }
 
@@ -148,43 +157,48 @@ impl Rules for Consumer {
         for (subscription, comes) in [(former, false), (new, true)] {
             let Some(Subscription { topics, regex, assignor, .. }) = subscription else { continue };
             if !has_same_topics {
-                topics.iter().for_each(|topic| count(&mut state.topics, topic, comes));
+                topics.iter().for_each(|topic| adjust_count(&mut state.topics, topic, comes));
             }
-            assignor.iter().for_each(|name| count(&mut state.assignors, name, comes));
+            assignor.iter().for_each(|name| adjust_count(&mut state.assignors, name, comes));
             if !regex.is_empty() {
-                count(&mut state.regexes, regex, comes);
+                adjust_count(&mut state.regexes, regex, comes);
             }
         }
     }
 
-    fn forget(state: &mut Subscriptions) {
+    fn reset_cached_state(state: &mut Subscriptions) {
         state.refresh.repeat();
     }
 
-    fn clean_up(group: &mut ConsumerGroup, turn: &mut Turn<'_, '_>, _: &[Arc<str>]) -> i64 {
+    fn clean_up(group: &mut ConsumerGroup, turn: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
         group.drop_unused_regexes(turn);
-        group.own.hash(turn)
+        group.type_state.hash(turn)
     }
 
-    fn assignor(group: &ConsumerGroup, turn: &Turn<'_, '_>) -> modern::Assignor<Self> {
+    fn assignor(group: &ConsumerGroup, turn: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
         let image = turn.cluster.image.clone();
-        let resolved = group.own.resolved.clone();
-        let topics = group.own.existing_topics(&image);
+        let resolved = group.type_state.resolved.clone();
+        let topics = group.type_state.existing_topics(&image);
         let size = topics.values().map(|topic| topic.partitions.len() + group.len()).sum();
         // Subscribed topics that do not exist must be looked up too, so they count toward the size.
         let size = group.profiles.values().map(|it| it.details.topics.len()).sum::<usize>().max(size);
-        let assignor = group.own.assignor(turn.config);
+        let assignor = group.type_state.assignor(turn.config);
         modern::Assignor {
             size,
             assign: Box::new(move |members| assign(assignor, members, &resolved, &image)),
         }
     }
 
-    fn classic_session_ms(profile: &Profile<Self>) -> Option<i32> {
+    fn classic_session_ms(profile: &MemberMetadata<Self>) -> Option<i32> {
         profile.details.classic.as_ref().map(|classic| classic.session_timeout_ms)
     }
 
-    fn wants(state: &Subscriptions, image: &Image, profile: &Profile<Self>, item: &TopicPartitionId) -> bool {
+    fn is_subscribed(
+        state: &Subscriptions,
+        image: &Image,
+        profile: &MemberMetadata<Self>,
+        item: &TopicPartitionId,
+    ) -> bool {
         image.topic_by_id(item.topic).is_some_and(|topic| {
             profile.details.topics.contains(&topic.name)
                 || state
@@ -198,7 +212,11 @@ impl Rules for Consumer {
         group.other_holders(member_id, item).next().is_some()
     }
 
-    fn reader(_: &Subscriptions, topic: &CommitTopic, partition: i32) -> Option<TopicPartitionId> {
+    fn required_for_commit(
+        _: &Subscriptions,
+        topic: &CommitTopic,
+        partition: i32,
+    ) -> Option<TopicPartitionId> {
         Some(TopicPartitionId { topic: topic.topic_id, partition })
     }
 }

@@ -10,30 +10,30 @@ use std::{mem, sync::Arc};
 use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
-    GroupType, ListedGroup, OffsetCommit, OffsetFetch, Record, State,
+    ClassicGroupState, GroupType, ListedGroup, OffsetCommit, OffsetFetch, Record,
     classic::ClassicGroup,
     consumer::Consumer,
     modern::{MemberHeartbeat, ModernGroup},
     offsets::OffsetTable,
     share::Share,
     streams::Streams,
-    turn::{Turn, Undo},
+    turn::{DecisionContext, Undo},
 };
 
 /// One group and its offsets.
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
-    pub(crate) members: Members,
+    pub(crate) members: GroupMembership,
     pub(crate) offsets: OffsetTable,
     /// The members from before each change of type in the current decision. They move to the undo journal
     /// when the decision ends.
-    pub(crate) replaced: Vec<Members>,
+    pub(crate) replaced: Vec<GroupMembership>,
 }
 
 impl Group {
     pub(crate) fn new(id: Arc<str>) -> Self {
-        let members = Members::new(GroupType::Classic, &id);
+        let members = GroupMembership::new(GroupType::Classic, &id);
         Self { id, members, offsets: OffsetTable::default(), replaced: Vec::new() }
     }
 
@@ -42,7 +42,7 @@ impl Group {
     /// `is_new` is true if the group did not exist before the heartbeat.
     pub(crate) fn open_modern(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         group_type: GroupType,
         member: &MemberHeartbeat,
         is_new: bool,
@@ -59,21 +59,21 @@ impl Group {
                 format!("{name} {} not found.", self.id),
             ));
         } else if is_new {
-            self.members = Members::new(group_type, &self.id);
+            self.members = GroupMembership::new(group_type, &self.id);
             turn.check_expiry_within(&self.id, 0);
         } else if member.joins()
             && group_type != GroupType::Share
             && self.members.group_type() == GroupType::Classic
             && self.members.is_empty()
         {
-            self.change_type(turn, Members::new(group_type, &self.id));
+            self.change_type(turn, GroupMembership::new(group_type, &self.id));
         }
         Ok(())
     }
 
     /// Changes the group's type. Writes a tombstone for every old key, followed by the records of the new
     /// members.
-    pub(crate) fn change_type(&mut self, turn: &mut Turn<'_, '_>, members: Members) {
+    pub(crate) fn change_type(&mut self, turn: &mut DecisionContext<'_, '_>, members: GroupMembership) {
         let mut former = mem::replace(&mut self.members, members);
         former.stop(turn);
         let tombstones = former.tombstones();
@@ -87,14 +87,14 @@ impl Group {
 
 /// The members of a group.
 #[derive(Clone, Debug)]
-pub(crate) enum Members {
+pub(crate) enum GroupMembership {
     Classic(Box<ClassicGroup>),
     Consumer(Box<ModernGroup<Consumer>>),
     Streams(Box<ModernGroup<Streams>>),
     Share(Box<ModernGroup<Share>>),
 }
 
-impl Members {
+impl GroupMembership {
     pub(crate) fn new(group_type: GroupType, id: &Arc<str>) -> Self {
         match group_type {
             GroupType::Classic => Self::Classic(Box::new(ClassicGroup::new(id.clone()))),
@@ -116,7 +116,7 @@ impl Members {
     /// True if the group has no members.
     pub(crate) fn is_empty(&self) -> bool {
         match self {
-            Self::Classic(group) => group.state == State::Empty,
+            Self::Classic(group) => group.state == ClassicGroupState::Empty,
             Self::Consumer(group) => group.is_empty(),
             Self::Streams(group) => group.is_empty(),
             Self::Share(group) => group.is_empty(),
@@ -189,9 +189,9 @@ impl Members {
                 **old = ClassicGroup::restore(group, &value)
             }
             (Self::Classic(old), Record::GroupTombstone { group }) => **old = ClassicGroup::new(group),
-            (Self::Consumer(group), Record::Consumer(_, fact)) => drop(group.apply(fact)),
-            (Self::Streams(group), Record::Streams(_, fact)) => drop(group.apply(fact)),
-            (Self::Share(group), Record::Share(_, fact)) => drop(group.apply(fact)),
+            (Self::Consumer(group), Record::Consumer(_, record)) => drop(group.apply(record)),
+            (Self::Streams(group), Record::Streams(_, record)) => drop(group.apply(record)),
+            (Self::Share(group), Record::Share(_, record)) => drop(group.apply(record)),
             _ => {}
         }
     }
@@ -228,7 +228,7 @@ impl Members {
     }
 
     /// Starts the timers of members that were loaded, converted or restored.
-    pub(crate) fn start_timers(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn start_timers(&mut self, turn: &mut DecisionContext<'_, '_>) {
         match self {
             Self::Classic(group) => group.start_timers(turn),
             Self::Consumer(group) => group.start_timers(turn),
@@ -238,7 +238,7 @@ impl Members {
     }
 
     /// Cancels all timers, and fails the pending requests.
-    pub(crate) fn stop(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn stop(&mut self, turn: &mut DecisionContext<'_, '_>) {
         match self {
             Self::Classic(group) => group.stop(turn),
             Self::Consumer(group) => group.stop_timers(turn),

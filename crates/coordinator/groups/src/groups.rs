@@ -2,11 +2,11 @@
 
 mod classic;
 mod consumer;
-mod growth;
+mod memory;
 mod mirrored;
 mod offsets;
-mod refusal;
 mod replay;
+mod rollback;
 mod share;
 mod streams;
 
@@ -19,26 +19,26 @@ use std::{
 use bytes::Bytes;
 use ottla_metadata::Image;
 use ottla_state_machine::{
-    Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, TimerQueue, Token, Transactional,
+    Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, RequestToken, TimerQueue, Transactional,
 };
 use ottla_types::{ApiError, ErrorCode, Millis, ProducerId, SharedSort};
 
 use crate::{
-    Answer, Command, GroupsConfig, ListGroups, ListedGroup, MetadataChange, OffsetsCommand, Record, Timer,
-    Work,
+    Command, GroupResponse, GroupsConfig, ListGroups, ListedGroup, MetadataChange, OffsetsCommand, Record,
+    Timer, Work,
     cluster::ClusterView,
     consumer::{ConsumerCommand, ConsumerHeartbeat},
-    group::{Group, Members},
+    group::{Group, GroupMembership},
     modern::ModernTimer,
     share::ShareCommand,
     streams::StreamsCommand,
-    turn::{GroupsContext, Turn, Undo},
+    turn::{DecisionContext, GroupsContext, Undo},
 };
-use refusal::Journal;
 use replay::OpenTransactions;
+use rollback::UndoJournal;
 
 /// A decision of the group coordinator.
-type Decided = DecisionOf<Groups>;
+type GroupDecision = DecisionOf<Groups>;
 
 /// The groups of one partition of `__consumer_offsets`. A [`Shard`](ottla_state_machine::Shard) runs them.
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ pub struct Groups {
     /// Tombstones that are missing from the log, by group. They are for the keys of a type that the group had
     /// earlier.
     missing_tombstones: BTreeMap<Arc<str>, Vec<Record>>,
-    journal: Journal,
+    journal: UndoJournal,
 }
 
 impl Groups {
@@ -62,7 +62,7 @@ impl Groups {
             shared: GroupsContext { config, cluster, timers, notes: Vec::new(), work: Vec::new() },
             open: OpenTransactions::default(),
             missing_tombstones: BTreeMap::new(),
-            journal: Journal::default(),
+            journal: UndoJournal::default(),
         }
     }
 
@@ -81,7 +81,7 @@ impl Groups {
     }
 
     /// Returns the members of a group, or `GROUP_ID_NOT_FOUND`.
-    fn members_of(&self, id: &str) -> Result<&Members, ApiError> {
+    fn members_of(&self, id: &str) -> Result<&GroupMembership, ApiError> {
         let unknown = || ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} not found."));
         self.groups.get(id).map(|group| &group.members).ok_or_else(unknown)
     }
@@ -91,8 +91,8 @@ impl Groups {
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        rule: impl FnOnce(&mut Group, &mut Turn<'_, '_>) -> Result<R, ApiError>,
-    ) -> (Decided, Result<R, ApiError>) {
+        rule: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>) -> Result<R, ApiError>,
+    ) -> (GroupDecision, Result<R, ApiError>) {
         let mut rule = Some(rule);
         let mut result = None;
         let decision = self.run_rule(ctx, id, &mut |group, turn| {
@@ -108,8 +108,8 @@ impl Groups {
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        rule: &mut dyn FnMut(&mut Group, &mut Turn<'_, '_>) -> bool,
-    ) -> Decided {
+        rule: &mut dyn FnMut(&mut Group, &mut DecisionContext<'_, '_>) -> bool,
+    ) -> GroupDecision {
         let mut turn = self.shared.turn(ctx);
         let group = self.groups.entry(id.clone()).or_insert_with(|| {
             turn.will_undo(Undo::Remove);
@@ -118,7 +118,7 @@ impl Groups {
         let before = group.expiry_inputs();
         let has_succeeded = rule(group, &mut turn);
         if cfg!(debug_assertions)
-            && let Members::Classic(group) = &group.members
+            && let GroupMembership::Classic(group) = &group.members
             && group.is_small()
         {
             group.check();
@@ -129,7 +129,7 @@ impl Groups {
         let undo = mem::take(&mut turn.undo);
         let replaced = mem::take(&mut group.replaced);
         let records = turn.records.len();
-        let mut journal = Journal { group: id.clone(), records, undo, replaced, repair: None };
+        let mut journal = UndoJournal { group: id.clone(), records, undo, replaced, repair: None };
         if !has_succeeded {
             turn.records.clear();
             turn.notes.clear();
@@ -144,19 +144,24 @@ impl Groups {
         &mut self,
         ctx: &mut Ctx<'_>,
         id: &Arc<str>,
-        rule: impl FnOnce(&mut Group, &mut Turn<'_, '_>),
-    ) -> Decided {
+        rule: impl FnOnce(&mut Group, &mut DecisionContext<'_, '_>),
+    ) -> GroupDecision {
         if !self.groups.contains_key(id) {
             return Decision::nothing();
         }
-        let rule = |group: &mut Group, turn: &mut Turn<'_, '_>| {
+        let rule = |group: &mut Group, turn: &mut DecisionContext<'_, '_>| {
             rule(group, turn);
             Ok(())
         };
         self.change(ctx, id, rule).0
     }
 
-    fn on_metadata(&mut self, ctx: &mut Ctx<'_>, from: Token, change: &MetadataChange) -> Decided {
+    fn on_metadata(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        change: &MetadataChange,
+    ) -> GroupDecision {
         self.shared.cluster.apply(change);
         let mut turn = self.shared.turn(ctx);
         if !change.deleted.is_empty() {
@@ -165,29 +170,30 @@ impl Groups {
             let ids: HashMap<&str, _> = change.deleted.iter().map(|topic| (&*topic.name, topic.id)).collect();
             for group in groups {
                 group.delete_topics(&mut turn, &ids);
-                if let Members::Share(group) = &mut group.members {
+                if let GroupMembership::Share(group) = &mut group.members {
                     group.forget_topics(&mut turn, &change.deleted);
                 }
             }
-            turn.answer(from, Answer::Done(ErrorCode::NONE));
+            turn.answer(from, GroupResponse::Done(ErrorCode::NONE));
         }
         turn.finish()
     }
 
-    fn on_due(&mut self, ctx: &mut Ctx<'_>, timer: &Timer) -> Decided {
-        let (Timer::Classic(id, _) | Timer::Modern(id, _) | Timer::Expiry(id) | Timer::Repair(id)) = timer;
+    fn on_due(&mut self, ctx: &mut Ctx<'_>, timer: &Timer) -> GroupDecision {
+        let (Timer::Classic(id, _) | Timer::Modern(id, _) | Timer::Expiry(id) | Timer::MissingTombstones(id)) =
+            timer;
         // If the timer is set, the handler of another timer that expired at the same time has restarted it,
         // so this expiry is stale.
         if self.shared.timers.get(timer).is_some() {
             return Decision::nothing();
-        } else if matches!(timer, Timer::Repair(_)) {
-            return self.repair(ctx, id);
+        } else if matches!(timer, Timer::MissingTombstones(_)) {
+            return self.write_missing_tombstones(ctx, id);
         }
         self.on_group(ctx, id, |group, turn| match (timer, &mut group.members) {
-            (Timer::Classic(_, timer), Members::Classic(group)) => group.on_timer(turn, timer),
-            (Timer::Modern(_, timer), Members::Consumer(_)) => group.on_consumer_timer(turn, timer),
-            (Timer::Modern(_, timer), Members::Streams(group)) => group.on_timer(turn, timer),
-            (Timer::Modern(_, timer), Members::Share(_)) => group.on_share_timer(turn, timer),
+            (Timer::Classic(_, timer), GroupMembership::Classic(group)) => group.on_timer(turn, timer),
+            (Timer::Modern(_, timer), GroupMembership::Consumer(_)) => group.on_consumer_timer(turn, timer),
+            (Timer::Modern(_, timer), GroupMembership::Streams(group)) => group.on_timer(turn, timer),
+            (Timer::Modern(_, timer), GroupMembership::Share(_)) => group.on_share_timer(turn, timer),
             (Timer::Expiry(_), _) => {
                 group.expire(turn);
                 group.schedule_expiry(turn);
@@ -202,7 +208,7 @@ impl Groups {
             && let Some(group) = self.groups.remove(id)
         {
             self.shared.timers.cancel(&Timer::Expiry(id.clone()));
-            if let Members::Classic(group) = group.members {
+            if let GroupMembership::Classic(group) = group.members {
                 group.cancel_timers(&mut self.shared.timers);
             }
         }
@@ -212,9 +218,9 @@ impl Groups {
 impl Core for Groups {
     type Command = Command;
     type Record = Record;
-    type Answer = Answer;
+    type Answer = GroupResponse;
 
-    fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Command) -> Decided {
+    fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> GroupDecision {
         self.journal.undo.clear();
         self.journal.replaced.clear();
         self.journal.repair = None;
@@ -225,7 +231,7 @@ impl Core for Groups {
             Command::Share(command) => self.decide_share(ctx, from, command),
             Command::Offsets(command) => self.decide_offsets(ctx, from, command),
             Command::List(filter) => {
-                Decision::answer(from, Answer::List(list(self.groups.values(), &filter)))
+                Decision::answer(from, GroupResponse::List(list(self.groups.values(), &filter)))
             }
             Command::Delete(delete) if self.share_group(&delete.0).is_ok() => {
                 self.delete_share_group(ctx, from, &delete.0)
@@ -234,7 +240,7 @@ impl Core for Groups {
                 let mut turn = self.shared.turn(ctx);
                 let group = self.groups.get(&delete.0);
                 let error = group.map_or(ErrorCode::GROUP_ID_NOT_FOUND, |group| group.delete(&mut turn));
-                turn.answer(from, Answer::Done(error));
+                turn.answer(from, GroupResponse::Done(error));
                 turn.finish()
             }
             Command::Metadata(change) => self.on_metadata(ctx, from, &change),
@@ -252,7 +258,7 @@ impl Core for Groups {
                 Record::Offset { group, topic, partition, value } => {
                     self.committed((group.clone(), topic.clone(), *partition), value.clone());
                 }
-                Record::Pending { producer: (id, _), offset } => {
+                Record::TransactionalOffset { producer: (id, _), offset } => {
                     self.replay_transactional(*id, (**offset).clone());
                 }
                 Record::TransactionEnd { producer: (id, _), marker } => {
@@ -262,10 +268,10 @@ impl Core for Groups {
                     self.remove_offset(&(group.clone(), topic.clone(), *partition));
                 }
                 Record::Group { group, .. } => {
-                    if let Some(Members::Classic(group)) =
+                    if let Some(GroupMembership::Classic(group)) =
                         self.groups.get_mut(group).map(|it| &mut it.members)
                     {
-                        group.is_logged();
+                        group.on_record_accepted();
                     }
                 }
                 // The decision has applied these records already.
@@ -321,9 +327,9 @@ impl Coordinator for Groups {
             _ => return false,
         };
         match self.groups.get(group).map(|group| &group.members) {
-            Some(Members::Consumer(group)) => group.is_large_member(member_id, instance_id),
-            Some(Members::Streams(group)) => group.is_large_member(member_id, instance_id),
-            Some(Members::Share(group)) => group.is_large_member(member_id, instance_id),
+            Some(GroupMembership::Consumer(group)) => group.is_large_member(member_id, instance_id),
+            Some(GroupMembership::Streams(group)) => group.is_large_member(member_id, instance_id),
+            Some(GroupMembership::Share(group)) => group.is_large_member(member_id, instance_id),
             _ => false,
         }
     }
@@ -332,7 +338,7 @@ impl Coordinator for Groups {
         self.count_memory()
     }
 
-    fn growth(&self, command: &Command) -> usize {
+    fn memory_needed(&self, command: &Command) -> usize {
         self.growth_of(command)
     }
 
@@ -354,7 +360,7 @@ impl Coordinator for Groups {
 
     fn barrier(&mut self) -> Vec<Record> {
         // Clear the journal, so that a refusal of the barrier does not undo the previous decision.
-        self.journal = Journal::default();
+        self.journal = UndoJournal::default();
         vec![Record::barrier()]
     }
 
@@ -377,10 +383,10 @@ impl Coordinator for Groups {
         self.replay_marker(producer, committed);
     }
 
-    fn lead(&mut self, ctx: &mut Ctx<'_>) -> Decided {
+    fn lead(&mut self, ctx: &mut Ctx<'_>) -> GroupDecision {
         let mut turn = self.shared.turn(ctx);
         for id in self.missing_tombstones.keys() {
-            turn.timers.set(Timer::Repair(id.clone()), turn.after(0));
+            turn.timers.set(Timer::MissingTombstones(id.clone()), turn.after(0));
         }
         // Sort the groups, so that simulations are deterministic.
         let mut groups: Vec<&mut Group> = self.groups.values_mut().collect();
@@ -388,21 +394,21 @@ impl Coordinator for Groups {
         for group in groups {
             group.members.start_timers(&mut turn);
             match &mut group.members {
-                Members::Classic(group) => group.shrink_if_too_large(&mut turn),
-                Members::Consumer(group) => group.expel_inconsistent(&mut turn),
-                Members::Streams(group) => group.start_leading(&mut turn),
-                Members::Share(group) => group.start_leading(&mut turn),
+                GroupMembership::Classic(group) => group.shrink_if_too_large(&mut turn),
+                GroupMembership::Consumer(group) => group.expel_inconsistent(&mut turn),
+                GroupMembership::Streams(group) => group.start_leading(&mut turn),
+                GroupMembership::Share(group) => group.start_leading(&mut turn),
             }
             group.schedule_expiry(&mut turn);
         }
         turn.finish()
     }
 
-    fn refused(&mut self, ctx: &mut Ctx<'_>, decision: Decided, error: ErrorCode) -> Decided {
+    fn refused(&mut self, ctx: &mut Ctx<'_>, decision: GroupDecision, error: ErrorCode) -> GroupDecision {
         self.undo(ctx, decision, error)
     }
 
-    fn failed(answer: Answer, error: ErrorCode) -> Answer {
+    fn failed(answer: GroupResponse, error: ErrorCode) -> GroupResponse {
         answer.failed(error)
     }
 

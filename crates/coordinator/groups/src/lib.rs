@@ -17,8 +17,6 @@
 //! records; `turn`, the context of one decision; the logic of each group type; `group`, a group of any type;
 //! `groups`, which dispatches commands.
 
-mod answer;
-mod asks;
 mod classic;
 mod cluster;
 mod command;
@@ -30,30 +28,32 @@ mod memory;
 pub mod modern;
 mod offsets;
 mod record;
+mod requests;
+mod response;
 pub mod share;
 pub mod streams;
 mod turn;
 mod types;
 
-pub use answer::{
-    Answer, DescribedGroup, DescribedMember, FetchedPartition, FetchedTopic, JoinAnswer, JoinedMember,
-    LeaveAnswer, LeftMember, ListedGroup, OffsetCommitAnswer, OffsetDeleteAnswer, OffsetFetchAnswer,
-    SyncAnswer,
-};
 pub use classic::Member;
 pub use cluster::{DeletedTopic, MetadataChange};
 pub use command::{
-    ClassicCommand, ClassicTimer, Command, CommitPartition, CommitTopic, Computation, CopyOffsets,
-    DeleteGroup, DescribeGroup, EndTransaction, FetchTopic, Heartbeat, JoinGroup, LeaveGroup, LeavingMember,
-    ListGroups, LowerOffsets, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetsCommand,
-    Positions, SyncGroup, Timer, TxnOffsetCommit, Work,
+    CapMirroredOffsets, ClassicCommand, ClassicTimer, Command, CommitMirroredOffsets, CommitPartition,
+    CommitTopic, Computation, DeleteGroup, DescribeGroup, EndTransaction, FetchBackupOffsets, FetchTopic,
+    Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups, OffsetCommit, OffsetDelete,
+    OffsetDeleteTopic, OffsetFetch, OffsetsCommand, SyncGroup, Timer, TxnOffsetCommit, Work,
 };
 pub use config::{
-    Bounded, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
+    BoundedDefault, ConsumerConfig, GroupsConfig, MigrationPolicy, ModernConfig, ShareConfig, StreamsConfig,
 };
 pub use groups::Groups;
 pub use record::{CommittedOffset, GroupSnapshot, MemberSnapshot, Record, RecordError};
-pub use types::{GroupType, Protocol, State};
+pub use response::{
+    DescribedGroup, DescribedMember, FetchedPartition, FetchedTopic, GroupResponse, JoinResult, JoinedMember,
+    LeaveResult, LeftMember, ListedGroup, OffsetCommitResult, OffsetDeleteResult, OffsetFetchResult,
+    SyncResult,
+};
+pub use types::{ClassicGroupState, GroupType, Protocol};
 
 /// Generation of clients that are not in a group.
 pub const NO_GENERATION: i32 = -1;

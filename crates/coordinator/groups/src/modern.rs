@@ -7,13 +7,13 @@
 //!             (Assigning)             (Reconciling)              (Stable)
 //! ```
 //!
-//! Each member is stored as three records: its [`Profile`], its target assignment and its [`Current`]
+//! Each member is stored as three records: its [`MemberMetadata`], its target assignment and its [`Current`]
 //! assignment. The state of a group is the last value of each key, so a compacted log yields the same group.
 //! A decision applies its records immediately, and undoes those that the log refuses (ADR 0030).
 
 mod commits;
+mod membership;
 mod memory;
-mod presence;
 mod reconcile;
 mod target;
 mod timers;
@@ -31,18 +31,18 @@ use smallvec::SmallVec;
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
-    turn::{Turn, Undo},
+    turn::{DecisionContext, Undo},
 };
 
 pub use crate::types::modern::*;
-pub(crate) use presence::Admission;
-pub(crate) use target::{Assignor, SMALL};
+pub(crate) use membership::JoinProtocol;
+pub(crate) use target::{Assignor, MAX_INLINE_ASSIGNMENT_SIZE};
 
 /// Epoch of a new group, and of its empty target assignment.
 const FIRST_EPOCH: i32 = 1;
 
 /// Keys of the group configs that every type has.
-pub(crate) struct Keys {
+pub(crate) struct GroupConfigKeys {
     pub(crate) session_timeout: &'static str,
     pub(crate) heartbeat_interval: &'static str,
     pub(crate) assignment_interval: &'static str,
@@ -50,11 +50,11 @@ pub(crate) struct Keys {
 }
 
 /// The behavior that differs between consumer, Streams and share groups.
-pub(crate) trait Rules: GroupKind {
+pub(crate) trait GroupTypeRules: GroupKind {
     /// The state that only this type has.
     type State: Clone + Debug + Default;
     const TYPE: GroupType;
-    const KEYS: Keys;
+    const KEYS: GroupConfigKeys;
 
     fn config(config: &GroupsConfig) -> &ModernConfig;
 
@@ -64,9 +64,9 @@ pub(crate) trait Rules: GroupKind {
     /// Estimates the bytes of the type-specific state.
     fn state_memory(state: &Self::State) -> usize;
 
-    fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record;
+    fn record(group: Arc<str>, record: ModernRecord<Self>) -> Record;
 
-    fn command(assigned: Assigned<Self>) -> Command;
+    fn command(assigned: ComputedAssignment<Self>) -> Command;
 
     /// Applies a type-specific record. Returns the record with the key's previous value.
     fn apply(state: &mut Self::State, own: Self::Own) -> Self::Own;
@@ -78,21 +78,21 @@ pub(crate) trait Rules: GroupKind {
     fn recount(_: &mut Self::State, _former: Option<&Self::Details>, _new: Option<&Self::Details>) {}
 
     /// Forgets work in progress and cached results, after the log has refused records.
-    fn forget(state: &mut Self::State);
+    fn reset_cached_state(state: &mut Self::State);
 
     /// Removes the state of members that have left. Returns the metadata hash of the group's topics.
-    fn clean_up(group: &mut ModernGroup<Self>, turn: &mut Turn<'_, '_>, gone: &[Arc<str>]) -> i64;
+    fn clean_up(group: &mut ModernGroup<Self>, turn: &mut DecisionContext<'_, '_>, gone: &[Arc<str>]) -> i64;
 
     /// Returns the assignor with its inputs.
-    fn assignor(group: &ModernGroup<Self>, turn: &Turn<'_, '_>) -> Assignor<Self>;
+    fn assignor(group: &ModernGroup<Self>, turn: &DecisionContext<'_, '_>) -> Assignor<Self>;
 
     /// Returns the session timeout in milliseconds of a member that uses the classic protocol.
-    fn classic_session_ms(_: &Profile<Self>) -> Option<i32> {
+    fn classic_session_ms(_: &MemberMetadata<Self>) -> Option<i32> {
         None
     }
 
     /// False if the member does not subscribe to the partition any more.
-    fn wants(_: &Self::State, _: &Image, _: &Profile<Self>, _: &Self::Assignable) -> bool {
+    fn is_subscribed(_: &Self::State, _: &Image, _: &MemberMetadata<Self>, _: &Self::Assignable) -> bool {
         true
     }
 
@@ -107,12 +107,16 @@ pub(crate) trait Rules: GroupKind {
 
     /// Returns the same Streams task in its other roles. A member switches a task's role without closing the
     /// task in between.
-    fn other_copies(_: &Self::Assignable) -> impl Iterator<Item = Self::Assignable> {
+    fn other_roles(_: &Self::Assignable) -> impl Iterator<Item = Self::Assignable> {
         std::iter::empty()
     }
 
     /// Returns the partition or task that a member must own to commit offsets for this topic partition.
-    fn reader(state: &Self::State, topic: &CommitTopic, partition: i32) -> Option<Self::Assignable>;
+    fn required_for_commit(
+        state: &Self::State,
+        topic: &CommitTopic,
+        partition: i32,
+    ) -> Option<Self::Assignable>;
 
     /// False if the group cannot have assignments.
     fn is_ready(_: &ModernGroup<Self>) -> bool {
@@ -122,14 +126,14 @@ pub(crate) trait Rules: GroupKind {
 
 /// A modern group without its offsets. The maps are by member id.
 #[derive(Clone, Debug)]
-pub(crate) struct ModernGroup<K: Rules> {
+pub(crate) struct ModernGroup<K: GroupTypeRules> {
     pub(crate) id: Arc<str>,
     pub(crate) epoch: Option<GroupEpoch<K>>,
     target: Option<TargetEpoch>,
-    pub(crate) profiles: BTreeMap<Arc<str>, Arc<Profile<K>>>,
-    targets: BTreeMap<Arc<str>, Target<K>>,
-    currents: BTreeMap<Arc<str>, Arc<Current<K>>>,
-    pub(crate) own: K::State,
+    pub(crate) profiles: BTreeMap<Arc<str>, Arc<MemberMetadata<K>>>,
+    targets: BTreeMap<Arc<str>, TargetAssignment<K>>,
+    currents: BTreeMap<Arc<str>, Arc<CurrentAssignment<K>>>,
+    pub(crate) type_state: K::State,
     /// Instance id to member id (KIP-345).
     statics: HashMap<Arc<str>, Arc<str>>,
     /// The members that own each partition, including those that have yet to revoke it.
@@ -138,7 +142,7 @@ pub(crate) struct ModernGroup<K: Rules> {
     /// arrived.
     job: Option<u64>,
     /// True if the result of `job` is stale and must be discarded.
-    is_job_void: bool,
+    is_job_stale: bool,
     /// Members get no further partitions until this time.
     paused_until: Option<Millis>,
     /// The cluster's `topics_version` when the group's metadata hash was last checked.
@@ -153,7 +157,7 @@ pub(crate) fn replace<V>(map: &mut BTreeMap<Arc<str>, V>, key: &Arc<str>, value:
     }
 }
 
-impl<K: Rules> ModernGroup<K> {
+impl<K: GroupTypeRules> ModernGroup<K> {
     pub(crate) fn new(id: Arc<str>) -> Self {
         Self {
             id,
@@ -162,26 +166,26 @@ impl<K: Rules> ModernGroup<K> {
             profiles: BTreeMap::new(),
             targets: BTreeMap::new(),
             currents: BTreeMap::new(),
-            own: K::State::default(),
+            type_state: K::State::default(),
             statics: HashMap::new(),
             holders: HashMap::new(),
             job: None,
-            is_job_void: false,
+            is_job_stale: false,
             paused_until: None,
             topics_version: None,
         }
     }
 
     /// Applies a record and adds it to the decision.
-    pub(crate) fn put(&mut self, turn: &mut Turn<'_, '_>, fact: ModernRecord<K>) {
-        let former = self.apply(fact.clone());
+    pub(crate) fn put(&mut self, turn: &mut DecisionContext<'_, '_>, record: ModernRecord<K>) {
+        let former = self.apply(record.clone());
         turn.will_undo(Undo::Apply(K::record(self.id.clone(), former)));
-        turn.records.push(K::record(self.id.clone(), fact));
+        turn.records.push(K::record(self.id.clone(), record));
     }
 
     /// Applies a record, in any order. Returns the record with the key's former value.
-    pub(crate) fn apply(&mut self, fact: ModernRecord<K>) -> ModernRecord<K> {
-        match fact {
+    pub(crate) fn apply(&mut self, record: ModernRecord<K>) -> ModernRecord<K> {
+        match record {
             ModernRecord::Epoch(epoch) => ModernRecord::Epoch(mem::replace(&mut self.epoch, epoch)),
             ModernRecord::TargetEpoch(target) => {
                 ModernRecord::TargetEpoch(mem::replace(&mut self.target, target))
@@ -191,7 +195,7 @@ impl<K: Rules> ModernGroup<K> {
                 former.iter().for_each(|former| self.index_profile(&id, former, false));
                 profile.iter().for_each(|profile| self.index_profile(&id, profile, true));
                 let [old, new] = [&former, &profile].map(|it| it.as_ref().map(|it| &it.details));
-                K::recount(&mut self.own, old, new);
+                K::recount(&mut self.type_state, old, new);
                 ModernRecord::Member(id, former)
             }
             ModernRecord::Target(id, target) => {
@@ -203,11 +207,11 @@ impl<K: Rules> ModernGroup<K> {
                 current.iter().for_each(|current| self.index_owners(&id, current, true));
                 ModernRecord::Current(id, former)
             }
-            ModernRecord::Own(own) => ModernRecord::Own(K::apply(&mut self.own, own)),
+            ModernRecord::Specific(own) => ModernRecord::Specific(K::apply(&mut self.type_state, own)),
         }
     }
 
-    fn index_profile(&mut self, id: &Arc<str>, profile: &Profile<K>, comes: bool) {
+    fn index_profile(&mut self, id: &Arc<str>, profile: &MemberMetadata<K>, comes: bool) {
         let Some(instance_id) = &profile.instance_id else { return };
         if comes {
             self.statics.insert(instance_id.clone(), id.clone());
@@ -216,7 +220,7 @@ impl<K: Rules> ModernGroup<K> {
         }
     }
 
-    fn index_owners(&mut self, id: &Arc<str>, current: &Current<K>, comes: bool) {
+    fn index_owners(&mut self, id: &Arc<str>, current: &CurrentAssignment<K>, comes: bool) {
         for item in current.assigned.keys().chain(current.revoking.keys()) {
             let holders = self.holders.entry(item.clone()).or_default();
             holders.retain(|holder| holder != id);
@@ -238,28 +242,32 @@ impl<K: Rules> ModernGroup<K> {
         self.epoch.is_some()
             || self.target.is_some()
             || !self.is_empty()
-            || !K::own_records(&self.own).is_empty()
+            || !K::own_records(&self.type_state).is_empty()
     }
 
     pub(crate) fn records(&self) -> Vec<Record> {
-        let mut facts = vec![ModernRecord::Epoch(self.epoch.clone())];
-        facts.extend(K::own_records(&self.own).into_iter().map(|[record, _]| ModernRecord::Own(record)));
+        let mut records = vec![ModernRecord::Epoch(self.epoch.clone())];
+        records.extend(
+            K::own_records(&self.type_state).into_iter().map(|[record, _]| ModernRecord::Specific(record)),
+        );
         for id in self.ids() {
-            facts.push(ModernRecord::Member(id.clone(), self.profiles.get(id).cloned()));
-            facts.push(ModernRecord::Target(id.clone(), self.targets.get(id).cloned()));
-            facts.push(ModernRecord::Current(id.clone(), self.currents.get(id).cloned()));
+            records.push(ModernRecord::Member(id.clone(), self.profiles.get(id).cloned()));
+            records.push(ModernRecord::Target(id.clone(), self.targets.get(id).cloned()));
+            records.push(ModernRecord::Current(id.clone(), self.currents.get(id).cloned()));
         }
-        facts.push(ModernRecord::TargetEpoch(self.target));
-        let values = facts.into_iter().filter(|fact| !fact.is_tombstone());
-        values.map(|fact| K::record(self.id.clone(), fact)).collect()
+        records.push(ModernRecord::TargetEpoch(self.target));
+        let values = records.into_iter().filter(|record| !record.is_tombstone());
+        values.map(|record| K::record(self.id.clone(), record)).collect()
     }
 
     pub(crate) fn tombstones(&self) -> Vec<Record> {
         let members = self.ids().into_iter().flat_map(Self::member_tombstones);
-        let own = K::own_records(&self.own).into_iter().map(|[_, tombstone]| ModernRecord::Own(tombstone));
-        let facts =
+        let own = K::own_records(&self.type_state)
+            .into_iter()
+            .map(|[_, tombstone]| ModernRecord::Specific(tombstone));
+        let records =
             members.chain([ModernRecord::TargetEpoch(None)]).chain(own).chain([ModernRecord::Epoch(None)]);
-        facts.map(|fact| K::record(self.id.clone(), fact)).collect()
+        records.map(|record| K::record(self.id.clone(), record)).collect()
     }
 
     /// Returns the tombstones of a member. Kafka's loader fails if they have another order.
@@ -291,7 +299,7 @@ impl<K: Rules> ModernGroup<K> {
         self.epoch.as_ref().map_or(0, |it| it.topics_hash)
     }
 
-    pub(crate) fn current(&self, member_id: &str) -> Arc<Current<K>> {
+    pub(crate) fn current(&self, member_id: &str) -> Arc<CurrentAssignment<K>> {
         self.currents.get(member_id).cloned().unwrap_or_default()
     }
 
@@ -305,7 +313,7 @@ impl<K: Rules> ModernGroup<K> {
     }
 
     /// True if the member is fully reconciled with the latest target assignment.
-    fn is_reconciled(&self, current: &Current<K>) -> bool {
+    fn is_reconciled(&self, current: &CurrentAssignment<K>) -> bool {
         current.state == MemberState::Stable && current.epoch == self.target_epoch()
     }
 
@@ -325,7 +333,7 @@ impl<K: Rules> ModernGroup<K> {
 
     /// Returns all members, sorted by id.
     pub(crate) fn members(&self) -> Vec<MemberView<K>> {
-        let view = |(id, profile): (&Arc<str>, &Arc<Profile<K>>)| MemberView {
+        let view = |(id, profile): (&Arc<str>, &Arc<MemberMetadata<K>>)| MemberView {
             id: id.clone(),
             profile: profile.clone(),
             current: self.current(id),
@@ -334,9 +342,9 @@ impl<K: Rules> ModernGroup<K> {
         self.profiles.iter().map(view).collect()
     }
 
-    pub(crate) fn describe(&self) -> Described<K> {
+    pub(crate) fn describe(&self) -> DescribedModernGroup<K> {
         let epoch = self.group_epoch();
         let target_epoch = self.target_epoch();
-        Described { state: self.state(), epoch, target_epoch, members: self.members() }
+        DescribedModernGroup { state: self.state(), epoch, target_epoch, members: self.members() }
     }
 }

@@ -9,11 +9,11 @@ use ottla_types::{CollectTree, ErrorCode, TopicId};
 
 use crate::{
     CommitTopic, CommittedOffset, FetchTopic, FetchedPartition, FetchedTopic, OffsetCommit, Record, memory,
-    turn::Turn,
+    turn::DecisionContext,
 };
 
 /// Group ids up to this length in bytes are exempt from `MAX_ID_BYTES`.
-const LONG_ID: usize = 255;
+const MAX_UNCHECKED_GROUP_ID_BYTES: usize = 255;
 /// Maximum total size in bytes of the group id across all records of one commit. A larger commit is refused.
 const MAX_ID_BYTES: usize = 1 << 20;
 
@@ -151,7 +151,7 @@ impl OffsetTable {
     pub(crate) fn positions(&self) -> Vec<FetchedTopic> {
         let mut topics = self.fetch_all(false);
         for (name, partition) in self.unstable.keys().filter(|(name, _)| !self.has_topic(name)) {
-            let partitions = vec![FetchedPartition::nothing(*partition, ErrorCode::NONE)];
+            let partitions = vec![FetchedPartition::without_offset(*partition, ErrorCode::NONE)];
             topics.push(FetchedTopic { name: name.clone(), topic_id: TopicId::ZERO, partitions });
         }
         topics
@@ -165,7 +165,7 @@ impl OffsetTable {
         require_stable: bool,
     ) -> FetchedPartition {
         if require_stable && self.is_unstable(topic, partition) {
-            return FetchedPartition::nothing(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT);
+            return FetchedPartition::without_offset(partition, ErrorCode::UNSTABLE_OFFSET_COMMIT);
         }
         match self.get(topic, partition).filter(|committed| is_of_topic(committed.topic_id, id)) {
             Some(committed) => FetchedPartition {
@@ -176,7 +176,7 @@ impl OffsetTable {
                 committed_ms: Some(committed.commit_timestamp_ms),
                 error: ErrorCode::NONE,
             },
-            None => FetchedPartition::nothing(partition, ErrorCode::NONE),
+            None => FetchedPartition::without_offset(partition, ErrorCode::NONE),
         }
     }
 }
@@ -209,12 +209,12 @@ fn is_of_topic(committed: TopicId, asked: TopicId) -> bool {
 pub(crate) fn check_size(commit: &OffsetCommit) -> Result<(), ErrorCode> {
     let length = commit.group_id.len();
     let records = commit.topics.iter().map(|topic| topic.partitions.len());
-    let fits = length <= LONG_ID || length.saturating_mul(records.sum()) <= MAX_ID_BYTES;
+    let fits = length <= MAX_UNCHECKED_GROUP_ID_BYTES || length.saturating_mul(records.sum()) <= MAX_ID_BYTES;
     if fits { Ok(()) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) }
 }
 
 /// Adds the records of a commit. Returns an error code for each partition.
-pub(crate) fn commit(turn: &mut Turn<'_, '_>, commit: &OffsetCommit) -> Vec<Vec<ErrorCode>> {
+pub(crate) fn commit(turn: &mut DecisionContext<'_, '_>, commit: &OffsetCommit) -> Vec<Vec<ErrorCode>> {
     let now = turn.wall_ms();
     let expire_timestamp_ms = commit.retention_time_ms.map(|retention| now.saturating_add(retention));
     let mut errors = Vec::with_capacity(commit.topics.len());
@@ -225,7 +225,7 @@ pub(crate) fn commit(turn: &mut Turn<'_, '_>, commit: &OffsetCommit) -> Vec<Vec<
 }
 
 fn commit_topic(
-    turn: &mut Turn<'_, '_>,
+    turn: &mut DecisionContext<'_, '_>,
     group: &Arc<str>,
     topic: &CommitTopic,
     expire_timestamp_ms: Option<i64>,
@@ -242,7 +242,7 @@ fn commit_topic(
             metadata: partition.metadata.clone(),
             commit_timestamp_ms: turn.wall_ms(),
             expire_timestamp_ms,
-            is_copied: false,
+            is_mirrored: false,
             topic_id: topic.topic_id,
         };
         let group = group.clone();

@@ -60,7 +60,7 @@ pub enum Record {
     /// A record of the share group with this id.
     Share(Arc<str>, ModernRecord<Share>),
     /// An offset in an open transaction. It takes effect when the transaction commits.
-    Pending {
+    TransactionalOffset {
         /// The producer of the transaction.
         producer: (ProducerId, ProducerEpoch),
         /// The offset.
@@ -91,7 +91,7 @@ pub struct CommittedOffset {
     /// The topic's id; zero if the commit had the name.
     pub topic_id: TopicId,
     /// True if a mirror has copied the offset from another cluster.
-    pub is_copied: bool,
+    pub is_mirrored: bool,
 }
 
 /// The persisted state of a classic group.
@@ -171,9 +171,9 @@ impl Record {
     pub fn is_tombstone(&self) -> bool {
         match self {
             Self::OffsetTombstone { .. } | Self::GroupTombstone { .. } => true,
-            Self::Consumer(_, fact) => fact.is_tombstone(),
-            Self::Streams(_, fact) => fact.is_tombstone(),
-            Self::Share(_, fact) => fact.is_tombstone(),
+            Self::Consumer(_, record) => record.is_tombstone(),
+            Self::Streams(_, record) => record.is_tombstone(),
+            Self::Share(_, record) => record.is_tombstone(),
             _ => false,
         }
     }
@@ -198,7 +198,7 @@ impl Record {
     /// Returns the transaction that the record belongs to.
     pub(crate) fn transaction(&self) -> Option<Transactional> {
         let ((producer_id, producer_epoch), marker) = match self {
-            Self::Pending { producer, .. } => (*producer, None),
+            Self::TransactionalOffset { producer, .. } => (*producer, None),
             Self::TransactionEnd { producer, marker } => (*producer, Some(*marker)),
             _ => return None,
         };

@@ -16,17 +16,20 @@ use std::{
 };
 
 use ottla_metadata::{Image, Topic};
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 use ottla_types::{SharedSort, TopicId, TopicPartitionId};
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record,
-    consumer::{count, existing},
+    consumer::{adjust_count, existing_topics},
     memory,
-    modern::{self, Assigned, GroupState, Keys, ModernGroup, ModernRecord, Profile, Rules},
-    turn::Turn,
+    modern::{
+        self, ComputedAssignment, GroupConfigKeys, GroupState, GroupTypeRules, MemberMetadata, ModernGroup,
+        ModernRecord,
+    },
+    turn::DecisionContext,
 };
-use jobs::{Asked, Job};
+use jobs::{PendingAdminRequest, StateJob};
 
 pub use crate::types::share::*;
 
@@ -34,33 +37,33 @@ pub(crate) type ShareGroup = ModernGroup<Share>;
 
 /// The state that only share groups have.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sharing {
+pub(crate) struct ShareGroupState {
     /// Number of members that read each topic.
     topics: BTreeMap<Arc<str>, usize>,
     partitions: Option<Arc<StatePartitions>>,
     /// The requests to share coordinators that are in flight. Only one job runs at a time, which keeps them
     /// in order.
-    job: Option<Job>,
+    job: Option<StateJob>,
     /// Admin requests that wait for the running job to finish.
-    queue: VecDeque<Asked>,
+    queue: VecDeque<PendingAdminRequest>,
     /// Number of jobs that have failed in a row.
     failures: u32,
     /// Joining heartbeats whose responses are delayed until their partitions are ready, by member id.
-    joins: BTreeMap<Arc<str>, Token>,
+    joins: BTreeMap<Arc<str>, RequestToken>,
     /// Deleted topics that have yet to be removed from `partitions`.
     deleted: Vec<TopicId>,
 }
 
-impl Sharing {
+impl ShareGroupState {
     /// Returns the topics of all members, sorted by name, without those that do not exist.
     fn existing_topics<'a>(&self, image: &'a Image) -> Vec<&'a Arc<Topic>> {
-        let mut topics = existing(&self.topics, image);
+        let mut topics = existing_topics(&self.topics, image);
         topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
         topics
     }
 
     /// Returns the hash of the topics of all members.
-    fn hash(&self, turn: &mut Turn<'_, '_>) -> i64 {
+    fn hash(&self, turn: &mut DecisionContext<'_, '_>) -> i64 {
         let image = turn.cluster.image.clone();
         turn.cluster.hash(self.existing_topics(&image).into_iter().map(|topic| &topic.name))
     }
@@ -70,10 +73,10 @@ impl Sharing {
     }
 }
 
-impl Rules for Share {
-    type State = Sharing;
+impl GroupTypeRules for Share {
+    type State = ShareGroupState;
     const TYPE: GroupType = GroupType::Share;
-    const KEYS: Keys = Keys {
+    const KEYS: GroupConfigKeys = GroupConfigKeys {
         session_timeout: "share.session.timeout.ms",
         heartbeat_interval: "share.heartbeat.interval.ms",
         assignment_interval: "share.assignment.interval.ms",
@@ -88,48 +91,49 @@ impl Rules for Share {
         memory::texts(topics.iter())
     }
 
-    fn state_memory(state: &Sharing) -> usize {
+    fn state_memory(state: &ShareGroupState) -> usize {
         let topics =
             state.partitions.iter().flat_map(|it| it.initializing.values().chain(it.initialized.values()));
         let partitions = topics.map(|topic| memory::TOPIC + 2 * size_of::<i32>() * topic.partitions.len());
         memory::ENTRY * state.topics.len() + partitions.sum::<usize>()
     }
 
-    fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {
-        Record::Share(group, fact)
+    fn record(group: Arc<str>, record: ModernRecord<Self>) -> Record {
+        Record::Share(group, record)
     }
 
-    fn command(assigned: Assigned<Self>) -> Command {
+    fn command(assigned: ComputedAssignment<Self>) -> Command {
         Command::Share(ShareCommand::Assigned(assigned))
     }
 
-    fn apply(state: &mut Sharing, own: Self::Own) -> Self::Own {
+    fn apply(state: &mut ShareGroupState, own: Self::Own) -> Self::Own {
         mem::replace(&mut state.partitions, own)
     }
 
-    fn own_records(state: &Sharing) -> Vec<[Self::Own; 2]> {
+    fn own_records(state: &ShareGroupState) -> Vec<[Self::Own; 2]> {
         state.partitions.iter().map(|it| [Some(it.clone()), None]).collect()
     }
 
-    fn recount(state: &mut Sharing, former: Option<&TopicNames>, new: Option<&TopicNames>) {
+    fn recount(state: &mut ShareGroupState, former: Option<&TopicNames>, new: Option<&TopicNames>) {
         for (topics, comes) in [(former, false), (new, true)] {
             for topic in topics.into_iter().flat_map(|topics| topics.iter()) {
-                count(&mut state.topics, topic, comes);
+                adjust_count(&mut state.topics, topic, comes);
             }
         }
     }
 
     /// Keeps the job, because its requests may be in flight.
-    fn forget(_: &mut Sharing) {}
+    fn reset_cached_state(_: &mut ShareGroupState) {}
 
-    fn clean_up(group: &mut ShareGroup, turn: &mut Turn<'_, '_>, _: &[Arc<str>]) -> i64 {
-        group.own.hash(turn)
+    fn clean_up(group: &mut ShareGroup, turn: &mut DecisionContext<'_, '_>, _: &[Arc<str>]) -> i64 {
+        group.type_state.hash(turn)
     }
 
-    fn assignor(group: &ShareGroup, turn: &Turn<'_, '_>) -> modern::Assignor<Self> {
+    fn assignor(group: &ShareGroup, turn: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
         let image = turn.cluster.image.clone();
-        let state = group.own.state_partitions();
-        let partitions: usize = group.own.existing_topics(&image).iter().map(|it| it.partitions.len()).sum();
+        let state = group.type_state.state_partitions();
+        let partitions: usize =
+            group.type_state.existing_topics(&image).iter().map(|it| it.partitions.len()).sum();
         let names: usize = group.profiles.values().map(|it| it.details.len()).sum();
         modern::Assignor {
             size: partitions + names,
@@ -137,7 +141,12 @@ impl Rules for Share {
         }
     }
 
-    fn wants(_: &Sharing, image: &Image, profile: &Profile<Self>, item: &TopicPartitionId) -> bool {
+    fn is_subscribed(
+        _: &ShareGroupState,
+        image: &Image,
+        profile: &MemberMetadata<Self>,
+        item: &TopicPartitionId,
+    ) -> bool {
         image.topic_by_id(item.topic).is_some_and(|topic| profile.details.contains(&topic.name))
     }
 
@@ -149,7 +158,7 @@ impl Rules for Share {
         false
     }
 
-    fn reader(_: &Sharing, _: &CommitTopic, _: i32) -> Option<TopicPartitionId> {
+    fn required_for_commit(_: &ShareGroupState, _: &CommitTopic, _: i32) -> Option<TopicPartitionId> {
         None
     }
 }

@@ -16,21 +16,23 @@ use descriptions::Description;
 
 use crate::{
     Command, CommitTopic, GroupType, GroupsConfig, ModernConfig, Record, memory,
-    modern::{self, Assigned, Keys, ModernGroup, ModernRecord, ModernTimer, Rules},
-    turn::Turn,
+    modern::{
+        self, ComputedAssignment, GroupConfigKeys, GroupTypeRules, ModernGroup, ModernRecord, ModernTimer,
+    },
+    turn::DecisionContext,
 };
 
 pub(crate) type StreamsGroup = ModernGroup<Streams>;
 
 /// The state that only a Streams group has. Only the topology is written to the log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Application {
+pub(crate) struct StreamsState {
     topology: Option<Arc<Topology>>,
     /// The subtopology that reads each topic.
-    readers: HashMap<Arc<str>, Arc<str>>,
+    subtopology_by_topic: HashMap<Arc<str>, Arc<str>>,
     configured: Option<Arc<ConfiguredTopology>>,
     /// The member that requested a shutdown of the whole application.
-    stopped_by: Option<Arc<str>>,
+    shutdown_requested_by: Option<Arc<str>>,
     /// Changes whenever the endpoints or their tasks change.
     endpoints_epoch: i32,
     task_offsets: BTreeMap<Arc<str>, TaskOffsets>,
@@ -39,21 +41,21 @@ pub(crate) struct Application {
 
 impl StreamsGroup {
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
-        !self.is_empty() && self.own.readers.contains_key(topic)
+        !self.is_empty() && self.type_state.subtopology_by_topic.contains_key(topic)
     }
 
     /// Prepares a group that has just been loaded from the log.
-    pub(crate) fn start_leading(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn start_leading(&mut self, turn: &mut DecisionContext<'_, '_>) {
         self.expel_inconsistent(turn);
         // Members still hold an endpoints epoch from the previous coordinator, and would keep their stale
         // endpoints if ours happened to be equal, so start from a random value.
-        self.own.endpoints_epoch = ((turn.ctx.rng)() >> 34) as i32;
+        self.type_state.endpoints_epoch = ((turn.ctx.rng)() >> 34) as i32;
     }
 
-    pub(crate) fn on_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
+    pub(crate) fn on_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
         if let Some((ids, reason)) = self.overdue(turn, timer) {
             self.remove(turn, &ids, reason);
-        } else if *timer == ModernTimer::InitialDelay && self.own.configured.is_some() {
+        } else if *timer == ModernTimer::InitialDelay && self.type_state.configured.is_some() {
             self.assign(turn);
         }
     }
@@ -78,10 +80,10 @@ pub(crate) fn topology_memory(topology: &Topology) -> usize {
     2 * (memory::MEMBER_MAPS + topology.subtopologies.iter().map(subtopology).sum::<usize>())
 }
 
-impl Rules for Streams {
-    type State = Application;
+impl GroupTypeRules for Streams {
+    type State = StreamsState;
     const TYPE: GroupType = GroupType::Streams;
-    const KEYS: Keys = Keys {
+    const KEYS: GroupConfigKeys = GroupConfigKeys {
         session_timeout: "streams.session.timeout.ms",
         heartbeat_interval: "streams.heartbeat.interval.ms",
         assignment_interval: "streams.assignment.interval.ms",
@@ -97,53 +99,54 @@ impl Rules for Streams {
         memory::texts(tags.chain([&process.process_id]).chain(process.endpoint.iter().map(|it| &it.host)))
     }
 
-    fn state_memory(state: &Application) -> usize {
+    fn state_memory(state: &StreamsState) -> usize {
         let offsets: usize =
             state.task_offsets.values().map(|it| it.offsets.len() + it.end_offsets.len()).sum();
         let description = if let Description::Stored(bytes) = &state.description { bytes.len() } else { 0 };
         state.topology.as_deref().map_or(0, topology_memory) + 2 * memory::ENTRY * offsets + description
     }
 
-    fn record(group: Arc<str>, fact: ModernRecord<Self>) -> Record {
-        Record::Streams(group, fact)
+    fn record(group: Arc<str>, record: ModernRecord<Self>) -> Record {
+        Record::Streams(group, record)
     }
 
-    fn command(assigned: Assigned<Self>) -> Command {
+    fn command(assigned: ComputedAssignment<Self>) -> Command {
         Command::Streams(StreamsCommand::Assigned(assigned))
     }
 
-    fn apply(state: &mut Application, topology: Self::Own) -> Self::Own {
-        state.readers.clear();
+    fn apply(state: &mut StreamsState, topology: Self::Own) -> Self::Own {
+        state.subtopology_by_topic.clear();
         for (id, subtopology) in topology.iter().flat_map(|topology| &topology.subtopologies) {
             let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
             let topics = subtopology.source_topics.iter().chain(repartitioned);
-            state.readers.extend(topics.map(|topic| (topic.clone(), id.clone())));
+            state.subtopology_by_topic.extend(topics.map(|topic| (topic.clone(), id.clone())));
         }
         state.configured = None;
         state.description = Description::default();
         mem::replace(&mut state.topology, topology)
     }
 
-    fn own_records(state: &Application) -> Vec<[Self::Own; 2]> {
+    fn own_records(state: &StreamsState) -> Vec<[Self::Own; 2]> {
         state.topology.iter().map(|topology| [Some(topology.clone()), None]).collect()
     }
 
-    fn forget(state: &mut Application) {
+    fn reset_cached_state(state: &mut StreamsState) {
         state.configured = None;
     }
 
-    fn clean_up(group: &mut StreamsGroup, _: &mut Turn<'_, '_>, gone: &[Arc<str>]) -> i64 {
+    fn clean_up(group: &mut StreamsGroup, _: &mut DecisionContext<'_, '_>, gone: &[Arc<str>]) -> i64 {
         for id in gone {
-            group.own.task_offsets.remove(id);
+            group.type_state.task_offsets.remove(id);
         }
         if group.is_empty() {
-            group.own.stopped_by = None;
+            group.type_state.shutdown_requested_by = None;
         }
         group.topics_hash()
     }
 
-    fn assignor(group: &StreamsGroup, _: &Turn<'_, '_>) -> modern::Assignor<Self> {
-        let Some(topology) = group.own.configured.clone().filter(|topology| topology.problem.is_none())
+    fn assignor(group: &StreamsGroup, _: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
+        let Some(topology) =
+            group.type_state.configured.clone().filter(|topology| topology.problem.is_none())
         else {
             return modern::Assignor {
                 size: 0,
@@ -151,7 +154,7 @@ impl Rules for Streams {
             };
         };
         let settings = group.metadata().and_then(|metadata| metadata.settings.clone()).unwrap_or_default();
-        let offsets = group.own.task_offsets.clone();
+        let offsets = group.type_state.task_offsets.clone();
         let tasks = topology.subtopologies.values().map(|it| usize::try_from(it.tasks).unwrap_or(0));
         let reports = offsets.values().map(|reported| reported.offsets.len());
         let size = tasks.map(|tasks| tasks + group.len()).chain(reports).sum();
@@ -168,24 +171,28 @@ impl Rules for Streams {
         let is_near = |copy: &Task| group.other_holders(member_id, copy).any(may_share);
         (task.role == Role::Active && group.other_holders(member_id, task).next().is_some())
             || is_near(task)
-            || Self::other_copies(task).any(|copy| is_near(&copy))
+            || Self::other_roles(task).any(|copy| is_near(&copy))
     }
 
     fn is_exclusive(task: &Task) -> bool {
         task.role == Role::Active
     }
 
-    fn other_copies(task: &Task) -> impl Iterator<Item = Task> {
+    fn other_roles(task: &Task) -> impl Iterator<Item = Task> {
         let roles = [Role::Active, Role::Standby, Role::Warmup].into_iter().filter(|role| *role != task.role);
         roles.map(|role| Task { role, ..task.clone() })
     }
 
-    fn reader(state: &Application, topic: &CommitTopic, partition: i32) -> Option<Task> {
-        Some(Task { role: Role::Active, subtopology: state.readers.get(&topic.name)?.clone(), partition })
+    fn required_for_commit(state: &StreamsState, topic: &CommitTopic, partition: i32) -> Option<Task> {
+        Some(Task {
+            role: Role::Active,
+            subtopology: state.subtopology_by_topic.get(&topic.name)?.clone(),
+            partition,
+        })
     }
 
     fn is_ready(group: &StreamsGroup) -> bool {
         let validated = group.metadata().and_then(|metadata| metadata.validated_topology_epoch);
-        group.own.topology.as_ref().is_some_and(|topology| Some(topology.epoch) == validated)
+        group.type_state.topology.as_ref().is_some_and(|topology| Some(topology.epoch) == validated)
     }
 }

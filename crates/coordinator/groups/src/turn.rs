@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::{Ctx, Decision, TimerQueue, Token};
+use ottla_state_machine::{Ctx, Decision, RequestToken, TimerQueue};
 use ottla_types::{ErrorCode, Millis};
 
-use crate::{Answer, GroupsConfig, JoinAnswer, Record, SyncAnswer, Timer, Work, cluster::ClusterView};
+use crate::{GroupResponse, GroupsConfig, JoinResult, Record, SyncResult, Timer, Work, cluster::ClusterView};
 
 /// The state that all groups of one `__consumer_offsets` partition share.
 #[derive(Clone, Debug)]
@@ -21,9 +21,19 @@ pub(crate) struct GroupsContext {
 
 impl GroupsContext {
     /// Begins a decision.
-    pub(crate) fn turn<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> Turn<'a, 'c> {
+    pub(crate) fn turn<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> DecisionContext<'a, 'c> {
         let Self { config, cluster, timers, notes, work } = self;
-        Turn { config, cluster, timers, notes, work, ctx, records: vec![], answers: vec![], undo: vec![] }
+        DecisionContext {
+            config,
+            cluster,
+            timers,
+            notes,
+            work,
+            ctx,
+            records: vec![],
+            answers: vec![],
+            undo: vec![],
+        }
     }
 }
 
@@ -39,7 +49,7 @@ pub(crate) enum Undo {
 }
 
 /// One decision in progress.
-pub(crate) struct Turn<'a, 'c> {
+pub(crate) struct DecisionContext<'a, 'c> {
     pub(crate) config: &'a GroupsConfig,
     pub(crate) cluster: &'a mut ClusterView,
     pub(crate) timers: &'a mut TimerQueue<Timer>,
@@ -47,16 +57,16 @@ pub(crate) struct Turn<'a, 'c> {
     pub(crate) work: &'a mut Vec<Work>,
     pub(crate) ctx: &'a mut Ctx<'c>,
     pub(crate) records: Vec<Record>,
-    pub(crate) answers: Vec<(Token, Answer)>,
+    pub(crate) answers: Vec<(RequestToken, GroupResponse)>,
     /// How to undo the changes that were applied before the log accepted their records, each with the index
     /// of its first record in `records`.
     pub(crate) undo: Vec<(usize, Undo)>,
 }
 
-impl Turn<'_, '_> {
+impl DecisionContext<'_, '_> {
     /// Ends a decision that has nothing to undo.
-    pub(crate) fn finish(self) -> Decision<Record, Answer> {
-        Decision { records: self.records, answers: self.answers }
+    pub(crate) fn finish(self) -> Decision<Record, GroupResponse> {
+        Decision { records: self.records, responses: self.answers }
     }
 
     /// Registers how to undo a change if the log refuses the next record.
@@ -80,16 +90,16 @@ impl Turn<'_, '_> {
         self.ctx.now.plus(ms.max(0))
     }
 
-    pub(crate) fn answer(&mut self, to: Token, answer: Answer) {
+    pub(crate) fn answer(&mut self, to: RequestToken, answer: GroupResponse) {
         self.answers.push((to, answer));
     }
 
-    pub(crate) fn refuse_join(&mut self, to: Token, member_id: &Arc<str>, error: ErrorCode) {
-        self.answer(to, Answer::Join(JoinAnswer::refusal(member_id, error)));
+    pub(crate) fn refuse_join(&mut self, to: RequestToken, member_id: &Arc<str>, error: ErrorCode) {
+        self.answer(to, GroupResponse::Join(JoinResult::refusal(member_id, error)));
     }
 
-    pub(crate) fn refuse_sync(&mut self, to: Token, error: ErrorCode) {
-        self.answer(to, Answer::Sync(SyncAnswer::refusal(error)));
+    pub(crate) fn refuse_sync(&mut self, to: RequestToken, error: ErrorCode) {
+        self.answer(to, GroupResponse::Sync(SyncResult::refusal(error)));
     }
 
     /// Returns a new member id: the client's prefix and a random part that cannot be guessed.

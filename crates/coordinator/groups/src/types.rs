@@ -42,7 +42,7 @@ impl GroupType {
 
 /// State of a classic group, with Kafka's names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum State {
+pub enum ClassicGroupState {
     /// No members. The group may have offsets.
     #[default]
     Empty,
@@ -54,7 +54,7 @@ pub enum State {
     Stable,
 }
 
-impl State {
+impl ClassicGroupState {
     /// Returns the name that Kafka's tools print.
     pub fn name(self) -> &'static str {
         match self {

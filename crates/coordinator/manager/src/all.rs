@@ -13,8 +13,8 @@ use ottla_transactions::{ProducerIds, Transactions, TransactionsConfig};
 use ottla_types::{Clock, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, millis};
 
 use crate::{
-    ClusterBrokers, Coordinators, GroupParts, MarkerSender, MarkerWriter, ReplicasLog, StateParts,
-    StateStore, TransactionParts,
+    ClusterBrokers, Coordinators, GroupDependencies, MarkerSender, MarkerWriter, ReplicasLog,
+    ShareStateClient, ShareStateDependencies, TransactionDependencies,
 };
 
 /// Returns a new source of random numbers.
@@ -32,7 +32,7 @@ pub struct AllCoordinators {
     /// The share coordinators.
     pub share_states: Arc<Coordinators<ShareStates>>,
     /// The client of the share coordinators on all brokers.
-    pub state_store: Arc<StateStore>,
+    pub state_store: Arc<ShareStateClient>,
 }
 
 impl AllCoordinators {
@@ -48,14 +48,14 @@ impl AllCoordinators {
         let runtime = tokio::runtime::Handle::current();
         let listener = config.listeners.to_brokers.as_str();
         let share_states = start_share_coordinators(config, replicas, clock, random);
-        let state_store = StateStore::new(share_states.clone(), listener, &peers);
+        let state_store = ShareStateClient::new(share_states.clone(), listener, &peers);
 
         let commit_timeout = millis(config.offsets.commit_timeout_ms);
         let log = |topic| ReplicasLog::new(replicas.clone(), topic, commit_timeout);
         let groups = Coordinators::start(
             config.node_id,
             config.offsets.topic_num_partitions,
-            GroupParts::new(
+            GroupDependencies::new(
                 groups,
                 state_store.clone(),
                 Arc::new(ClusterBrokers::new(listener, peers.clone())),
@@ -68,8 +68,9 @@ impl AllCoordinators {
 
         let producer_ids = Arc::new(ProducerIds::default());
         let writer = MarkerWriter::new(replicas.clone(), groups.clone());
-        let brokers = Arc::new(ClusterBrokers::new(listener, peers).writing_here(config.node_id, writer));
-        let parts = TransactionParts {
+        let brokers =
+            Arc::new(ClusterBrokers::new(listener, peers).with_local_writer(config.node_id, writer));
+        let parts = TransactionDependencies {
             config: TransactionsConfig {
                 max_timeout_ms: config.transactions.max_timeout_ms,
                 abort_interval_ms: config.transactions.abort_interval_ms,
@@ -90,9 +91,9 @@ impl AllCoordinators {
             random(),
             runtime,
         );
-        share_states.limit_to(replicas.state_memory());
-        groups.limit_to(replicas.state_memory());
-        transactions.limit_to(replicas.state_memory());
+        share_states.set_memory_limit(replicas.state_memory());
+        groups.set_memory_limit(replicas.state_memory());
+        transactions.set_memory_limit(replicas.state_memory());
         Self { groups, transactions, producer_ids, share_states, state_store }
     }
 
@@ -119,7 +120,7 @@ fn start_share_coordinators(
     random: NewRandom,
 ) -> Arc<Coordinators<ShareStates>> {
     let share = &config.share_coordinator;
-    let parts = StateParts::new(StateConfig {
+    let parts = ShareStateDependencies::new(StateConfig {
         updates_per_snapshot: share.updates_per_snapshot,
         cold_snapshot_interval_ms: share.cold_snapshot_interval_ms,
         prune_interval_ms: share.prune_interval_ms,

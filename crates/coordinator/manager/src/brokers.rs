@@ -69,7 +69,7 @@ impl ClusterBrokers {
     /// Makes `writer` write the markers addressed to this broker, `node_id`, instead of sending them over a
     /// connection.
     #[must_use]
-    pub fn writing_here(self, node_id: NodeId, writer: MarkerWriter) -> Self {
+    pub fn with_local_writer(self, node_id: NodeId, writer: MarkerWriter) -> Self {
         Self { own: Some((node_id, writer)), ..self }
     }
 
@@ -88,7 +88,7 @@ impl ClusterBrokers {
     {
         let peer = connections.to_broker(image, broker, &self.listener);
         async move {
-            match peer?.ask::<R>(versions, |_| request).await {
+            match peer?.request::<R>(versions, |_| request).await {
                 Ok((_, response)) => Some(response),
                 Err(error) => {
                     tracing::debug!("A coordinator's request to broker {broker} failed: {error}");
@@ -139,7 +139,7 @@ mod tests {
     use std::time::Duration;
 
     use ottla_codec::persisted::metadata::{RegisterBrokerRecord, register_broker_record::BrokerEndpoint};
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
     use tokio::{net::TcpListener, time::timeout};
 
     use super::*;
@@ -152,7 +152,7 @@ mod tests {
             BrokerEndpoint::default().with_name("B".into()).with_host("127.0.0.1".into()).with_port(port);
         let broker = RegisterBrokerRecord::default().with_broker_id(2).with_end_points(vec![at]);
         let mut image = Image::new();
-        image.apply(&Fact::at_level(broker, i16::MAX));
+        image.apply(&MetadataEntry::at_level(broker, i16::MAX));
 
         // Longer than the test waits, so that no timeout opens the second connection.
         let patience = Duration::from_secs(600);

@@ -12,19 +12,19 @@ use std::{
     },
 };
 
-use ottla_config::{Creator, StateMemory};
+use ottla_config::{ClientStateMemory, StateCreator};
 use ottla_groups::Groups;
 use ottla_metadata::{Image, ImageCell};
 use ottla_metrics::RecentTimes;
 use ottla_replica_manager::DiskState;
 use ottla_service::{Task, spawn_job_on};
-use ottla_state_machine::{Ask, ShardState};
+use ottla_state_machine::{CoreRequest, ShardState};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicId, partition_for_key};
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
-    Hosted, Pending, TopicLog,
-    driver::{Driver, World},
+    HostedCoordinator, PendingResponse, TopicLog,
+    driver::{Driver, SharedContext},
     load::load_with_retries,
     timer::{self, Alarm},
 };
@@ -33,11 +33,11 @@ use crate::{
 const STALLED_MS: i64 = 500;
 
 /// The coordinators of one kind on this broker.
-pub struct Coordinators<C: Hosted = Groups> {
+pub struct Coordinators<C: HostedCoordinator = Groups> {
     pub(crate) node_id: NodeId,
     /// Number of partitions that the topic will be created with.
     initial_partitions: i32,
-    pub(crate) world: Arc<World<C>>,
+    pub(crate) world: Arc<SharedContext<C>>,
     shards: RwLock<Shards<C>>,
     /// Held while an image or a change to the shared parts is applied, so that all shards see the changes in
     /// the same order.
@@ -46,7 +46,7 @@ pub struct Coordinators<C: Hosted = Groups> {
     timers: OnceLock<Task>,
 }
 
-struct Shards<C: Hosted> {
+struct Shards<C: HostedCoordinator> {
     /// Number of partitions of the topic. Before the topic exists, the number that it will be created with.
     partitions: i32,
     /// The topic that the partitions in `led` belong to.
@@ -54,13 +54,13 @@ struct Shards<C: Hosted> {
     led: BTreeMap<i32, Arc<Driver<C>>>,
 }
 
-impl<C: Hosted> Shards<C> {
+impl<C: HostedCoordinator> Shards<C> {
     fn all(&self) -> Vec<Arc<Driver<C>>> {
         self.led.values().cloned().collect()
     }
 }
 
-impl<C: Hosted> Coordinators<C> {
+impl<C: HostedCoordinator> Coordinators<C> {
     /// Starts without partitions; [`apply_image`](Self::apply_image) adds them. Until the topic exists, keys
     /// are hashed over `initial_partitions` partitions. `rng` returns random numbers for new ids.
     #[must_use]
@@ -75,7 +75,7 @@ impl<C: Hosted> Coordinators<C> {
     ) -> Arc<Self> {
         let shards = Shards { partitions: initial_partitions, topic: None, led: BTreeMap::new() };
         let alarm = Arc::new(Alarm::default());
-        let world = Arc::new(World {
+        let world = Arc::new(SharedContext {
             parts,
             image: ImageCell::default(),
             log,
@@ -103,39 +103,39 @@ impl<C: Hosted> Coordinators<C> {
 
     /// Accounts for the coordinators' state in `memory`, which limits its growth. Call this before the first
     /// image.
-    pub(crate) fn limit_to(&self, memory: Arc<StateMemory>) {
+    pub(crate) fn set_memory_limit(&self, memory: Arc<ClientStateMemory>) {
         self.world.memory.get_or_init(|| memory);
     }
 
     /// Submits a request to the shard that owns `key`, the group id or transactional id. Requests take effect
     /// in the order of the calls.
     #[must_use]
-    pub fn submit<Q: Ask<C>>(&self, key: &str, question: Q) -> Pending<Q::Answer> {
+    pub fn submit<Q: CoreRequest<C>>(&self, key: &str, question: Q) -> PendingResponse<Q::Answer> {
         self.submit_for(None, key, question)
     }
 
     /// Like [`submit`](Self::submit), but fails with `COORDINATOR_LOAD_IN_PROGRESS` if the request of
     /// `client` would create a group or id for which there is no memory.
     #[must_use]
-    pub fn submit_for<Q: Ask<C>>(
+    pub fn submit_for<Q: CoreRequest<C>>(
         &self,
-        client: Option<&Creator<'_>>,
+        client: Option<&StateCreator<'_>>,
         key: &str,
         question: Q,
-    ) -> Pending<Q::Answer> {
+    ) -> PendingResponse<Q::Answer> {
         let shard = {
             let shards = self.shards.read();
             shards.led.get(&partition_for_key(key, shards.partitions)).cloned()
         };
-        let Some(shard) = shard else { return Pending::Now(Err(ErrorCode::NOT_COORDINATOR)) };
+        let Some(shard) = shard else { return PendingResponse::Now(Err(ErrorCode::NOT_COORDINATOR)) };
         shard.submit_for(client, question)
     }
 
     /// Submits a request to the shard of a partition.
     #[must_use]
-    pub fn submit_to<Q: Ask<C>>(&self, partition: i32, question: Q) -> Pending<Q::Answer> {
+    pub fn submit_to<Q: CoreRequest<C>>(&self, partition: i32, question: Q) -> PendingResponse<Q::Answer> {
         let shard = self.shards.read().led.get(&partition).cloned();
-        shard.map_or(Pending::Now(Err(ErrorCode::NOT_COORDINATOR)), |shard| shard.submit(question))
+        shard.map_or(PendingResponse::Now(Err(ErrorCode::NOT_COORDINATOR)), |shard| shard.submit(question))
     }
 
     /// Returns the partition of the topic that a key belongs to.
@@ -158,7 +158,7 @@ impl<C: Hosted> Coordinators<C> {
     /// Returns the shards, except those whose lock is held while their disk is stalled.
     fn unstalled(&self) -> Vec<Arc<Driver<C>>> {
         let mut shards = self.shards.read().all();
-        shards.retain(|shard| !shard.is_stuck(DiskState::Stalls));
+        shards.retain(|shard| !shard.is_stuck(DiskState::Stalled));
         shards
     }
 
@@ -175,17 +175,23 @@ impl<C: Hosted> Coordinators<C> {
     }
 
     /// Submits a request to all shards.
-    pub(crate) fn submit_to_all<Q: Ask<C> + Clone>(&self, question: &Q) -> Vec<Pending<Q::Answer>> {
+    pub(crate) fn submit_to_all<Q: CoreRequest<C> + Clone>(
+        &self,
+        question: &Q,
+    ) -> Vec<PendingResponse<Q::Answer>> {
         self.submit_by_partition(question).into_iter().map(|(_, pending)| pending).collect()
     }
 
     /// Submits a request to all shards, and returns each outcome with its partition. A shard that is blocked
     /// by a stalled disk fails with `COORDINATOR_LOAD_IN_PROGRESS`.
     #[must_use]
-    pub fn submit_by_partition<Q: Ask<C> + Clone>(&self, question: &Q) -> Vec<(i32, Pending<Q::Answer>)> {
+    pub fn submit_by_partition<Q: CoreRequest<C> + Clone>(
+        &self,
+        question: &Q,
+    ) -> Vec<(i32, PendingResponse<Q::Answer>)> {
         let shards = self.shards.read().all();
-        let submit = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalls) {
-            true => Pending::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
+        let submit = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalled) {
+            true => PendingResponse::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
             false => shard.submit(question.clone()),
         };
         shards.iter().map(|shard| (shard.partition, submit(shard))).collect()
@@ -224,7 +230,7 @@ impl<C: Hosted> Coordinators<C> {
     /// leads them.
     fn drop_hung_shards(&self) {
         let shards = self.shards.read().all();
-        for shard in shards.into_iter().filter(|shard| shard.is_stuck(DiskState::Hangs)) {
+        for shard in shards.into_iter().filter(|shard| shard.is_stuck(DiskState::Hung)) {
             self.shards.write().led.remove(&shard.partition);
             self.world.runtime.spawn_blocking(move || shard.close(ErrorCode::NOT_COORDINATOR));
         }
@@ -292,7 +298,7 @@ impl<C: Hosted> Coordinators<C> {
     /// Returns the earliest deadline of all shards.
     pub(crate) fn deadline(&self) -> Option<Millis> {
         let shards = self.shards.read().all();
-        let deadline = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalls) {
+        let deadline = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalled) {
             true => Some(self.now().plus(STALLED_MS)),
             false => shard.deadline(),
         };
@@ -310,7 +316,7 @@ impl<C: Hosted> Coordinators<C> {
     }
 }
 
-impl<C: Hosted> Drop for Coordinators<C> {
+impl<C: HostedCoordinator> Drop for Coordinators<C> {
     fn drop(&mut self) {
         // Ends the tasks that load shards or wait for their logs.
         self.close();

@@ -15,19 +15,19 @@ use std::{
 };
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_config::{Creator, StateMemory};
+use ottla_config::{ClientStateMemory, StateCreator};
 use ottla_metadata::ImageCell;
 use ottla_metrics::RecentTimes;
 use ottla_net::blocking::{self, TimeSlice};
 use ottla_replica_manager::DiskState;
 use ottla_service::spawn_job_on;
-use ottla_state_machine::{Ask, Ctx, DecisionOf, Shard, Token};
+use ottla_state_machine::{CoreRequest, Ctx, DecisionOf, RequestToken, Shard};
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use self::memory::Counted;
-use crate::{Durable, Hosted, TopicLog, timer::Alarm};
+use self::memory::MemoryAccount;
+use crate::{Durable, HostedCoordinator, TopicLog, timer::Alarm};
 
 /// Backoff after a log error, before the driver checks again whether the records are durable.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -36,14 +36,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub type Outcome<A> = Result<A, ErrorCode>;
 
 /// The outcome of a submitted request.
-pub enum Pending<A> {
+pub enum PendingResponse<A> {
     /// The outcome is already known.
     Now(Outcome<A>),
     /// The future resolves to the outcome.
     Later(BoxFuture<'static, Outcome<A>>),
 }
 
-impl<A> Pending<A> {
+impl<A> PendingResponse<A> {
     /// Waits for the outcome.
     pub async fn outcome(self) -> Outcome<A> {
         match self {
@@ -60,7 +60,7 @@ enum Submitted<A> {
 }
 
 /// The log, clock and other dependencies that all shards of a topic share.
-pub(crate) struct World<C: Hosted> {
+pub(crate) struct SharedContext<C: HostedCoordinator> {
     pub(crate) parts: C::Parts,
     /// The newest image. If a record names a topic that is not in this image, the topic was deleted.
     pub(crate) image: ImageCell,
@@ -74,10 +74,10 @@ pub(crate) struct World<C: Hosted> {
     pub(crate) counts: C::Counts,
     /// The memory pool for the state of all shards. If it is unset, the state is neither accounted for nor
     /// limited.
-    pub(crate) memory: OnceLock<Arc<StateMemory>>,
+    pub(crate) memory: OnceLock<Arc<ClientStateMemory>>,
 }
 
-impl<C: Hosted> World<C> {
+impl<C: HostedCoordinator> SharedContext<C> {
     fn with_ctx<R>(&self, work: impl FnOnce(&mut Ctx<'_>) -> R) -> R {
         let mut rng = || (self.rng.lock())();
         work(&mut Ctx {
@@ -90,25 +90,25 @@ impl<C: Hosted> World<C> {
 }
 
 /// A partition that this broker leads, and the requests that wait for its coordinator.
-pub struct Driver<C: Hosted> {
+pub struct Driver<C: HostedCoordinator> {
     pub(crate) partition: i32,
-    pub(crate) world: Arc<World<C>>,
+    pub(crate) world: Arc<SharedContext<C>>,
     state: Mutex<State<C>>,
 }
 
-struct State<C: Hosted> {
+struct State<C: HostedCoordinator> {
     shard: Shard<C>,
-    waiting: HashMap<Token, oneshot::Sender<Outcome<C::Answer>>>,
+    waiting: HashMap<RequestToken, oneshot::Sender<Outcome<C::Answer>>>,
     next_token: u64,
     /// Appends that are not durable yet, each with the shard's position after the append.
     appends: VecDeque<(u64, Durable)>,
     /// True while a task waits for `appends`.
     is_watched: bool,
-    counted: Option<Counted>,
+    counted: Option<MemoryAccount>,
 }
 
-impl<C: Hosted> Driver<C> {
-    pub(crate) fn new(partition: i32, epoch: LeaderEpoch, world: Arc<World<C>>) -> Self {
+impl<C: HostedCoordinator> Driver<C> {
+    pub(crate) fn new(partition: i32, epoch: LeaderEpoch, world: Arc<SharedContext<C>>) -> Self {
         let timeout_ms = i64::try_from(world.log.commit_timeout().as_millis()).unwrap_or(i64::MAX);
         let state = State {
             shard: Shard::new(epoch, timeout_ms),
@@ -116,7 +116,7 @@ impl<C: Hosted> Driver<C> {
             next_token: 0,
             appends: VecDeque::new(),
             is_watched: false,
-            counted: world.memory.get().map(|memory| Counted::new(memory.holding(C::KIND))),
+            counted: world.memory.get().map(|memory| MemoryAccount::new(memory.holding(C::KIND))),
         };
         Self { partition, world, state: Mutex::new(state) }
     }
@@ -170,24 +170,24 @@ impl<C: Hosted> Driver<C> {
 
     /// Submits a request. Requests take effect in the order of the calls. If `client` is given, the request
     /// needs free memory to create a group or id.
-    pub(crate) fn submit_for<Q: Ask<C>>(
+    pub(crate) fn submit_for<Q: CoreRequest<C>>(
         self: &Arc<Self>,
-        client: Option<&Creator<'_>>,
+        client: Option<&StateCreator<'_>>,
         question: Q,
-    ) -> Pending<Q::Answer> {
+    ) -> PendingResponse<Q::Answer> {
         let typed = |answer: C::Answer| Q::answer(answer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
         match self.submit_command(client, question.command()) {
-            Ok(Submitted::Answered(answer)) => Pending::Now(typed(answer)),
-            Ok(Submitted::Waiting(receiver)) => Pending::Later(Box::pin(async move {
+            Ok(Submitted::Answered(answer)) => PendingResponse::Now(typed(answer)),
+            Ok(Submitted::Waiting(receiver)) => PendingResponse::Later(Box::pin(async move {
                 // A dropped sender means that this broker is no longer the coordinator.
                 receiver.await.unwrap_or(Err(ErrorCode::NOT_COORDINATOR)).and_then(typed)
             })),
-            Err(error) => Pending::Now(Err(error)),
+            Err(error) => PendingResponse::Now(Err(error)),
         }
     }
 
     /// Submits a request without checking for free memory, as for the broker's own requests.
-    pub(crate) fn submit<Q: Ask<C>>(self: &Arc<Self>, question: Q) -> Pending<Q::Answer> {
+    pub(crate) fn submit<Q: CoreRequest<C>>(self: &Arc<Self>, question: Q) -> PendingResponse<Q::Answer> {
         self.submit_for(None, question)
     }
 
@@ -195,10 +195,10 @@ impl<C: Hosted> Driver<C> {
     #[inline(never)] // Other crates then call this crate's copy of the driver, and compile none of their own.
     fn submit_command(
         self: &Arc<Self>,
-        client: Option<&Creator<'_>>,
+        client: Option<&StateCreator<'_>>,
         command: C::Command,
     ) -> Outcome<Submitted<C::Answer>> {
-        let mut state = self.lock_unless(DiskState::Hangs).ok_or(ErrorCode::NOT_COORDINATOR)?;
+        let mut state = self.lock_unless(DiskState::Hung).ok_or(ErrorCode::NOT_COORDINATOR)?;
         if let Some(client) = client {
             state.reserve(client, &command, self.world.clock.ticks())?;
         }
@@ -206,7 +206,7 @@ impl<C: Hosted> Driver<C> {
         let answer = self.decide(&mut state, token, command)?;
         // A deposed coordinator must not send a fatal error based on stale state. Only immediate responses
         // need this check, because deferred ones wait for replication, which a deposed leader cannot achieve.
-        if answer.as_ref().is_some_and(C::is_final_refusal) && self.world.log.may_be_outdated() {
+        if answer.as_ref().is_some_and(C::is_fatal_error) && self.world.log.may_be_deposed() {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
         Ok(answer.map_or_else(|| Submitted::Waiting(state.wait_for(token)), Submitted::Answered))
@@ -216,7 +216,7 @@ impl<C: Hosted> Driver<C> {
     fn decide(
         self: &Arc<Self>,
         state: &mut State<C>,
-        token: Token,
+        token: RequestToken,
         command: C::Command,
     ) -> Outcome<Option<C::Answer>> {
         blocking::block_in_place_if(state.shard.is_long(&command), || {
@@ -228,7 +228,11 @@ impl<C: Hosted> Driver<C> {
 
     /// Appends a barrier if reads are waiting for leadership to be confirmed. Returns the response to the
     /// request `own` if it is due.
-    fn confirm_leadership(self: &Arc<Self>, state: &mut State<C>, own: Option<Token>) -> Option<C::Answer> {
+    fn confirm_leadership(
+        self: &Arc<Self>,
+        state: &mut State<C>,
+        own: Option<RequestToken>,
+    ) -> Option<C::Answer> {
         let decision =
             state.shard.poll_barrier(|epoch| self.world.log.commits_alone(self.partition, epoch))?;
         self.carry_out(state, decision, own)
@@ -270,7 +274,7 @@ impl<C: Hosted> Driver<C> {
         self: &Arc<Self>,
         state: &mut State<C>,
         decision: DecisionOf<C>,
-        own: Option<Token>,
+        own: Option<RequestToken>,
     ) -> Option<C::Answer> {
         let (result, durable) = self.append(state.shard.epoch(), &decision.records);
         if result.is_ok() {
@@ -363,7 +367,7 @@ impl<C: Hosted> Driver<C> {
     async fn wait_until_settled(&self) {
         while !self.with_shard(|shard| shard.is_closed()) {
             let epoch = self.with_shard(|shard| shard.epoch());
-            let is_settled = match self.world.log.settled(self.partition, epoch) {
+            let is_settled = match self.world.log.fully_replicated(self.partition, epoch) {
                 Ok(Some(settled)) => settled.await.is_ok(),
                 settled => settled.is_ok(),
             };
@@ -381,13 +385,13 @@ impl<C: Hosted> Driver<C> {
     }
 }
 
-impl<C: Hosted> State<C> {
-    fn new_token(&mut self) -> Token {
+impl<C: HostedCoordinator> State<C> {
+    fn new_token(&mut self) -> RequestToken {
         self.next_token += 1;
-        Token(self.next_token)
+        RequestToken(self.next_token)
     }
 
-    fn wait_for(&mut self, token: Token) -> oneshot::Receiver<Outcome<C::Answer>> {
+    fn wait_for(&mut self, token: RequestToken) -> oneshot::Receiver<Outcome<C::Answer>> {
         let (sender, receiver) = oneshot::channel();
         // Removes the senders of clients that closed their connection.
         if self.waiting.len() >= 1024 && self.waiting.len().is_power_of_two() {
@@ -398,7 +402,7 @@ impl<C: Hosted> State<C> {
     }
 
     /// Sends all responses that are due, except the one to the request `own`, which is returned.
-    fn send_answers(&mut self, now: Millis, own: Option<Token>) -> Option<C::Answer> {
+    fn send_answers(&mut self, now: Millis, own: Option<RequestToken>) -> Option<C::Answer> {
         let mut to_own = None;
         while let Some((token, answer)) = self.shard.poll_answer(now) {
             if Some(token) == own {

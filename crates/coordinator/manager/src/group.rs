@@ -19,43 +19,43 @@ use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
 pub use self::first_commits::{FirstCommits, WaitingCommits};
-use crate::{Brokers, Coordinators, Hosted, StateStore, driver::Driver};
+use crate::{Brokers, Coordinators, HostedCoordinator, ShareStateClient, driver::Driver};
 
 /// Maximum number of [`Computation`]s that run at once, which equals Kafka's default. Further ones wait.
 const COMPUTATIONS: usize = 2;
 
 /// The parts that all group coordinators of this broker share.
-pub struct GroupParts {
+pub struct GroupDependencies {
     /// The newest configuration. A shard starts with it.
     config: Mutex<Arc<GroupsConfig>>,
     /// One permit for each [`Computation`] that may run.
     pub(crate) computations: Semaphore,
-    state_store: Arc<StateStore>,
+    state_store: Arc<ShareStateClient>,
     /// Used to query share groups that other brokers coordinate.
     brokers: Arc<dyn Brokers>,
     first_commits: FirstCommits,
 }
 
-impl GroupParts {
+impl GroupDependencies {
     /// Returns the parts with the initial configuration, which [`Coordinators::reconfigure`] can replace.
     #[must_use]
-    pub fn new(config: GroupsConfig, state_store: Arc<StateStore>, brokers: Arc<dyn Brokers>) -> Self {
+    pub fn new(config: GroupsConfig, state_store: Arc<ShareStateClient>, brokers: Arc<dyn Brokers>) -> Self {
         let config = Mutex::new(Arc::new(config));
         let computations = Semaphore::new(COMPUTATIONS);
         Self { config, computations, state_store, brokers, first_commits: FirstCommits::default() }
     }
 }
 
-impl Hosted for Groups {
+impl HostedCoordinator for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
     const KIND: StateKind = StateKind::Groups;
-    type Parts = GroupParts;
-    type Counts = GroupCounts;
+    type Parts = GroupDependencies;
+    type Counts = GroupMetrics;
 
-    fn count(counts: &GroupCounts, records: &[Record], asked: bool) {
+    fn count(counts: &GroupMetrics, records: &[Record], asked: bool) {
         for record in records {
             match record {
-                Record::Offset { .. } | Record::Pending { .. } => counts.commits.add(1),
+                Record::Offset { .. } | Record::TransactionalOffset { .. } => counts.commits.add(1),
                 Record::OffsetTombstone { .. } if asked && !record.is_barrier() => counts.deletions.add(1),
                 Record::Group { value, .. } if !value.members.is_empty() => counts.rebalances.add(1),
                 Record::Consumer(_, ModernRecord::Epoch(Some(_))) => counts.consumer_rebalances.add(1),
@@ -66,7 +66,7 @@ impl Hosted for Groups {
         }
     }
 
-    fn new(parts: &GroupParts, image: &Arc<Image>) -> Self {
+    fn new(parts: &GroupDependencies, image: &Arc<Image>) -> Self {
         let config = parts.config.lock().clone();
         Self::new(config, image.clone())
     }
@@ -75,7 +75,7 @@ impl Hosted for Groups {
         MetadataChange::between(before, image).map(|change| Command::Metadata(Arc::new(change)))
     }
 
-    fn start_work(_: &GroupParts, shard: &Arc<Driver<Self>>, work: Work) {
+    fn start_work(_: &GroupDependencies, shard: &Arc<Driver<Self>>, work: Work) {
         let runtime = &shard.world.runtime;
         match work {
             Work::Compute(work) => spawn_job_on(runtime, compute(shard.clone(), work)),
@@ -101,7 +101,7 @@ async fn compute(shard: Arc<Driver<Groups>>, work: Computation) {
 
 /// Counters of the group coordinators.
 #[derive(Debug, Default)]
-pub struct GroupCounts {
+pub struct GroupMetrics {
     /// Committed offsets.
     pub commits: Counter,
     /// Offsets that clients have deleted.
@@ -118,7 +118,7 @@ pub struct GroupCounts {
 
 /// The groups of this broker that pass a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listing {
+pub struct GroupListing {
     /// `NONE`, or `COORDINATOR_LOAD_IN_PROGRESS` if some partitions are still loading.
     pub error: ErrorCode,
     /// The groups of all loaded partitions.
@@ -141,10 +141,10 @@ impl Coordinators<Groups> {
 
     /// Lists the groups of all shards, sorted by id. The shards are queried before this function returns, so
     /// the client's later requests cannot affect the list.
-    pub fn list(&self, filter: ListGroups) -> impl Future<Output = Listing> + use<> {
+    pub fn list(&self, filter: ListGroups) -> impl Future<Output = GroupListing> + use<> {
         let shards = self.submit_to_all(&filter);
         async move {
-            let mut listing = Listing { error: ErrorCode::NONE, groups: Vec::new() };
+            let mut listing = GroupListing { error: ErrorCode::NONE, groups: Vec::new() };
             for pending in shards {
                 match pending.outcome().await {
                     Ok(groups) => listing.groups.extend(groups),

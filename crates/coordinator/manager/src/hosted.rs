@@ -10,7 +10,7 @@ use ottla_types::Offset;
 use crate::driver::Driver;
 
 /// A coordinator that this crate can run on the partitions of an internal topic.
-pub trait Hosted:
+pub trait HostedCoordinator:
     Coordinator<Command: Clone + Send, Answer: Send, Work: Send> + Sized + Send + 'static
 {
     /// The name of the topic.
@@ -36,7 +36,7 @@ pub trait Hosted:
 
     /// True if the response is an error that a client does not retry. A coordinator that may have been
     /// deposed withholds such an error, because the client may already have continued at the new coordinator.
-    fn is_final_refusal(_answer: &Self::Answer) -> bool {
+    fn is_fatal_error(_answer: &Self::Answer) -> bool {
         false
     }
 

@@ -16,7 +16,7 @@
 //! - [`MarkerSender`] sends WriteTxnMarkers to the leaders at the end, until every partition has its marker.
 //!   Each leader writes its markers with a [`MarkerWriter`].
 //!
-//! Group coordinators and the leaders of partitions reach the share coordinators through a [`StateStore`].
+//! Group coordinators and the leaders of partitions reach the share coordinators through a [`ShareStateClient`].
 //!
 //! The coordinators' logic (`groups`, `transactions`, `share-state`), the ordering of decisions and responses
 //! (`state-machine`), the API versions (`router`) and the logs (`replica-manager`) are in other crates.
@@ -34,27 +34,27 @@ mod marker_writer;
 mod markers;
 mod replicas;
 mod share_state;
-mod state_store;
+mod share_state_client;
 mod timer;
 mod transaction;
 
 pub use all::AllCoordinators;
 pub use brokers::{Brokers, ClusterBrokers};
 pub use coordinators::Coordinators;
-pub use driver::{Outcome, Pending};
-pub use group::{FirstCommits, GroupCounts, GroupParts, Listing, WaitingCommits};
-pub use hosted::Hosted;
+pub use driver::{Outcome, PendingResponse};
+pub use group::{FirstCommits, GroupDependencies, GroupListing, GroupMetrics, WaitingCommits};
+pub use hosted::HostedCoordinator;
 pub use internal_topic::InternalTopic;
 pub use log::{BatchIterator, Durable, TopicLog};
 pub use marker_writer::MarkerWriter;
 pub use markers::MarkerSender;
 pub use ottla_groups as groups;
-pub use ottla_state_machine::{Ask, ShardState};
+pub use ottla_state_machine::{CoreRequest, ShardState};
 pub use ottla_transactions as transactions;
 pub use replicas::ReplicasLog;
-pub use share_state::{StateCounts, StateParts};
-pub use state_store::StateStore;
-pub use transaction::TransactionParts;
+pub use share_state::{ShareStateDependencies, ShareStateMetrics};
+pub use share_state_client::ShareStateClient;
+pub use transaction::TransactionDependencies;
 
 #[cfg(test)]
 mod tests;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use ottla_metadata::Image;
 use ottla_records::{Batch, BatchError};
-use ottla_storage_core::Marker;
+use ottla_storage_core::TransactionOutcome;
 use ottla_types::{Backoff, ErrorCode};
 
-use crate::{Hosted, TopicLog, driver::Driver};
+use crate::{HostedCoordinator, TopicLog, driver::Driver};
 
 /// Pause before a failed load is retried.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
@@ -17,7 +17,7 @@ const BACKOFF: Backoff = Backoff::from_millis(1_000, 16_000);
 /// Retrying is necessary because the cause of a failure, such as a lack of file descriptors, may go away
 /// without any metadata change, and no other broker can serve the partition in the meantime. `image` is the
 /// metadata that made this broker the leader.
-pub(crate) async fn load_with_retries<C: Hosted>(driver: Arc<Driver<C>>, image: Arc<Image>) {
+pub(crate) async fn load_with_retries<C: HostedCoordinator>(driver: Arc<Driver<C>>, image: Arc<Image>) {
     let mut backoff = BACKOFF;
     let started = driver.world.clock.monotonic();
     while let Err(error) = load_when_settled(&driver, C::new(&driver.world.parts, &image)).await {
@@ -38,9 +38,12 @@ pub(crate) async fn load_with_retries<C: Hosted>(driver: Arc<Driver<C>>, image: 
 }
 
 /// Waits until all in-sync replicas have the log's records, then reads the log on a thread that may block.
-async fn load_when_settled<C: Hosted>(driver: &Arc<Driver<C>>, mut core: C) -> Result<(), ErrorCode> {
+async fn load_when_settled<C: HostedCoordinator>(
+    driver: &Arc<Driver<C>>,
+    mut core: C,
+) -> Result<(), ErrorCode> {
     let epoch = driver.with_shard(|shard| shard.epoch());
-    if let Some(settled) = driver.world.log.settled(driver.partition, epoch)? {
+    if let Some(settled) = driver.world.log.fully_replicated(driver.partition, epoch)? {
         settled.await?;
     }
     let driver = driver.clone();
@@ -57,7 +60,7 @@ async fn load_when_settled<C: Hosted>(driver: &Arc<Driver<C>>, mut core: C) -> R
 /// Applies all records of a partition to `core`, and returns their number. Blocks.
 ///
 /// Stops early if `is_closed` returns true, which means that leadership was lost.
-pub(crate) fn load<C: Hosted>(
+pub(crate) fn load<C: HostedCoordinator>(
     log: &dyn TopicLog,
     partition: i32,
     core: &mut C,
@@ -79,15 +82,15 @@ pub(crate) fn load<C: Hosted>(
     Ok(loaded)
 }
 
-fn load_batch<C: Hosted>(core: &mut C, batch: &Batch) -> Result<usize, BatchError> {
+fn load_batch<C: HostedCoordinator>(core: &mut C, batch: &Batch) -> Result<usize, BatchError> {
     let producer = batch.header.is_transactional().then_some(batch.header.producer_id);
     let mut records = batch.records()?;
     let mut loaded = 0;
     while let Some(record) = records.try_next()? {
         core.before_load(record.offset);
         if batch.header.is_control() {
-            if let Some(marker) = record.key.and_then(Marker::from_key) {
-                core.load_marker(batch.header.producer_id, marker == Marker::Commit);
+            if let Some(marker) = record.key.and_then(TransactionOutcome::from_key) {
+                core.load_marker(batch.header.producer_id, marker == TransactionOutcome::Commit);
             }
         } else if let Err(error) = core.load(record.key.unwrap_or_default(), record.value, producer) {
             tracing::error!(offset = record.offset, %error, "a record of {} is skipped", C::TOPIC);

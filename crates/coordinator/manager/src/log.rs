@@ -41,11 +41,11 @@ pub trait TopicLog: Send + Sync + 'static {
     ///
     /// # Errors
     /// If this broker does not lead the partition in that epoch.
-    fn settled(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode>;
+    fn fully_replicated(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode>;
 
     /// True if this broker's session with the controller has ended, so that other brokers may have taken over
     /// its partitions without its knowledge.
-    fn may_be_outdated(&self) -> bool {
+    fn may_be_deposed(&self) -> bool {
         false
     }
 
@@ -84,6 +84,6 @@ pub trait TopicLog: Send + Sync + 'static {
     /// Returns the state of the disk that holds a partition.
     fn disk_state(&self, partition: i32) -> ottla_replica_manager::DiskState {
         let _ = partition;
-        ottla_replica_manager::DiskState::Answers
+        ottla_replica_manager::DiskState::Healthy
     }
 }

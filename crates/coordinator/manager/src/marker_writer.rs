@@ -13,13 +13,13 @@ use ottla_codec::messages::{
     },
 };
 use ottla_groups::EndTransaction;
-use ottla_replica_manager::{ReplicaManager, Ticket};
+use ottla_replica_manager::{PendingAck, ReplicaManager};
 use ottla_state_machine::Marker;
 use ottla_storage_core::TransactionEnd;
 use ottla_types::{ErrorCode, OFFSETS_TOPIC};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Coordinators, Pending};
+use crate::{Coordinators, PendingResponse};
 
 /// Maximum time to wait for the ISR to replicate the markers. Partitions that are still waiting then get
 /// `REQUEST_TIMED_OUT`, and the transaction coordinator resends their markers. The wait is limited because
@@ -33,11 +33,11 @@ pub struct MarkerWriter {
 }
 
 /// The pending result of writing the marker to one partition.
-enum Written {
+enum PendingMarker {
     /// The marker was appended directly to the local replica, or was refused.
-    Here(Result<Ticket, ErrorCode>),
+    Here(Result<PendingAck, ErrorCode>),
     /// The group coordinator writes the marker.
-    ByGroups(Pending<ErrorCode>),
+    ByGroups(PendingResponse<ErrorCode>),
 }
 
 impl MarkerWriter {
@@ -53,14 +53,14 @@ impl MarkerWriter {
         &self,
         request: WriteTxnMarkersRequest,
     ) -> impl Future<Output = WriteTxnMarkersResponse> + Send + use<> {
-        let write = |marker: &WritableTxnMarker| -> Vec<Written> {
+        let write = |marker: &WritableTxnMarker| -> Vec<PendingMarker> {
             let partitions = marker
                 .topics
                 .iter()
                 .flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.as_str(), *index)));
             partitions.map(|(topic, index)| self.write_one(topic, index, marker)).collect()
         };
-        let written: Vec<Vec<Written>> = request.markers.iter().map(write).collect();
+        let written: Vec<Vec<PendingMarker>> = request.markers.iter().map(write).collect();
         async move {
             let deadline = Instant::now() + TIMEOUT;
             let mut markers = Vec::with_capacity(written.len());
@@ -86,7 +86,7 @@ impl MarkerWriter {
         WriteTxnMarkersResponse::default().with_markers(refused.collect())
     }
 
-    fn write_one(&self, topic: &str, partition: i32, wire: &WritableTxnMarker) -> Written {
+    fn write_one(&self, topic: &str, partition: i32, wire: &WritableTxnMarker) -> PendingMarker {
         let producer = (wire.producer_id.0, wire.producer_epoch);
         let marker = Marker {
             commit: wire.transaction_result,
@@ -94,21 +94,23 @@ impl MarkerWriter {
             transaction_version: wire.transaction_version.into(),
         };
         if producer.0 < 0 || producer.1 < 0 {
-            return Written::Here(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+            return PendingMarker::Here(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
         }
         if topic == OFFSETS_TOPIC {
-            return Written::ByGroups(self.groups.submit_to(partition, EndTransaction { producer, marker }));
+            return PendingMarker::ByGroups(
+                self.groups.submit_to(partition, EndTransaction { producer, marker }),
+            );
         }
         let end = TransactionEnd {
             marker: if marker.commit {
-                ottla_storage_core::Marker::Commit
+                ottla_storage_core::TransactionOutcome::Commit
             } else {
-                ottla_storage_core::Marker::Abort
+                ottla_storage_core::TransactionOutcome::Abort
             },
             coordinator_epoch: marker.coordinator_epoch,
         };
         let replica = self.replicas.topic(topic).and_then(|topic| topic.partition(partition).cloned());
-        Written::Here(match replica {
+        PendingMarker::Here(match replica {
             Some(replica) => replica.end_transaction(producer, end, marker.transaction_version),
             None if self.replicas.image().partition(topic, partition).is_some() => {
                 Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
@@ -118,12 +120,12 @@ impl MarkerWriter {
     }
 }
 
-impl Written {
+impl PendingMarker {
     /// Returns the result after all in-sync replicas have the marker.
     async fn error(self) -> ErrorCode {
         match self {
             Self::Here(Err(error)) => error,
-            Self::Here(Ok(ticket)) => ticket.done().await,
+            Self::Here(Ok(pending_ack)) => pending_ack.done().await,
             Self::ByGroups(pending) => {
                 let (Ok(error) | Err(error)) = pending.outcome().await;
                 error_of_groups(error)

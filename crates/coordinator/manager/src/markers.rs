@@ -11,7 +11,7 @@ use ottla_codec::{
     },
 };
 use ottla_service::Task;
-use ottla_transactions::{MarkerQueue, Markers, Next, Transactions, Unwritten};
+use ottla_transactions::{MarkerActions, MarkerQueue, Markers, PendingMarkers, Transactions};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -30,12 +30,12 @@ pub struct MarkerSender {
 /// Markers that the task has not taken yet: at most one transaction per transactional id.
 #[derive(Default)]
 struct Inbox {
-    arrived: Mutex<Vec<Unwritten<Shard>>>,
+    arrived: Mutex<Vec<PendingMarkers<Shard>>>,
     news: Notify,
 }
 
 /// A broker, the markers that were sent to it, and its response, if any.
-type Answered = (NodeId, Vec<Unwritten<Shard>>, Option<WriteTxnMarkersResponse>);
+type MarkerResponse = (NodeId, Vec<PendingMarkers<Shard>>, Option<WriteTxnMarkersResponse>);
 
 impl MarkerSender {
     /// Starts the task.
@@ -47,14 +47,14 @@ impl MarkerSender {
     }
 
     pub(crate) fn send(&self, shard: Shard, markers: Markers) {
-        self.inbox.arrived.lock().push(Unwritten::new(shard, markers));
+        self.inbox.arrived.lock().push(PendingMarkers::new(shard, markers));
         self.inbox.news.notify_one();
     }
 }
 
 async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>) {
     let mut queue = MarkerQueue::default();
-    let mut in_flight: FuturesUnordered<BoxFuture<'static, Answered>> = FuturesUnordered::new();
+    let mut in_flight: FuturesUnordered<BoxFuture<'static, MarkerResponse>> = FuturesUnordered::new();
     loop {
         let retry_in = queue.deadline().map(|at| at.since(clock.ticks()).max(0).unsigned_abs());
         let next = tokio::select! {
@@ -86,7 +86,11 @@ async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>
 
 /// Routes markers to the partition leaders in the latest metadata. Markers of shards that this broker no
 /// longer leads are dropped.
-fn send(queue: &mut MarkerQueue<Shard>, now: Millis, mut markers: Vec<Unwritten<Shard>>) -> Next<Shard> {
+fn send(
+    queue: &mut MarkerQueue<Shard>,
+    now: Millis,
+    mut markers: Vec<PendingMarkers<Shard>>,
+) -> MarkerActions<Shard> {
     markers.retain(|one| !one.shard.with_shard(|shard| shard.is_closed()));
     let image = markers.first().map(|one| one.shard.world.image.get());
     queue.send(now, markers, |TopicPartition { topic, partition }| {
@@ -97,14 +101,14 @@ fn send(queue: &mut MarkerQueue<Shard>, now: Millis, mut markers: Vec<Unwritten<
 fn ask(
     brokers: &dyn Brokers,
     broker: NodeId,
-    markers: Vec<Unwritten<Shard>>,
-) -> BoxFuture<'static, Answered> {
+    markers: Vec<PendingMarkers<Shard>>,
+) -> BoxFuture<'static, MarkerResponse> {
     let request = WriteTxnMarkersRequest::default().with_markers(markers.iter().map(to_wire).collect());
     let response = brokers.write_markers(&markers[0].shard.world.image.load(), broker, request);
     async move { (broker, markers, response.await) }.boxed()
 }
 
-fn to_wire(unwritten: &Unwritten<Shard>) -> WritableTxnMarker {
+fn to_wire(unwritten: &PendingMarkers<Shard>) -> WritableTxnMarker {
     let mut topics: Vec<WritableTxnMarkerTopic> = Vec::new();
     for TopicPartition { topic, partition } in &unwritten.partitions {
         match topics.last_mut().filter(|last| **last.name == **topic) {

@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::Codec;
-use ottla_replica_manager::{AppendOptions, DiskState, Replica, ReplicaManager, Ticket};
+use ottla_replica_manager::{AppendOptions, DiskState, PendingAck, Replica, ReplicaManager};
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
@@ -49,14 +49,14 @@ impl TopicLog for ReplicasLog {
         let replica = self.replica(partition)?;
         let options = AppendOptions::coordinator(origin, Some(epoch));
         let appended = self.replicas.append(&replica, &batch, &options);
-        Ok(durable(appended.map_err(|refusal| refusal.code)?.ticket))
+        Ok(durable(appended.map_err(|refusal| refusal.code)?.pending_ack))
     }
 
-    fn settled(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode> {
+    fn fully_replicated(&self, partition: i32, epoch: LeaderEpoch) -> Result<Option<Durable>, ErrorCode> {
         Ok(durable(self.replica(partition)?.durable_to_end(epoch)?))
     }
 
-    fn may_be_outdated(&self) -> bool {
+    fn may_be_deposed(&self) -> bool {
         !self.replicas.has_session()
     }
 
@@ -71,7 +71,7 @@ impl TopicLog for ReplicasLog {
 
     fn disk_state(&self, partition: i32) -> DiskState {
         // A shard whose replica has been removed can still be locked by an append to a hung disk.
-        self.replica(partition).map_or(DiskState::Hangs, |replica| replica.disk_state())
+        self.replica(partition).map_or(DiskState::Hung, |replica| replica.disk_state())
     }
 
     fn commit_timeout(&self) -> Duration {
@@ -100,12 +100,12 @@ impl TopicLog for ReplicasLog {
 }
 
 /// Returns a future for a pending acknowledgement, or `None` if the append has already been acknowledged.
-fn durable(ticket: Ticket) -> Option<Durable> {
-    if ticket.ready() == Some(ErrorCode::NONE) {
+fn durable(pending_ack: PendingAck) -> Option<Durable> {
+    if pending_ack.ready() == Some(ErrorCode::NONE) {
         return None;
     }
     Some(Box::pin(async move {
-        match ticket.done().await {
+        match pending_ack.done().await {
             ErrorCode::NONE => Ok(()),
             error => Err(error),
         }

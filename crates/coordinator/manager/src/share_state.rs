@@ -3,24 +3,24 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use ottla_config::{Creator, StateKind};
+use ottla_config::{StateCreator, StateKind};
 use ottla_metadata::Image;
 use ottla_metrics::{Counter, RecentTimes};
 use ottla_service::spawn_job_on;
-use ottla_share_state::state::{Command, Prune, Question, Record, ShareStates, StateConfig};
+use ottla_share_state::state::{Command, Prune, Record, ShareStateRequest, ShareStates, StateConfig};
 use ottla_types::{ApiError, Offset, SHARE_STATE_TOPIC};
 use tokio::{sync::Semaphore, task::spawn_blocking};
 
-use crate::{Coordinators, Hosted, Pending, driver::Driver};
+use crate::{Coordinators, HostedCoordinator, PendingResponse, driver::Driver};
 
 /// The parts that all share coordinators of this broker share.
-pub struct StateParts {
+pub struct ShareStateDependencies {
     config: StateConfig,
     /// Only one log is pruned at a time, so that the fsyncs occupy at most one thread.
     pruning: Semaphore,
 }
 
-impl StateParts {
+impl ShareStateDependencies {
     /// Returns the parts with these settings.
     #[must_use]
     pub fn new(config: StateConfig) -> Self {
@@ -30,22 +30,22 @@ impl StateParts {
 
 /// Counters of the share coordinators.
 #[derive(Debug, Default)]
-pub struct StateCounts {
+pub struct ShareStateMetrics {
     /// Writes of state, one for each share partition of a request.
     pub writes: Counter,
     /// The latencies of these writes.
     pub write_times: RecentTimes,
 }
 
-impl Hosted for ShareStates {
+impl HostedCoordinator for ShareStates {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
     const KIND: StateKind = StateKind::Groups;
-    type Parts = StateParts;
-    type Counts = StateCounts;
+    type Parts = ShareStateDependencies;
+    type Counts = ShareStateMetrics;
 
-    fn count(_: &StateCounts, _: &[Record], _: bool) {}
+    fn count(_: &ShareStateMetrics, _: &[Record], _: bool) {}
 
-    fn new(parts: &StateParts, image: &Arc<Image>) -> Self {
+    fn new(parts: &ShareStateDependencies, image: &Arc<Image>) -> Self {
         Self::new(parts.config, image.clone())
     }
 
@@ -57,7 +57,7 @@ impl Hosted for ShareStates {
         Command::on_change(before, image)
     }
 
-    fn start_work(_: &StateParts, shard: &Arc<Driver<Self>>, work: Prune) {
+    fn start_work(_: &ShareStateDependencies, shard: &Arc<Driver<Self>>, work: Prune) {
         spawn_job_on(&shard.world.runtime, prune(shard.clone(), work.before));
     }
 }
@@ -89,11 +89,11 @@ async fn prune(shard: Arc<Driver<ShareStates>>, before: Offset) {
 impl Coordinators<ShareStates> {
     /// Submits a request to the shard of its share partition, and updates the metrics for writes.
     #[must_use]
-    pub fn ask<Q: Question>(&self, question: Q) -> Pending<Result<Q::Value, ApiError>> {
+    pub fn ask<Q: ShareStateRequest>(&self, question: Q) -> PendingResponse<Result<Q::Value, ApiError>> {
         let key = question.key().to_string();
         if !Q::IS_WRITE {
             let group = question.key().group.clone();
-            return self.submit_for(Some(&Creator::ShareGroup(&group)), &key, question);
+            return self.submit_for(Some(&StateCreator::ShareGroup(&group)), &key, question);
         }
         let world = self.world.clone();
         let started = self.world.clock.monotonic();
@@ -102,12 +102,14 @@ impl Coordinators<ShareStates> {
             world.counts.write_times.add(world.clock.monotonic().saturating_sub(started));
         };
         match self.submit(&key, question) {
-            Pending::Now(Err(error)) => Pending::Now(Err(error)),
-            Pending::Now(answer) => {
+            PendingResponse::Now(Err(error)) => PendingResponse::Now(Err(error)),
+            PendingResponse::Now(answer) => {
                 count();
-                Pending::Now(answer)
+                PendingResponse::Now(answer)
             }
-            Pending::Later(answer) => Pending::Later(answer.inspect(move |_| count()).boxed()),
+            PendingResponse::Later(answer) => {
+                PendingResponse::Later(answer.inspect(move |_| count()).boxed())
+            }
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Tests of shards on an in-memory log, where the test controls when appends become durable.
 
 mod consumers;
+mod coordinators;
 mod share_groups;
 mod share_states;
 mod stalls;
 mod transactions;
-mod whole;
 
 use std::{
     collections::HashMap,
@@ -21,21 +21,21 @@ use std::{
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use ottla_groups::{
-    CommitPartition, CommitTopic, EndTransaction, FetchTopic, Groups, GroupsConfig, Heartbeat, JoinGroup,
-    ListGroups, OffsetCommit, OffsetCommitAnswer, OffsetFetch, OffsetFetchAnswer, Protocol, State, SyncGroup,
-    TxnOffsetCommit,
+    ClassicGroupState, CommitPartition, CommitTopic, EndTransaction, FetchTopic, Groups, GroupsConfig,
+    Heartbeat, JoinGroup, ListGroups, OffsetCommit, OffsetCommitResult, OffsetFetch, OffsetFetchResult,
+    Protocol, SyncGroup, TxnOffsetCommit,
 };
 use ottla_metadata::Image;
 use ottla_records::Batch;
-use ottla_state_machine::{Ask, Coordinator, Core, Ctx, Marker, Token};
+use ottla_state_machine::{Coordinator, Core, CoreRequest, Ctx, Marker, RequestToken};
 use ottla_storage_core::Origin;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{
-    BatchIterator, Durable, Outcome, Pending, TopicLog,
-    driver::{Driver, World},
+    BatchIterator, Durable, Outcome, PendingResponse, TopicLog,
+    driver::{Driver, SharedContext},
     load::load,
 };
 
@@ -141,7 +141,7 @@ impl TopicLog for MemoryLog {
         })))
     }
 
-    fn settled(&self, _: i32, _: LeaderEpoch) -> Result<Option<Durable>, ErrorCode> {
+    fn fully_replicated(&self, _: i32, _: LeaderEpoch) -> Result<Option<Durable>, ErrorCode> {
         let mut watch = self.settled.subscribe();
         if *watch.borrow() {
             return Ok(None);
@@ -177,9 +177,9 @@ impl TopicLog for MemoryLog {
     }
 }
 
-fn world(log: &Arc<MemoryLog>) -> Arc<World<Groups>> {
+fn world(log: &Arc<MemoryLog>) -> Arc<SharedContext<Groups>> {
     let mut drawn = 0;
-    Arc::new(World {
+    Arc::new(SharedContext {
         parts: share_groups::parts(),
         image: ottla_metadata::ImageCell::default(),
         log: log.clone(),
@@ -191,7 +191,7 @@ fn world(log: &Arc<MemoryLog>) -> Arc<World<Groups>> {
         runtime: tokio::runtime::Handle::current(),
         alarm: Arc::default(),
         load_times: ottla_metrics::RecentTimes::default(),
-        counts: crate::GroupCounts::default(),
+        counts: crate::GroupMetrics::default(),
         memory: Default::default(),
     })
 }
@@ -270,25 +270,25 @@ fn sync(member_id: &Arc<str>) -> SyncGroup {
     }
 }
 
-fn offset(outcome: Outcome<OffsetFetchAnswer>) -> i64 {
+fn offset(outcome: Outcome<OffsetFetchResult>) -> i64 {
     outcome.expect("an answer").topics[0].partitions[0].offset
 }
 
-fn commit_error(outcome: Outcome<OffsetCommitAnswer>) -> ErrorCode {
+fn commit_error(outcome: Outcome<OffsetCommitResult>) -> ErrorCode {
     outcome.expect("an answer").error
 }
 
-fn now<A>(pending: Pending<A>) -> Outcome<A> {
+fn now<A>(pending: PendingResponse<A>) -> Outcome<A> {
     match pending {
-        Pending::Now(outcome) => outcome,
-        Pending::Later(_) => panic!("not answered yet"),
+        PendingResponse::Now(outcome) => outcome,
+        PendingResponse::Later(_) => panic!("not answered yet"),
     }
 }
 
-fn later<A: Debug>(pending: Pending<A>) -> BoxFuture<'static, Outcome<A>> {
+fn later<A: Debug>(pending: PendingResponse<A>) -> BoxFuture<'static, Outcome<A>> {
     match pending {
-        Pending::Later(outcome) => outcome,
-        Pending::Now(outcome) => panic!("answered too early: {outcome:?}"),
+        PendingResponse::Later(outcome) => outcome,
+        PendingResponse::Now(outcome) => panic!("answered too early: {outcome:?}"),
     }
 }
 
@@ -379,7 +379,10 @@ async fn loads_the_records_of_the_previous_leader() {
     };
     assert_eq!(now(next.submit(heartbeat)), Ok(ErrorCode::NONE));
     let groups = now(next.submit(ListGroups::default())).expect("a list");
-    assert_eq!(groups.iter().map(|group| group.state).collect::<Vec<_>>(), [State::Stable.name()]);
+    assert_eq!(
+        groups.iter().map(|group| group.state).collect::<Vec<_>>(),
+        [ClassicGroupState::Stable.name()]
+    );
 }
 
 /// Returns a commit that does not fit into one batch.
@@ -408,6 +411,6 @@ fn joins_at_once_when_the_initial_delay_is_zero() {
     let mut rng = || 1;
     let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut rng };
     groups.lead(&mut ctx);
-    groups.decide(&mut ctx, Token(0), join("").command());
+    groups.decide(&mut ctx, RequestToken(0), join("").command());
     assert_eq!(groups.deadline(), Some(Millis(0)));
 }

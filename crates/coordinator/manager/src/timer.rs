@@ -9,7 +9,7 @@ use ottla_net::blocking::TimeSlice;
 use ottla_types::{Millis, millis};
 use tokio::sync::Notify;
 
-use crate::{Coordinators, Hosted};
+use crate::{Coordinators, HostedCoordinator};
 
 /// Wakes the timer task when a shard gets an earlier deadline than the one that the task sleeps for.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Alarm {
 }
 
 /// Runs until the coordinators are dropped or closed.
-pub(crate) async fn run<C: Hosted>(coordinators: Weak<Coordinators<C>>, alarm: Arc<Alarm>) {
+pub(crate) async fn run<C: HostedCoordinator>(coordinators: Weak<Coordinators<C>>, alarm: Arc<Alarm>) {
     let mut slice = TimeSlice::begin();
     loop {
         let sleep = {

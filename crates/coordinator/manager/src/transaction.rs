@@ -12,13 +12,13 @@ use ottla_codec::{
 use ottla_config::StateKind;
 use ottla_metadata::{Image, feature};
 use ottla_transactions::{
-    AddPartitions, Answer, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds,
+    AddPartitions, Command, ListTransactions, ListedTransaction, Markers, Producer, ProducerIds, Response,
     Transactions, TransactionsConfig, VerifyPartitions,
 };
 use ottla_types::{Backoff, ErrorCode, TRANSACTIONS_TOPIC, TopicPartition, millis};
 use tokio::time::{Instant, sleep};
 
-use crate::{Brokers, Coordinators, Hosted, MarkerSender, driver::Driver};
+use crate::{Brokers, Coordinators, HostedCoordinator, MarkerSender, driver::Driver};
 
 /// Initial backoff before adding partitions is retried because the previous transaction is not complete. It
 /// doubles after every attempt, up to `add.partitions.to.txn.retry.backoff.ms`, whereas Kafka always waits
@@ -26,7 +26,7 @@ use crate::{Brokers, Coordinators, Hosted, MarkerSender, driver::Driver};
 const FIRST_RETRY_MS: i64 = 1;
 
 /// The parts that all transaction coordinators of this broker share.
-pub struct TransactionParts {
+pub struct TransactionDependencies {
     /// Limits and timeouts.
     pub config: TransactionsConfig,
     /// The producer ids of this broker.
@@ -42,25 +42,25 @@ fn version(image: &Image) -> i16 {
     image.features.level(feature::TRANSACTION_VERSION)
 }
 
-impl Hosted for Transactions {
+impl HostedCoordinator for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
     const KIND: StateKind = StateKind::Transactions;
     type Counts = ();
-    type Parts = TransactionParts;
+    type Parts = TransactionDependencies;
 
     fn count(_: &(), _: &[Self::Record], _: bool) {}
 
-    fn new(parts: &TransactionParts, image: &Arc<Image>) -> Self {
+    fn new(parts: &TransactionDependencies, image: &Arc<Image>) -> Self {
         Self::new(parts.config, parts.producer_ids.clone(), version(image))
     }
 
-    fn is_final_refusal(answer: &Answer) -> bool {
+    fn is_fatal_error(answer: &Response) -> bool {
         let is_final =
             |error: &ErrorCode| ![ErrorCode::NONE, ErrorCode::CONCURRENT_TRANSACTIONS].contains(error);
         match answer {
-            Answer::Producer(producer) => is_final(&producer.error),
-            Answer::Partitions(errors) => errors.iter().any(is_final),
-            Answer::Described(_) | Answer::Listed(_) => false,
+            Response::Producer(producer) => is_final(&producer.error),
+            Response::Partitions(errors) => errors.iter().any(is_final),
+            Response::Described(_) | Response::Listed(_) => false,
         }
     }
 
@@ -68,7 +68,7 @@ impl Hosted for Transactions {
         (version(before) != version(image)).then(|| Command::SetVersion(version(image)))
     }
 
-    fn start_work(parts: &TransactionParts, shard: &Arc<Driver<Self>>, markers: Markers) {
+    fn start_work(parts: &TransactionDependencies, shard: &Arc<Driver<Self>>, markers: Markers) {
         parts.markers.send(shard.clone(), markers);
     }
 }
@@ -86,7 +86,7 @@ impl Coordinators<Transactions> {
     ///
     /// When adding partitions, waits for the producer's previous transaction to complete, for at most
     /// [`next_transaction_wait_ms`](TransactionsConfig::next_transaction_wait_ms).
-    pub async fn join(
+    pub async fn add_or_verify_partitions(
         &self,
         producer: Producer,
         partitions: Vec<TopicPartition>,

@@ -7,7 +7,7 @@ use crate::ShareKey;
 
 /// True if the error is transient, so that a retry may succeed soon. `image` is the metadata of the
 /// requesting broker.
-pub fn may_pass(code: ErrorCode, key: &ShareKey, image: &Image) -> bool {
+pub fn should_retry(code: ErrorCode, key: &ShareKey, image: &Image) -> bool {
     match code {
         ErrorCode::COORDINATOR_NOT_AVAILABLE
         | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS

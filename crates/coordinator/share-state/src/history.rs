@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes};
 use ottla_types::{LeaderEpoch, Offset};
 
-/// The tagged field that carries a [`LogHistory`] in requests and records. Kafka ignores it.
+/// The tagged field that carries a [`LeaderEpochHistory`] in requests and records. Kafka ignores it.
 const HISTORY_TAG: i32 = 10_001;
 /// Maximum number of epochs in a write. Each stored record repeats them, so older ones are left out.
 const STORED_EPOCHS: usize = 8;
@@ -21,9 +21,9 @@ const ENTRY_BYTES: usize = size_of::<LeaderEpoch>() + size_of::<Offset>();
 /// The most recent leader epochs of a log, each with its start offset. The empty default means that the log
 /// is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogHistory(Vec<(LeaderEpoch, Offset)>);
+pub struct LeaderEpochHistory(Vec<(LeaderEpoch, Offset)>);
 
-impl LogHistory {
+impl LeaderEpochHistory {
     /// Takes the most recent of a log's epochs, which must be in ascending order. A read needs all epochs
     /// since the state was last written.
     #[must_use]
@@ -85,7 +85,7 @@ impl LogHistory {
     ///
     /// As in KIP-279, two logs are equal up to the end of their last common epoch. The start offsets of
     /// earlier epochs are not compared, because they can differ between replicas of a compacted log.
-    pub(crate) fn fork(&self, later: &Self) -> Option<Offset> {
+    pub(crate) fn divergence_offset(&self, later: &Self) -> Option<Offset> {
         if !self.is_older_than(later) {
             return None;
         }
@@ -107,7 +107,9 @@ mod tests {
 
     #[test]
     fn finds_the_fork_when_a_later_leader_has_another_log() {
-        let fork = |later: &[_]| LogHistory::of(&[(2, 10), (4, 50)]).fork(&LogHistory::of(later));
+        let fork = |later: &[_]| {
+            LeaderEpochHistory::of(&[(2, 10), (4, 50)]).divergence_offset(&LeaderEpochHistory::of(later))
+        };
         assert_eq!(fork(&[(2, 10), (4, 50), (5, 70), (6, 90)]), Some(70));
         assert_eq!(fork(&[(2, 10), (5, 30)]), Some(30));
         assert_eq!(fork(&[(2, 10), (5, 99)]), Some(50), "lost records of epoch 2 are back");
@@ -120,10 +122,16 @@ mod tests {
 
     #[test]
     fn reads_an_unknown_log_when_the_field_is_malformed() {
-        let longest = LogHistory::of(&(0..).zip(0..).take(MAX_EPOCHS + 12).collect::<Vec<_>>());
-        assert_eq!((longest.0[0], &LogHistory::from_fields(&longest.to_fields())), ((12, 12), &longest));
+        let longest = LeaderEpochHistory::of(&(0..).zip(0..).take(MAX_EPOCHS + 12).collect::<Vec<_>>());
+        assert_eq!(
+            (longest.0[0], &LeaderEpochHistory::from_fields(&longest.to_fields())),
+            ((12, 12), &longest)
+        );
         for bytes in [vec![0; 13], vec![0; (MAX_EPOCHS + 1) * ENTRY_BYTES], vec![0xff; 12]] {
-            assert_eq!(LogHistory::from_fields(&[(HISTORY_TAG, bytes.into())].into()), LogHistory::default());
+            assert_eq!(
+                LeaderEpochHistory::from_fields(&[(HISTORY_TAG, bytes.into())].into()),
+                LeaderEpochHistory::default()
+            );
         }
     }
 }

@@ -10,5 +10,5 @@ mod history;
 pub mod state;
 mod stored;
 
-pub use history::LogHistory;
+pub use history::LeaderEpochHistory;
 pub use stored::{RecordState, ShareKey, StateBatch, StateSummary, StateWrite, StoredState, UNKNOWN_START};

@@ -11,27 +11,27 @@
 mod batches;
 mod command;
 mod key;
+mod maintenance;
 mod partition;
 mod record;
 mod requests;
-mod upkeep;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use ottla_metadata::Image;
-use ottla_state_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, Token};
+use ottla_state_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, RequestToken};
 use ottla_types::{ErrorCode, Millis, Offset, ProducerId};
 
 use crate::ShareKey;
 pub use batches::MAX_BATCHES;
-pub use command::{Answer, Command, Delete, Initialize, Prune, Question, Read, Summarize, Write};
-use partition::Stored;
+pub use command::{Command, Delete, Initialize, Prune, Read, Response, ShareStateRequest, Summarize, Write};
+use maintenance::Timers;
+use partition::SharePartitionState;
 pub use record::{Record, Snapshot, Update};
-use upkeep::Timers;
 
 /// Number of share partitions plus batches at which a decision is treated as long-running.
-const MANY: usize = 10_000;
+const LONG_DECISION_THRESHOLD: usize = 10_000;
 
 /// Memory of a share partition in bytes, without its group's id and its batches.
 const STATE_BYTES: usize = 440;
@@ -60,7 +60,7 @@ impl Default for StateConfig {
 pub struct ShareStates {
     config: StateConfig,
     image: Arc<Image>,
-    states: BTreeMap<ShareKey, Stored>,
+    states: BTreeMap<ShareKey, SharePartitionState>,
     /// The offset of the next record. It is too low if a client has produced to the topic, in which case
     /// pruning merely keeps more records.
     next_offset: Offset,
@@ -95,7 +95,10 @@ impl ShareStates {
             // A pruned log may begin with updates whose snapshot is gone. A newer snapshot or a tombstone for
             // their key follows.
             Record::Update(key, update) => {
-                self.states.entry(key.clone()).or_insert_with(|| Stored::starting_at(offset)).update(update);
+                self.states
+                    .entry(key.clone())
+                    .or_insert_with(|| SharePartitionState::starting_at(offset))
+                    .update(update);
             }
             Record::Tombstone(key) => {
                 self.states.remove(key);
@@ -104,25 +107,25 @@ impl ShareStates {
     }
 
     fn is_large(&self) -> bool {
-        self.states.values().map(|state| 1 + state.batches.len()).sum::<usize>() >= MANY
+        self.states.values().map(|state| 1 + state.batches.len()).sum::<usize>() >= LONG_DECISION_THRESHOLD
     }
 }
 
 impl Core for ShareStates {
     type Command = Command;
     type Record = Record;
-    type Answer = Answer;
+    type Answer = Response;
 
-    fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Command) -> DecisionOf<Self> {
+    fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> DecisionOf<Self> {
         let mut records = Vec::new();
         let answer = match command {
             Command::Initialize(it) => {
-                Answer::Done(self.initialize(it, ctx.wall).map(|it| records.extend(it)))
+                Response::Done(self.initialize(it, ctx.wall).map(|it| records.extend(it)))
             }
-            Command::Read(it) => Answer::State(self.read(it, ctx.wall, &mut records)),
-            Command::Write(it) => Answer::Done(self.write(it, ctx.wall).map(|it| records.push(it))),
-            Command::Summarize(it) => Answer::Summary(self.summarize(&it.key)),
-            Command::Delete(it) => Answer::Done(self.delete(it.key).map(|it| records.extend(it))),
+            Command::Read(it) => Response::State(self.read(it, ctx.wall, &mut records)),
+            Command::Write(it) => Response::Done(self.write(it, ctx.wall).map(|it| records.push(it))),
+            Command::Summarize(it) => Response::Summary(self.summarize(&it.key)),
+            Command::Delete(it) => Response::Done(self.delete(it.key).map(|it| records.extend(it))),
             Command::SetImage { image, has_deletions } => {
                 self.image = image;
                 return if has_deletions { self.forget_deleted_topics(ctx.now) } else { Decision::nothing() };
@@ -136,7 +139,7 @@ impl Core for ShareStates {
 
     fn accept(&mut self, records: &[Record]) {
         for record in records {
-            self.notes.extend(self.note_of_loss(record));
+            self.notes.extend(self.rewind_log_line(record));
             self.apply(record);
         }
     }
@@ -161,7 +164,7 @@ impl Coordinator for ShareStates {
 
     fn is_long(&self, command: &Command) -> bool {
         match command {
-            Command::Write(it) => it.write.batches.len() >= MANY,
+            Command::Write(it) => it.write.batches.len() >= LONG_DECISION_THRESHOLD,
             Command::SnapshotCold { .. } | Command::SetImage { has_deletions: true, .. } => self.is_large(),
             _ => false,
         }
@@ -172,7 +175,7 @@ impl Coordinator for ShareStates {
         states.map(|(key, state)| STATE_BYTES + key.group.len() + BATCH_BYTES * state.batches.len()).sum()
     }
 
-    fn growth(&self, command: &Command) -> usize {
+    fn memory_needed(&self, command: &Command) -> usize {
         match command {
             Command::Initialize(it) if !self.states.contains_key(&it.key) => STATE_BYTES + it.key.group.len(),
             _ => 0,
@@ -214,15 +217,15 @@ impl Coordinator for ShareStates {
     ) -> DecisionOf<Self> {
         // The next round of cold snapshots retries the refused snapshots and tombstones.
         self.timers.start(&self.config, ctx.now, self.next_offset);
-        let answers = decision.answers.into_iter().map(|(to, answer)| (to, Self::failed(answer, error)));
-        Decision { records: Vec::new(), answers: answers.collect() }
+        let answers = decision.responses.into_iter().map(|(to, answer)| (to, Self::failed(answer, error)));
+        Decision { records: Vec::new(), responses: answers.collect() }
     }
 
-    fn failed(answer: Answer, error: ErrorCode) -> Answer {
+    fn failed(answer: Response, error: ErrorCode) -> Response {
         match answer {
-            Answer::Done(_) => Answer::Done(Err(error.into())),
-            Answer::State(_) => Answer::State(Err(error.into())),
-            Answer::Summary(_) => Answer::Summary(Err(error.into())),
+            Response::Done(_) => Response::Done(Err(error.into())),
+            Response::State(_) => Response::State(Err(error.into())),
+            Response::Summary(_) => Response::Summary(Err(error.into())),
         }
     }
 

@@ -4,7 +4,7 @@ use std::{fmt, ops::Range, sync::Arc};
 
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
-use crate::LogHistory;
+use crate::LeaderEpochHistory;
 
 /// The start offset of a share partition before its first fetch.
 pub const UNKNOWN_START: Offset = -1;
@@ -88,7 +88,7 @@ pub struct StateWrite {
     /// The records that have changed.
     pub batches: Vec<StateBatch>,
     /// The leader epochs of the log that these records belong to. The driver fills this in.
-    pub history: LogHistory,
+    pub history: LeaderEpochHistory,
 }
 
 /// The response to ReadShareGroupStateSummary.

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
-use crate::{NO_EPOCH, NO_ID, State, Transaction, Transactions};
+use crate::{NO_EPOCH, NO_PRODUCER_ID, State, Transaction, Transactions};
 
 /// A request or event for the transactional ids of one partition.
 #[derive(Clone, Debug)]
@@ -42,13 +42,13 @@ pub enum Command {
     Due(Arc<str>),
 }
 
-ottla_state_machine::asks! { Transactions;
-    InitProducerId => Answer::Producer(ProducerAnswer), |it| Command::InitProducerId(it);
-    AddPartitions => Answer::Partitions(Vec<ErrorCode>), |it| Command::AddPartitions(it);
-    VerifyPartitions => Answer::Partitions(Vec<ErrorCode>), |it| Command::VerifyPartitions(it);
-    EndTxn => Answer::Producer(ProducerAnswer), |it| Command::End(it);
-    DescribeTransaction => Answer::Described(Option<Transaction>), |it| Command::Describe(it.0);
-    ListTransactions => Answer::Listed(Vec<ListedTransaction>), |it| Command::List(it);
+ottla_state_machine::core_requests! { Transactions;
+    InitProducerId => Response::Producer(ProducerResult), |it| Command::InitProducerId(it);
+    AddPartitions => Response::Partitions(Vec<ErrorCode>), |it| Command::AddPartitions(it);
+    VerifyPartitions => Response::Partitions(Vec<ErrorCode>), |it| Command::VerifyPartitions(it);
+    EndTxn => Response::Producer(ProducerResult), |it| Command::End(it);
+    DescribeTransaction => Response::Described(Option<Transaction>), |it| Command::Describe(it.0);
+    ListTransactions => Response::Listed(Vec<ListedTransaction>), |it| Command::List(it);
 }
 
 /// Adds partitions to the producer's transaction.
@@ -124,9 +124,9 @@ pub struct ListTransactions {
 
 /// A response. [`Ask`](ottla_state_machine::Ask) maps each request type to its variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// The producer to continue with.
-    Producer(ProducerAnswer),
+    Producer(ProducerResult),
     /// `NONE` or an error for each partition, in the order of the command.
     Partitions(Vec<ErrorCode>),
     /// `None` if the transactional id does not exist.
@@ -137,7 +137,7 @@ pub enum Answer {
 
 /// The id and epoch of a producer, or an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerAnswer {
+pub struct ProducerResult {
     /// `NONE`, or why the request failed.
     pub error: ErrorCode,
     /// The producer id, or -1 after an error and for clients that keep their epoch after a transaction.
@@ -146,10 +146,10 @@ pub struct ProducerAnswer {
     pub producer_epoch: ProducerEpoch,
 }
 
-impl ProducerAnswer {
+impl ProducerResult {
     /// Returns a response without a producer id.
     pub(crate) fn without_id(error: ErrorCode) -> Self {
-        Self { error, producer_id: NO_ID, producer_epoch: NO_EPOCH }
+        Self { error, producer_id: NO_PRODUCER_ID, producer_epoch: NO_EPOCH }
     }
 
     /// Returns the producer that the client continues with.
@@ -170,12 +170,12 @@ pub struct ListedTransaction {
     pub state: State,
 }
 
-impl Answer {
+impl Response {
     /// Returns an error response of the same kind, for when the log did not store the records that the
     /// response depends on.
     pub(crate) fn failed(self, error: ErrorCode) -> Self {
         match self {
-            Self::Producer(_) => Self::Producer(ProducerAnswer::without_id(error)),
+            Self::Producer(_) => Self::Producer(ProducerResult::without_id(error)),
             Self::Partitions(errors) => Self::Partitions(vec![error; errors.len()]),
             Self::Described(_) | Self::Listed(_) => self,
         }

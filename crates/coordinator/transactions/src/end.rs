@@ -4,7 +4,7 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Producer, ProducerIds, State, Transaction,
-    transaction::{LAST_EPOCH, NO_ID, raises_epoch},
+    transaction::{LAST_EPOCH, NO_PRODUCER_ID, bumps_epoch},
 };
 
 impl Transaction {
@@ -22,7 +22,7 @@ impl Transaction {
         ids: &ProducerIds,
         wall_ms: i64,
     ) -> Result<Option<Self>, ErrorCode> {
-        let has_epochs = raises_epoch(client_version);
+        let has_epochs = bumps_epoch(client_version);
         let is_repeated = if !has_epochs {
             self.check(producer)?;
             true
@@ -31,7 +31,7 @@ impl Transaction {
         } else {
             false
         };
-        let next_id = || if has_epochs { self.next_id(ids) } else { Ok(NO_ID) };
+        let next_id = || if has_epochs { self.next_id(ids) } else { Ok(NO_PRODUCER_ID) };
         let confirmation = || (!has_epochs).then(|| self.clone());
         match self.state {
             State::Ongoing => Ok(Some(self.prepare(commit, client_version, next_id()?, wall_ms))),
@@ -62,7 +62,7 @@ impl Transaction {
         let has_next_id = producer.producer_id == self.previous_producer_id
             && producer.producer_epoch == LAST_EPOCH
             && self.producer_epoch == 0;
-        let is_repeated = raises_epoch(self.client_version) && (has_next_epoch || has_next_id);
+        let is_repeated = bumps_epoch(self.client_version) && (has_next_epoch || has_next_id);
         let is_current = match self.state {
             State::CompleteCommit | State::CompleteAbort => is_same || is_repeated,
             _ => is_same,

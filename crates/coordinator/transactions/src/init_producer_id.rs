@@ -5,7 +5,7 @@ use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
 use crate::{
     InitProducerId, ProducerIds, State, Transaction,
-    transaction::{LAST_EPOCH, NO_EPOCH, NO_ID, raises_epoch},
+    transaction::{LAST_EPOCH, NO_EPOCH, NO_PRODUCER_ID, bumps_epoch},
 };
 
 impl Transaction {
@@ -20,7 +20,7 @@ impl Transaction {
     ) -> Result<Self, ErrorCode> {
         match self.state {
             State::PrepareCommit | State::PrepareAbort => Err(ErrorCode::CONCURRENT_TRANSACTIONS),
-            _ if init.expected.is_some_and(|expected| !self.may_be(expected)) => {
+            _ if init.expected.is_some_and(|expected| !self.may_be_current_producer(expected)) => {
                 Err(ErrorCode::PRODUCER_FENCED)
             }
             // A delayed duplicate of an earlier request must not abort the producer's next transaction.
@@ -30,7 +30,7 @@ impl Transaction {
             State::Ongoing => self.abort_and_fence(ids, version, wall_ms),
             State::Empty | State::CompleteCommit | State::CompleteAbort => {
                 let expected = init.expected.map(|(_, epoch)| epoch);
-                let (producer, last) = self.raise(expected, ids)?;
+                let (producer, last) = self.bump_epoch(expected, ids)?;
                 Ok(self.renew(producer, last, init.timeout_ms, wall_ms))
             }
         }
@@ -38,14 +38,14 @@ impl Transaction {
 
     /// True if a client with this id and epoch may be the current producer. The client may have missed the
     /// response with its new id.
-    fn may_be(&self, (id, epoch): (ProducerId, ProducerEpoch)) -> bool {
+    fn may_be_current_producer(&self, (id, epoch): (ProducerId, ProducerEpoch)) -> bool {
         self.producer_epoch == NO_EPOCH
             || id == self.producer_id
             || (id == self.previous_producer_id && epoch >= LAST_EPOCH)
     }
 
     /// Returns the next id and epoch, and the previous epoch. `expected` is the epoch in the request, if any.
-    fn raise(
+    fn bump_epoch(
         &self,
         expected: Option<ProducerEpoch>,
         ids: &ProducerIds,
@@ -75,13 +75,13 @@ impl Transaction {
         version: i16,
         wall_ms: i64,
     ) -> Result<Self, ErrorCode> {
-        let next_id = if raises_epoch(version) { self.next_id(ids)? } else { NO_ID };
+        let next_id = if bumps_epoch(version) { self.next_id(ids)? } else { NO_PRODUCER_ID };
         Ok(self.fence(version, next_id, wall_ms))
     }
 
     /// Returns the producer id to continue with after this transaction if the epochs are used up, and -1
     /// otherwise.
     pub(crate) fn next_id(&self, ids: &ProducerIds) -> Result<ProducerId, ErrorCode> {
-        if self.is_exhausted() { ids.take() } else { Ok(NO_ID) }
+        if self.is_exhausted() { ids.take() } else { Ok(NO_PRODUCER_ID) }
     }
 }

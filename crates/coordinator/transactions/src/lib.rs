@@ -33,12 +33,12 @@ mod transaction;
 mod transactions;
 
 pub use command::{
-    AddPartitions, Answer, Command, DescribeTransaction, EndTxn, InitProducerId, ListTransactions,
-    ListedTransaction, Markers, Producer, ProducerAnswer, VerifyPartitions,
+    AddPartitions, Command, DescribeTransaction, EndTxn, InitProducerId, ListTransactions, ListedTransaction,
+    Markers, Producer, ProducerResult, Response, VerifyPartitions,
 };
-pub use markers::{MarkerQueue, Next, Unwritten};
+pub use markers::{MarkerActions, MarkerQueue, PendingMarkers};
 pub use producer_ids::ProducerIds;
 pub use query::is_state_name;
 pub use record::Record;
-pub use transaction::{NO_EPOCH, NO_ID, State, Transaction};
+pub use transaction::{NO_EPOCH, NO_PRODUCER_ID, State, Transaction};
 pub use transactions::{Transactions, TransactionsConfig};

@@ -24,7 +24,7 @@ const WARN_AFTER_MS: i64 = 5_000;
 
 /// A transaction with partitions that have no marker yet.
 #[derive(Clone, Debug)]
-pub struct Unwritten<S> {
+pub struct PendingMarkers<S> {
     /// The shard of the transaction coordinator.
     pub shard: S,
     /// The markers.
@@ -37,7 +37,7 @@ pub struct Unwritten<S> {
     retries: u32,
 }
 
-impl<S: Clone> Unwritten<S> {
+impl<S: Clone> PendingMarkers<S> {
     /// Returns a transaction of which no partition has a marker.
     pub fn new(shard: S, markers: Markers) -> Self {
         let partitions = markers.partitions.clone();
@@ -53,13 +53,13 @@ impl<S: Clone> Unwritten<S> {
 
 /// The reason why a partition has no marker.
 #[derive(Clone, Copy)]
-enum Missing {
+enum MarkerFailure {
     NoLeader,
     NoAnswer(NodeId),
     Refused(NodeId, ErrorCode),
 }
 
-impl Missing {
+impl MarkerFailure {
     /// Returns the log line about a partition.
     fn warning(self, partition: &TopicPartition) -> String {
         let (reason, remedy) = match self {
@@ -92,16 +92,16 @@ impl Missing {
 
 /// The actions that the driver must take next.
 #[derive(Debug)]
-pub struct Next<S> {
+pub struct MarkerActions<S> {
     /// One request for each of these brokers.
-    pub requests: BTreeMap<NodeId, Vec<Unwritten<S>>>,
+    pub requests: BTreeMap<NodeId, Vec<PendingMarkers<S>>>,
     /// Commands that tell the shards which partitions no longer need a marker.
     pub reports: Vec<(S, Command)>,
     /// Log lines about partitions that have had no marker for a while, one for each partition.
     pub warnings: Vec<String>,
 }
 
-impl<S> Default for Next<S> {
+impl<S> Default for MarkerActions<S> {
     fn default() -> Self {
         Self { requests: BTreeMap::new(), reports: Vec::new(), warnings: Vec::new() }
     }
@@ -111,9 +111,9 @@ impl<S> Default for Next<S> {
 #[derive(Debug)]
 pub struct MarkerQueue<S> {
     /// Brokers with a request in flight, each with the markers for its next request.
-    busy: BTreeMap<NodeId, Vec<Unwritten<S>>>,
+    busy: BTreeMap<NodeId, Vec<PendingMarkers<S>>>,
     /// Markers to resend, by the time of their next attempt.
-    postponed: BTreeMap<Millis, Vec<Unwritten<S>>>,
+    postponed: BTreeMap<Millis, Vec<PendingMarkers<S>>>,
     /// Partitions for which a warning has been logged. They stay in this set until their marker is written.
     warned: HashSet<TopicPartition>,
 }
@@ -130,10 +130,10 @@ impl<S: Clone> MarkerQueue<S> {
     pub fn send(
         &mut self,
         now: Millis,
-        unwritten: Vec<Unwritten<S>>,
+        unwritten: Vec<PendingMarkers<S>>,
         leader: impl Fn(&TopicPartition) -> Option<NodeId>,
-    ) -> Next<S> {
-        let mut next = Next::default();
+    ) -> MarkerActions<S> {
+        let mut next = MarkerActions::default();
         for mut one in unwritten {
             one.since.get_or_insert(now);
             let mut by_leader: BTreeMap<Option<NodeId>, Vec<TopicPartition>> = BTreeMap::new();
@@ -144,7 +144,7 @@ impl<S: Clone> MarkerQueue<S> {
                 let part = one.part(partitions);
                 match leader {
                     None => self.report(part, &mut next),
-                    Some(NO_LEADER) => self.postpone(now, part, |_| Missing::NoLeader, &mut next),
+                    Some(NO_LEADER) => self.postpone(now, part, |_| MarkerFailure::NoLeader, &mut next),
                     Some(leader) => match self.busy.get_mut(&leader) {
                         Some(later) => later.push(part),
                         None => next.requests.entry(leader).or_default().push(part),
@@ -163,16 +163,16 @@ impl<S: Clone> MarkerQueue<S> {
         &mut self,
         now: Millis,
         broker: NodeId,
-        sent: Vec<Unwritten<S>>,
+        sent: Vec<PendingMarkers<S>>,
         result: Option<impl Fn(&Markers, &TopicPartition) -> Option<ErrorCode>>,
-    ) -> Next<S> {
-        let mut next = Next::default();
+    ) -> MarkerActions<S> {
+        let mut next = MarkerActions::default();
         let later = self.busy.remove(&broker).unwrap_or_default();
         let Some(result) = result else {
             // Another broker may lead the partitions by now, so also postpone the markers that were queued
             // for the next request.
             for one in sent.into_iter().chain(later) {
-                self.postpone(now, one, |_| Missing::NoAnswer(broker), &mut next);
+                self.postpone(now, one, |_| MarkerFailure::NoAnswer(broker), &mut next);
             }
             return next;
         };
@@ -183,7 +183,7 @@ impl<S: Clone> MarkerQueue<S> {
             let (written, missing) =
                 one.partitions.iter().cloned().partition(|partition| is_written(error(partition)));
             self.report(one.part(written), &mut next);
-            let refused = |partition: &TopicPartition| Missing::Refused(broker, error(partition));
+            let refused = |partition: &TopicPartition| MarkerFailure::Refused(broker, error(partition));
             self.postpone(now, one.part(missing), refused, &mut next);
         }
         if !later.is_empty() {
@@ -195,7 +195,7 @@ impl<S: Clone> MarkerQueue<S> {
     }
 
     /// Tells the shard that partitions need no marker any more.
-    fn report(&mut self, done: Unwritten<S>, next: &mut Next<S>) {
+    fn report(&mut self, done: PendingMarkers<S>, next: &mut MarkerActions<S>) {
         if !self.warned.is_empty() {
             done.partitions.iter().for_each(|partition| {
                 self.warned.remove(partition);
@@ -211,9 +211,9 @@ impl<S: Clone> MarkerQueue<S> {
     fn postpone(
         &mut self,
         now: Millis,
-        mut one: Unwritten<S>,
-        missing: impl Fn(&TopicPartition) -> Missing,
-        next: &mut Next<S>,
+        mut one: PendingMarkers<S>,
+        missing: impl Fn(&TopicPartition) -> MarkerFailure,
+        next: &mut MarkerActions<S>,
     ) {
         if one.partitions.is_empty() {
             return;
@@ -245,7 +245,7 @@ impl<S: Clone> MarkerQueue<S> {
     }
 
     /// Takes the markers that must be [sent](Self::send) again.
-    pub fn due(&mut self, now: Millis) -> Vec<Unwritten<S>> {
+    pub fn due(&mut self, now: Millis) -> Vec<PendingMarkers<S>> {
         let later = self.postponed.split_off(&now.plus(1));
         std::mem::replace(&mut self.postponed, later).into_values().flatten().collect()
     }
@@ -264,10 +264,10 @@ mod tests {
     use super::*;
     use crate::Producer;
 
-    fn markers(id: &str, partitions: &[i32]) -> Unwritten<()> {
+    fn markers(id: &str, partitions: &[i32]) -> PendingMarkers<()> {
         let producer = Producer { transactional_id: id.into(), producer_id: 1, producer_epoch: 0 };
         let partitions = partitions.iter().map(|index| TopicPartition::new("t", *index)).collect();
-        Unwritten::new((), Markers { producer, commit: true, partitions, client_version: 2 })
+        PendingMarkers::new((), Markers { producer, commit: true, partitions, client_version: 2 })
     }
 
     /// Broker 1 leads partition 1 and so on. Partition 0 has no leader, and partitions above 9 do not exist.
@@ -280,8 +280,8 @@ mod tests {
     }
 
     /// Returns the ids with their partitions for each broker.
-    fn show(next: &Next<()>) -> String {
-        let one = |it: &Unwritten<()>| {
+    fn show(next: &MarkerActions<()>) -> String {
+        let one = |it: &PendingMarkers<()>| {
             let indexes: Vec<i32> = it.partitions.iter().map(|it| it.partition).collect();
             format!("{}{indexes:?}", it.markers.producer.transactional_id)
         };
@@ -370,7 +370,7 @@ mod tests {
         assert!(again[0].contains("broker 1, does not answer"), "warns again after a marker was written");
     }
 
-    impl Unwritten<()> {
+    impl PendingMarkers<()> {
         fn since(self, ms: i64) -> Self {
             Self { since: Some(Millis(ms)), ..self }
         }

@@ -5,13 +5,13 @@ use std::{collections::HashMap, sync::Arc};
 use crate::{ListTransactions, ListedTransaction, State, Transaction};
 
 /// Names of short-lived states in Kafka. Transactions in Ottla never have them.
-const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// True if Kafka has a state with this name. ListTransactions reports the filter values for which this is
 /// false as unknown states.
 #[must_use]
 pub fn is_state_name(name: &str) -> bool {
-    State::ALL.iter().any(|state| state.name() == name) || PASSING_STATES.contains(&name)
+    State::ALL.iter().any(|state| state.name() == name) || TRANSIENT_STATES.contains(&name)
 }
 
 /// Returns the transactions that pass the filters, sorted by transactional id.

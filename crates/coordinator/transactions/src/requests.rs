@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::{Ctx, Decision, DecisionOf, Token};
+use ottla_state_machine::{Ctx, Decision, DecisionOf, RequestToken};
 use ottla_types::{ErrorCode, Millis, TopicPartition};
 
 use crate::{
-    Answer, InitProducerId, Producer, ProducerAnswer, Record, State, Transaction, Transactions,
-    transaction::raises_epoch,
+    InitProducerId, Producer, ProducerResult, Record, Response, State, Transaction, Transactions,
+    transaction::bumps_epoch,
     transactions::{RETRY_MS, WaitingPartitions},
 };
 
@@ -17,7 +17,7 @@ type Decided = DecisionOf<Transactions>;
 
 /// Maximum time in milliseconds until the next check of an id that has expired according to the wall clock,
 /// while that clock is not yet trusted.
-const CLOCK_DOUBT_MS: i64 = 60_000;
+const UNTRUSTED_CLOCK_RECHECK_MS: i64 = 60_000;
 
 impl Transactions {
     /// Returns the transaction of an existing transactional id.
@@ -26,39 +26,44 @@ impl Transactions {
         if id.is_empty() { Err(ErrorCode::INVALID_REQUEST) } else { found }
     }
 
-    pub(crate) fn init_producer_id(&mut self, ctx: &Ctx<'_>, from: Token, init: &InitProducerId) -> Decided {
+    pub(crate) fn init_producer_id(
+        &mut self,
+        ctx: &Ctx<'_>,
+        from: RequestToken,
+        init: &InitProducerId,
+    ) -> Decided {
         let id = &init.transactional_id;
         let next = match self.by_id.get(id) {
             _ if id.is_empty() => Err(ErrorCode::INVALID_REQUEST),
             _ if !(1..=self.config.max_timeout_ms).contains(&init.timeout_ms) => {
                 Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT)
             }
-            Some(transaction) => transaction.init(init, &self.ids, self.version, ctx.wall.0),
-            None => self.ids.take().and_then(|producer_id| {
-                Transaction::new(producer_id).init(init, &self.ids, self.version, ctx.wall.0)
+            Some(transaction) => transaction.init(init, &self.producer_ids, self.version, ctx.wall.0),
+            None => self.producer_ids.take().and_then(|producer_id| {
+                Transaction::new(producer_id).init(init, &self.producer_ids, self.version, ctx.wall.0)
             }),
         };
         let answer = match &next {
             Ok(next) if next.state == State::Empty => {
                 let producer = next.producer_id;
                 let epoch = next.producer_epoch;
-                self.notes.push(format!(
+                self.log_messages.push(format!(
                     "Initialized transactionalId {id} with producerId {producer} and producer epoch {epoch}"
                 ));
-                ProducerAnswer::of(next)
+                ProducerResult::of(next)
             }
             // An ongoing transaction is aborted first, and the client retries.
-            Ok(_) => ProducerAnswer::without_id(ErrorCode::CONCURRENT_TRANSACTIONS),
-            Err(error) => ProducerAnswer::without_id(*error),
+            Ok(_) => ProducerResult::without_id(ErrorCode::CONCURRENT_TRANSACTIONS),
+            Err(error) => ProducerResult::without_id(*error),
         };
         let records = next.map(|next| self.change(ctx, id, next)).unwrap_or_default();
-        Decision::with(records, from, Answer::Producer(answer))
+        Decision::with(records, from, Response::Producer(answer))
     }
 
     pub(crate) fn add_partitions(
         &mut self,
         ctx: &Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         producer: Producer,
         partitions: Vec<TopicPartition>,
         client_version: i16,
@@ -103,22 +108,22 @@ impl Transactions {
     pub(crate) fn end(
         &mut self,
         ctx: &Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         producer: &Producer,
         commit: bool,
         client_version: i16,
     ) -> Decided {
         let id = &producer.transactional_id;
         let ended = self.find(id).and_then(|transaction| {
-            let next = transaction.end(producer, commit, client_version, &self.ids, ctx.wall.0)?;
-            let answer = ProducerAnswer::of(next.as_ref().unwrap_or(transaction));
+            let next = transaction.end(producer, commit, client_version, &self.producer_ids, ctx.wall.0)?;
+            let answer = ProducerResult::of(next.as_ref().unwrap_or(transaction));
             Ok((next, answer))
         });
-        let (next, answer) = ended.unwrap_or_else(|error| (None, ProducerAnswer::without_id(error)));
+        let (next, answer) = ended.unwrap_or_else(|error| (None, ProducerResult::without_id(error)));
         let answer =
-            if raises_epoch(client_version) { answer } else { ProducerAnswer::without_id(answer.error) };
+            if bumps_epoch(client_version) { answer } else { ProducerResult::without_id(answer.error) };
         let records = next.map(|next| self.change(ctx, id, next)).unwrap_or_default();
-        Decision::with(records, from, Answer::Producer(answer))
+        Decision::with(records, from, Response::Producer(answer))
     }
 
     /// Records which partitions have their markers. This progress is not written to the log, so the next
@@ -159,12 +164,12 @@ impl Transactions {
         if let Some(next) = next {
             records.extend(self.change(ctx, id, next));
         }
-        Decision { records, answers }
+        Decision { records, responses: answers }
     }
 
     /// Fails the requests that have waited too long for the previous transaction, so that their clients
     /// retry.
-    fn stop_waiting(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Vec<(Token, Answer)> {
+    fn stop_waiting(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Vec<(RequestToken, Response)> {
         let Some(waiting) = self.waiting.remove(id) else { return Vec::new() };
         let (late, waiting): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|one| one.until <= ctx.now);
         if let Some(next) = waiting.first() {
@@ -178,14 +183,14 @@ impl Transactions {
 
     pub(crate) fn on_due(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Decided {
         let answers = self.stop_waiting(ctx, id);
-        let mut decision = self.on_time(ctx, id);
-        decision.answers.extend(answers);
+        let mut decision = self.abort_or_expire_if_due(ctx, id);
+        decision.responses.extend(answers);
         decision
     }
 
     /// Aborts a transaction that has timed out, or deletes an expired id. Also completes a transaction again
     /// if the log refused the record of its completion.
-    fn on_time(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Decided {
+    fn abort_or_expire_if_due(&mut self, ctx: &Ctx<'_>, id: &Arc<str>) -> Decided {
         let Some(transaction) = self.by_id.get(id) else { return Decision::nothing() };
         let wall_ms = ctx.wall.0;
         let due = self.due_at(ctx, id, transaction);
@@ -196,9 +201,9 @@ impl Transactions {
             return Decision::nothing();
         }
         let records = match transaction.state {
-            State::Ongoing => match transaction.abort_and_fence(&self.ids, self.version, wall_ms) {
+            State::Ongoing => match transaction.abort_and_fence(&self.producer_ids, self.version, wall_ms) {
                 Ok(next) => {
-                    self.notes
+                    self.log_messages
                         .push(format!("Aborting the transaction of transactionalId {id} due to timeout"));
                     self.change(ctx, id, next)
                 }
@@ -215,7 +220,7 @@ impl Transactions {
                 vec![Record::Tombstone { transactional_id: id.clone() }]
             }
         };
-        Decision { records, answers: Vec::new() }
+        Decision { records, responses: Vec::new() }
     }
 
     /// Returns the records of a change. A transaction without partitions needs no markers, so it is complete
@@ -227,7 +232,7 @@ impl Transactions {
         if self.by_id.get(id).is_none_or(|before| before.state != State::Ongoing) {
             self.start_timeout(ctx, id, last);
         }
-        self.check_in_time(ctx, id, last);
+        self.schedule_next_check(ctx, id, last);
         let is_flexible = self.version >= 1;
         let record = |value| Record::Transaction { transactional_id: id.clone(), value, is_flexible };
         std::iter::once(next).chain(completed).map(record).collect()
@@ -255,14 +260,14 @@ impl Transactions {
             State::Ongoing => self.timeouts.get(id).copied(),
             State::PrepareCommit | State::PrepareAbort => Some(ctx.now),
             _ => {
-                let unsure_ms = due_ms.saturating_sub(ctx.earliest.0).clamp(0, CLOCK_DOUBT_MS);
+                let unsure_ms = due_ms.saturating_sub(ctx.earliest.0).clamp(0, UNTRUSTED_CLOCK_RECHECK_MS);
                 Some(ctx.now.plus(due_ms.saturating_sub(ctx.wall.0).max(unsure_ms)))
             }
         }
     }
 
     /// Sets the timer for the next timeout or expiry.
-    pub(crate) fn check_in_time(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, transaction: &Transaction) {
+    pub(crate) fn schedule_next_check(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, transaction: &Transaction) {
         if let Some(due) = self.due_at(ctx, id, transaction) {
             self.wake_at(id, due.max(ctx.now));
         }
@@ -278,7 +283,7 @@ impl Transactions {
 }
 
 /// Returns `NONE` or the error for every partition.
-fn answer_to_add(added: &Result<Option<Transaction>, ErrorCode>, partitions: usize) -> Answer {
+fn answer_to_add(added: &Result<Option<Transaction>, ErrorCode>, partitions: usize) -> Response {
     let error = added.as_ref().err().copied().unwrap_or(ErrorCode::NONE);
-    Answer::Partitions(vec![error; partitions])
+    Response::Partitions(vec![error; partitions])
 }

@@ -7,7 +7,7 @@ use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 use crate::Producer;
 
 /// No producer id.
-pub const NO_ID: ProducerId = -1;
+pub const NO_PRODUCER_ID: ProducerId = -1;
 /// No producer epoch.
 pub const NO_EPOCH: ProducerEpoch = -1;
 /// Highest epoch that is given to a client. The one epoch above it is reserved for fencing that client, after
@@ -18,7 +18,7 @@ const NEVER_MS: i32 = i32::MAX;
 
 /// True if the producer epoch is bumped for every transaction, which is the case from `transaction.version` 2
 /// on (KIP-890).
-pub(crate) fn raises_epoch(transaction_version: i16) -> bool {
+pub(crate) fn bumps_epoch(transaction_version: i16) -> bool {
     transaction_version >= 2
 }
 
@@ -105,8 +105,8 @@ impl Transaction {
     pub(crate) fn new(producer_id: ProducerId) -> Self {
         Self {
             producer_id,
-            previous_producer_id: NO_ID,
-            next_producer_id: NO_ID,
+            previous_producer_id: NO_PRODUCER_ID,
+            next_producer_id: NO_PRODUCER_ID,
             producer_epoch: NO_EPOCH,
             last_producer_epoch: NO_EPOCH,
             timeout_ms: 0,
@@ -177,7 +177,7 @@ impl Transaction {
         self.check(producer)?;
         let is_ongoing = self.state == State::Ongoing;
         if is_ongoing && partitions.iter().all(|partition| self.partitions.contains(partition)) {
-            return Ok((!raises_epoch(client_version)).then(|| self.clone()));
+            return Ok((!bumps_epoch(client_version)).then(|| self.clone()));
         }
         let mut next = Self { client_version, ..self.change(State::Ongoing, wall_ms) };
         next.partitions.extend(partitions.iter().cloned());
@@ -197,7 +197,7 @@ impl Transaction {
     ) -> Self {
         let state = if commit { State::PrepareCommit } else { State::PrepareAbort };
         let mut next = Self { client_version, next_producer_id, ..self.change(state, wall_ms) };
-        if raises_epoch(client_version) {
+        if bumps_epoch(client_version) {
             next.producer_epoch = self.producer_epoch.saturating_add(1);
             next.last_producer_epoch = self.producer_epoch;
         }
@@ -211,7 +211,7 @@ impl Transaction {
     /// Aborts an ongoing transaction and fences its producer by bumping the epoch. `version` is the cluster's
     /// `transaction.version`.
     pub(crate) fn fence(&self, version: i16, next_producer_id: ProducerId, wall_ms: i64) -> Self {
-        if raises_epoch(version) {
+        if bumps_epoch(version) {
             return self.prepare(false, version, next_producer_id, wall_ms);
         }
         Self {
@@ -223,7 +223,7 @@ impl Transaction {
 
     /// Returns the id and epoch that the client continues with.
     pub(crate) fn next_producer(&self) -> (ProducerId, ProducerEpoch) {
-        if self.next_producer_id == NO_ID {
+        if self.next_producer_id == NO_PRODUCER_ID {
             (self.producer_id, self.producer_epoch)
         } else {
             (self.next_producer_id, 0)
@@ -237,7 +237,7 @@ impl Transaction {
         let mut next = self.change(state, wall_ms);
         next.partitions.clear();
         (next.producer_id, next.producer_epoch) = self.next_producer();
-        next.next_producer_id = NO_ID;
+        next.next_producer_id = NO_PRODUCER_ID;
         next
     }
 

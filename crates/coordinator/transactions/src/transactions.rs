@@ -4,16 +4,18 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_state_machine::{Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, TimerQueue, Token};
+use ottla_state_machine::{
+    Coordinator, Core, Ctx, Decision, DecisionOf, RecordError, RequestToken, TimerQueue,
+};
 use ottla_types::{ErrorCode, Millis, ProducerId, TopicPartition};
 
 use crate::{
-    AddPartitions, Answer, Command, EndTxn, Markers, Producer, ProducerIds, Record, State, Transaction,
+    AddPartitions, Command, EndTxn, Markers, Producer, ProducerIds, Record, Response, State, Transaction,
     VerifyPartitions, invariants::broken_by, query,
 };
 
 /// A decision of the transaction coordinator.
-type Decided = DecisionOf<Transactions>;
+type TransactionDecision = DecisionOf<Transactions>;
 
 /// Delay in milliseconds before a timer retries a change that could not be appended to the log.
 pub(crate) const RETRY_MS: i64 = 1_000;
@@ -62,7 +64,7 @@ impl Default for TransactionsConfig {
 /// A request to add partitions to the next transaction, which is waiting for the previous one to complete.
 #[derive(Debug)]
 pub(crate) struct WaitingPartitions {
-    pub(crate) token: Token,
+    pub(crate) token: RequestToken,
     pub(crate) producer: Producer,
     pub(crate) partitions: Vec<TopicPartition>,
     pub(crate) client_version: i16,
@@ -75,7 +77,7 @@ pub(crate) struct WaitingPartitions {
 #[derive(Debug)]
 pub struct Transactions {
     pub(crate) config: TransactionsConfig,
-    pub(crate) ids: Arc<ProducerIds>,
+    pub(crate) producer_ids: Arc<ProducerIds>,
     /// The cluster's `transaction.version`. The format of records and the fencing of producers depend on it.
     pub(crate) version: i16,
     pub(crate) by_id: HashMap<Arc<str>, Transaction>,
@@ -91,7 +93,7 @@ pub struct Transactions {
     /// Markers of transactions that were prepared. The driver takes them when the record is durable.
     markers: Vec<Markers>,
     /// Log lines for operators. The driver takes them after every decision.
-    pub(crate) notes: Vec<String>,
+    pub(crate) log_messages: Vec<String>,
 }
 
 impl Transactions {
@@ -100,20 +102,20 @@ impl Transactions {
     pub fn new(config: TransactionsConfig, ids: Arc<ProducerIds>, version: i16) -> Self {
         Self {
             config,
-            ids,
+            producer_ids: ids,
             version,
             by_id: HashMap::new(),
             waiting: HashMap::new(),
             timers: TimerQueue::default(),
             timeouts: HashMap::new(),
             markers: Vec::new(),
-            notes: Vec::new(),
+            log_messages: Vec::new(),
         }
     }
 
     /// Expires idle ids under memory pressure: up to an eighth of all ids, oldest first. Ids with an
     /// unfinished transaction are kept.
-    fn expire_oldest(&mut self, ctx: &Ctx<'_>) -> Decided {
+    fn expire_oldest(&mut self, ctx: &Ctx<'_>) -> TransactionDecision {
         let is_idle = |it: &Transaction| {
             matches!(it.state, State::Empty | State::CompleteCommit | State::CompleteAbort)
                 && ctx.earliest.0.saturating_sub(it.updated_ms) >= MIN_IDLE_MS
@@ -123,14 +125,15 @@ impl Transactions {
         idle.sort_unstable();
         idle.truncate(self.by_id.len().div_ceil(8).min(MAX_EXPIRED));
         if !idle.is_empty() {
-            self.notes.push(format!("Low on memory: expiring {} idle transactional ids early", idle.len()));
+            self.log_messages
+                .push(format!("Low on memory: expiring {} idle transactional ids early", idle.len()));
         }
         let records = idle.into_iter().map(|(_, id)| Record::Tombstone { transactional_id: id.clone() });
-        Decision { records: records.collect(), answers: Vec::new() }
+        Decision { records: records.collect(), responses: Vec::new() }
     }
 
     /// Queues the markers of a prepared transaction for the driver.
-    fn write_markers(&mut self, id: &Arc<str>, transaction: &Transaction) {
+    fn queue_markers(&mut self, id: &Arc<str>, transaction: &Transaction) {
         if transaction.state.is_prepared() && !transaction.partitions.is_empty() {
             let producer = Producer {
                 transactional_id: id.clone(),
@@ -150,16 +153,16 @@ impl Transactions {
 impl Core for Transactions {
     type Command = Command;
     type Record = Record;
-    type Answer = Answer;
+    type Answer = Response;
 
-    fn decide(&mut self, ctx: &mut Ctx<'_>, from: Token, command: Command) -> Decided {
+    fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> TransactionDecision {
         match command {
             Command::InitProducerId(init) => self.init_producer_id(ctx, from, &init),
             Command::AddPartitions(AddPartitions { producer, partitions, client_version, waits }) => {
                 self.add_partitions(ctx, from, producer, partitions, client_version, waits)
             }
             Command::VerifyPartitions(VerifyPartitions { producer, partitions }) => {
-                Decision::answer(from, Answer::Partitions(self.verify_partitions(&producer, &partitions)))
+                Decision::answer(from, Response::Partitions(self.verify_partitions(&producer, &partitions)))
             }
             Command::End(EndTxn { producer, commit, client_version }) => {
                 self.end(ctx, from, &producer, commit, client_version)
@@ -167,9 +170,11 @@ impl Core for Transactions {
             Command::MarkersWritten { producer, partitions } => {
                 self.markers_written(ctx, &producer, &partitions)
             }
-            Command::Describe(id) => Decision::answer(from, Answer::Described(self.by_id.get(&id).cloned())),
+            Command::Describe(id) => {
+                Decision::answer(from, Response::Described(self.by_id.get(&id).cloned()))
+            }
             Command::List(filter) => {
-                Decision::answer(from, Answer::Listed(query::list(&self.by_id, &filter, ctx.wall.0)))
+                Decision::answer(from, Response::Listed(query::list(&self.by_id, &filter, ctx.wall.0)))
             }
             Command::SetVersion(version) => {
                 self.version = version;
@@ -184,7 +189,7 @@ impl Core for Transactions {
         for record in records {
             match record {
                 Record::Transaction { transactional_id, value, .. } => {
-                    self.write_markers(transactional_id, value);
+                    self.queue_markers(transactional_id, value);
                     let old = self.by_id.insert(transactional_id.clone(), value.clone());
                     debug_assert_eq!(broken_by(old.as_ref(), Some(value)), None, "{old:?} becomes {value:?}");
                 }
@@ -225,7 +230,7 @@ impl Coordinator for Transactions {
         ids.chain(partitions.map(|partition| PARTITION_BYTES + partition.topic.len())).sum()
     }
 
-    fn growth(&self, command: &Command) -> usize {
+    fn memory_needed(&self, command: &Command) -> usize {
         match command {
             Command::InitProducerId(init) if !self.by_id.contains_key(&init.transactional_id) => {
                 ID_BYTES + init.transactional_id.len()
@@ -262,14 +267,14 @@ impl Coordinator for Transactions {
 
     /// Sends the markers of all prepared transactions again, because it is unknown which of them the previous
     /// coordinator has written.
-    fn lead(&mut self, ctx: &mut Ctx<'_>) -> Decided {
+    fn lead(&mut self, ctx: &mut Ctx<'_>) -> TransactionDecision {
         let mut transactions: Vec<_> = std::mem::take(&mut self.by_id).into_iter().collect();
         // Sorted, so that markers have the same order in every run of a simulation.
         transactions.sort_by(|(a, _), (b, _)| a.cmp(b));
         for (id, transaction) in transactions {
             self.start_timeout(ctx, &id, &transaction);
-            self.check_in_time(ctx, &id, &transaction);
-            self.write_markers(&id, &transaction);
+            self.schedule_next_check(ctx, &id, &transaction);
+            self.queue_markers(&id, &transaction);
             self.by_id.insert(id, transaction);
         }
         Decision::nothing()
@@ -277,17 +282,22 @@ impl Coordinator for Transactions {
 
     /// Handles a failed append. The state has not changed yet, so there is nothing to roll back and only the
     /// responses become errors. A timer retries the changes that no client would retry.
-    fn refused(&mut self, ctx: &mut Ctx<'_>, decision: Decided, error: ErrorCode) -> Decided {
+    fn refused(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        decision: TransactionDecision,
+        error: ErrorCode,
+    ) -> TransactionDecision {
         for record in &decision.records {
             let (Record::Transaction { transactional_id, .. } | Record::Tombstone { transactional_id }) =
                 record;
             self.wake_at(transactional_id, ctx.now.plus(RETRY_MS));
         }
-        let failed = decision.answers.into_iter().map(|(token, answer)| (token, answer.failed(error)));
-        Decision { records: Vec::new(), answers: failed.collect() }
+        let failed = decision.responses.into_iter().map(|(token, answer)| (token, answer.failed(error)));
+        Decision { records: Vec::new(), responses: failed.collect() }
     }
 
-    fn failed(answer: Answer, error: ErrorCode) -> Answer {
+    fn failed(answer: Response, error: ErrorCode) -> Response {
         answer.failed(error)
     }
 
@@ -296,6 +306,6 @@ impl Coordinator for Transactions {
     }
 
     fn take_notes(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.notes)
+        std::mem::take(&mut self.log_messages)
     }
 }

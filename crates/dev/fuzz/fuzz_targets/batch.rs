@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 use ottla_records::{
     Batch, BatchHeader, Codec, ProduceRules, TimestampType, batches, batches_lenient, check_produce,
     compression,
-    validate::{TargetCompression, is_transactional, request_fault},
+    validate::{TargetCompression, is_transactional, request_error},
 };
 use ottla_types::{Millis, TopicPartition};
 
@@ -55,7 +55,7 @@ fn put_right(choice: u8, batch: &[u8]) -> Bytes {
 }
 
 fn walk(bytes: &Bytes) {
-    let _ = (request_fault(bytes), is_transactional(bytes));
+    let _ = (request_error(bytes), is_transactional(bytes));
     for batch in batches(bytes.clone()).chain(batches_lenient(bytes.clone())).flatten() {
         let header = batch.header;
         assert_eq!(BatchHeader::parse(&header.to_bytes()), Ok(header));

@@ -57,15 +57,15 @@ fn store(batches: &[Batch]) {
     let mut next = 0;
     let mut epoch = 0;
     for batch in batches {
-        let facts = BatchInfo::from(&batch.header);
-        assert!(next <= facts.base_offset && facts.base_offset <= facts.last_offset);
+        let batch_info = BatchInfo::from(&batch.header);
+        assert!(next <= batch_info.base_offset && batch_info.base_offset <= batch_info.last_offset);
         assert!((epoch..1000).contains(&batch.header.partition_leader_epoch));
-        next = facts.last_offset + 1;
+        next = batch_info.last_offset + 1;
         epoch = batch.header.partition_leader_epoch;
-        if !facts.control {
-            producers.record(&facts, facts.max_timestamp);
+        if !batch_info.control {
+            producers.record(&batch_info, batch_info.max_timestamp);
         } else if let Some(end) = TransactionEnd::of(batch) {
-            producers.record_end(&facts, end, facts.max_timestamp);
+            producers.record_end(&batch_info, end, batch_info.max_timestamp);
         }
     }
     let loaded = ProducerTable::from_snapshot(&producers.snapshot()).expect("the snapshot is valid");

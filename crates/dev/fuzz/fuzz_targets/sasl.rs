@@ -17,8 +17,8 @@ use base64::{
 };
 use libfuzzer_sys::fuzz_target;
 use ottla_codec::persisted::metadata::DelegationTokenRecord;
-use ottla_config::{FileText, Inputs, PasswordLogin, SaslConfig, SaslMechanism, load};
-use ottla_metadata::{Fact, Image};
+use ottla_config::{FileText, Inputs, PasswordCredentials, SaslConfig, SaslMechanism, load};
+use ottla_metadata::{MetadataEntry, Image};
 use ottla_security_core::{
     sasl::{
         Authentication, Client, KeySet, KeySets, Surroundings,
@@ -80,14 +80,14 @@ static IMAGE: LazyLock<Image> = LazyLock::new(|| {
     for hash in [Hash::Sha256, Hash::Sha512] {
         let salted = hash.salted_password(PASSWORD, b"salt", MIN_ITERATIONS);
         let record = Credential::new(hash, &salted, b"salt", MIN_ITERATIONS).record(hash, "ann");
-        image.apply(&Fact::at_level(record, i16::MAX));
+        image.apply(&MetadataEntry::at_level(record, i16::MAX));
     }
     let delegation = DelegationTokenRecord::default()
         .with_token_id(TOKEN_ID.into())
         .with_owner("User:ann".into())
         .with_max_timestamp(i64::MAX)
         .with_expiration_timestamp(START + 60_000);
-    image.apply(&Fact::at_level(delegation, i16::MAX));
+    image.apply(&MetadataEntry::at_level(delegation, i16::MAX));
     image
 });
 
@@ -98,18 +98,18 @@ fn key_sets(text: &[u8]) -> Option<KeySets> {
     Some(KeySets::from([(KEYS_URL.to_owned(), Arc::new(KeySet::parse(text).ok()?))]))
 }
 
-/// Returns Ottla's own SASL client and its first token. `login` is an index into [`MECHANISMS`].
-fn client(login: usize) -> (Client, Vec<u8>) {
-    let mechanism = SaslMechanism::named(MECHANISMS[login]).expect("known");
-    let login = match login {
-        0..3 => PasswordLogin::new(mechanism, "ann", PASSWORD),
+/// Returns Ottla's own SASL client and its first token. `credentials` is an index into [`MECHANISMS`].
+fn client(credentials: usize) -> (Client, Vec<u8>) {
+    let mechanism = SaslMechanism::named(MECHANISMS[credentials]).expect("known");
+    let credentials = match credentials {
+        0..3 => PasswordCredentials::new(mechanism, "ann", PASSWORD),
         3 => {
             let hmac = BASE64_STANDARD.encode(token::hmac(TOKEN_SECRET, TOKEN_ID));
-            PasswordLogin { is_token: true, ..PasswordLogin::new(mechanism, TOKEN_ID, &hmac) }
+            PasswordCredentials { is_token: true, ..PasswordCredentials::new(mechanism, TOKEN_ID, &hmac) }
         }
         _ => return Client::with_token(SIGNED, &BTreeMap::new()),
     };
-    Client::with_password(&login, &[7; 32])
+    Client::with_password(&credentials, &[7; 32])
 }
 
 fn around(keys: &KeySets, now: i64, drawn: u8) -> Surroundings<'_> {

@@ -4,7 +4,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use ottla_config::{SaslLogin, parse_login_file};
+use ottla_config::{SaslCredentials, parse_login_file};
 use ottla_tls::{CertificateNames, is_ca};
 use ottla_security_core::{KerberosNames, PrincipalRules};
 
@@ -17,7 +17,7 @@ fuzz_target!(|data: &[u8]| {
     match kind % 4 {
         0 => {
             let mechanism = ["PLAIN", "SCRAM-SHA-256", "OAUTHBEARER", "GSSAPI"][text.len() % 4];
-            drop(SaslLogin::of_client(&|key| match key {
+            drop(SaslCredentials::of_client(&|key| match key {
                 "sasl.mechanism" => Some(mechanism.into()),
                 "sasl.jaas.config" => Some(text.clone().into_owned()),
                 _ => None,

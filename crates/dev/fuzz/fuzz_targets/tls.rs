@@ -39,9 +39,9 @@ fuzz_target!(|data: &[u8]| {
         assert!(conversation::begin(server, rest, piece).unwrap_or_default().is_empty());
         return;
     }
-    let damage = |bytes: &[u8]| (usize::from(u16::from_be_bytes([bytes[0], bytes[1]]) % 4096), bytes[2]);
-    let damages: Vec<_> = rest.chunks_exact(3).take(8).map(damage).collect();
-    if let Ok(received) = conversation::converse(server, client, piece, &damages, DATA) {
+    let corruption = |bytes: &[u8]| (usize::from(u16::from_be_bytes([bytes[0], bytes[1]]) % 4096), bytes[2]);
+    let corruptions: Vec<_> = rest.chunks_exact(3).take(8).map(corruption).collect();
+    if let Ok(received) = conversation::converse(server, client, piece, &corruptions, DATA) {
         assert!(DATA.starts_with(&received));
     }
 });

@@ -1,27 +1,27 @@
-//! Runs the real [`Continuous`] balancer as a client on the active broker with the lowest id.
+//! Runs the real [`ContinuousBalancer`] balancer as a client on the active broker with the lowest id.
 //!
 //! Simulates `ottla-balancer-manager`. Each broker decides from its own metadata whether it hosts the
 //! balancer, so two balancers can run while metadata is stale. Throttles are set and removed, but do not slow
 //! down any fetch.
 
 mod requests;
-mod survey;
+mod snapshot;
 
 use std::{collections::VecDeque, sync::Arc};
 
-use ottla_balancer_core::{Continuous, Limits, Outages, Policy, Report};
+use ottla_balancer_core::{ContinuousBalancer, MoveLimits, Outages, Policy, StepReport};
 use ottla_controller_core::{Command, state_request};
 use ottla_types::Millis;
 
 use crate::{
     PlantedFault,
     broker::{Broker, REQUEST_TIMEOUT_MS},
-    env::{Addr, Env, Note},
+    env::{Addr, Env, Observation},
     message::Message,
 };
 pub(crate) use requests::configure;
-pub(crate) use survey::Described;
-use survey::Survey;
+use snapshot::BalancerSnapshot;
+pub(crate) use snapshot::BrokerDescription;
 
 /// `ottla.balance.interval.ms`.
 pub(crate) const INTERVAL_MS: i64 = 100;
@@ -34,28 +34,28 @@ const POLICY: Policy = Policy {
     broker_timeout_ms: 1_500,
     disk_limit_percent: 85,
     keeps_racks: true,
-    limits: Limits { throttle: Some(50 << 20), moves_per_broker: 2 },
+    limits: MoveLimits { throttle: Some(50 << 20), moves_per_broker: 2 },
 };
 
 /// What the balancer is waiting for.
 enum Phase {
     /// The end of an interval.
-    Resting,
+    Idle,
     /// The controller's reassignments, before the metadata is read.
     Listing,
     /// The controller's reassignments again, after the metadata was read.
-    ListingAgain(Survey),
+    ListingAgain(BalancerSnapshot),
     /// The brokers' logs and settings.
-    Describing(Survey),
+    Describing(BalancerSnapshot),
     /// The response to a command. Holds the commands that remain to be sent.
     Sending(VecDeque<Command>),
 }
 
 pub(crate) struct Balancer {
-    rules: Continuous,
+    rules: ContinuousBalancer,
     phase: Phase,
     /// The id of the outstanding requests.
-    asked: Option<u64>,
+    request_id: Option<u64>,
     /// When the phase times out, unless responses end it earlier.
     pub(crate) deadline: Millis,
 }
@@ -68,37 +68,37 @@ pub(crate) fn is_host(broker: &Broker) -> bool {
 impl Balancer {
     /// Creates a balancer that has no state from earlier steps.
     pub(crate) fn new(now: Millis) -> Self {
-        Self { rules: Continuous::default(), phase: Phase::Resting, asked: None, deadline: now }
+        Self { rules: ContinuousBalancer::default(), phase: Phase::Idle, request_id: None, deadline: now }
     }
 
     /// True if the message is the response to an outstanding request.
     pub(crate) fn awaits(&self, message: &Message) -> bool {
         matches!(
             message,
-            Message::Described { id, .. } | Message::MetadataIs { id, .. } | Message::Answer { id, .. }
-                if self.asked == Some(*id)
+            Message::Described { id, .. } | Message::MetadataResponse { id, .. } | Message::Answer { id, .. }
+                if self.request_id == Some(*id)
         )
     }
 
     /// Handles a response that the balancer [`awaits`](Self::awaits).
     pub(crate) fn answered(&mut self, env: &mut Env<'_>, host: &Broker, from: Addr, message: Message) {
-        match (std::mem::replace(&mut self.phase, Phase::Resting), message) {
-            (Phase::Listing, Message::MetadataIs { image, .. }) => {
-                let id = self.wait(env, Phase::ListingAgain(Survey::new(&host.image, image)));
-                env.send(host.hint, Message::ListReassignments { id });
+        match (std::mem::replace(&mut self.phase, Phase::Idle), message) {
+            (Phase::Listing, Message::MetadataResponse { image, .. }) => {
+                let id = self.wait(env, Phase::ListingAgain(BalancerSnapshot::new(&host.image, image)));
+                env.send(host.controller_hint, Message::ListReassignments { id });
             }
-            (Phase::ListingAgain(mut survey), Message::MetadataIs { image, .. }) => {
-                survey.listed.push(image);
-                let image = Arc::clone(&survey.image);
-                let id = self.wait(env, Phase::Describing(survey));
+            (Phase::ListingAgain(mut snapshot), Message::MetadataResponse { image, .. }) => {
+                snapshot.listed.push(image);
+                let image = Arc::clone(&snapshot.image);
+                let id = self.wait(env, Phase::Describing(snapshot));
                 image.alive_brokers().for_each(|broker| env.send(broker.id, Message::Describe { id }));
             }
-            (Phase::Describing(mut survey), Message::Described { described, .. }) => {
-                survey.described.insert(from, described);
-                if survey.described.len() == survey.image.alive_brokers().count() {
-                    return self.step(env, host, &survey);
+            (Phase::Describing(mut snapshot), Message::Described { described, .. }) => {
+                snapshot.described.insert(from, described);
+                if snapshot.described.len() == snapshot.image.alive_brokers().count() {
+                    return self.step(env, host, &snapshot);
                 }
-                self.phase = Phase::Describing(survey);
+                self.phase = Phase::Describing(snapshot);
             }
             (Phase::Sending(rest), Message::Answer { answer: Ok(it), .. }) if requests::succeeded(&it) => {
                 self.send(env, host, rest);
@@ -112,45 +112,45 @@ impl Balancer {
         if env.now < self.deadline {
             return;
         }
-        match std::mem::replace(&mut self.phase, Phase::Resting) {
-            Phase::Resting => {
+        match std::mem::replace(&mut self.phase, Phase::Idle) {
+            Phase::Idle => {
                 let id = self.wait(env, Phase::Listing);
-                env.send(host.hint, Message::ListReassignments { id });
+                env.send(host.controller_hint, Message::ListReassignments { id });
             }
             // A broker that has not answered counts as down.
-            Phase::Describing(mut survey) => {
-                survey.renewed = Some(Arc::clone(&host.image));
-                self.step(env, host, &survey);
+            Phase::Describing(mut snapshot) => {
+                snapshot.renewed = Some(Arc::clone(&host.image));
+                self.step(env, host, &snapshot);
             }
             phase => self.give_up(env, &phase),
         }
     }
 
-    fn step(&mut self, env: &mut Env<'_>, host: &Broker, survey: &Survey) {
-        let mut cluster = survey.cluster();
-        if env.has(PlantedFault::MissCordon) {
+    fn step(&mut self, env: &mut Env<'_>, host: &Broker, snapshot: &BalancerSnapshot) {
+        let mut cluster = snapshot.cluster();
+        if env.has_bug(PlantedFault::MissCordon) {
             cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.cordoned = false);
         }
-        if env.has(PlantedFault::MissRacks) {
+        if env.has_bug(PlantedFault::MissRacks) {
             cluster.brokers.iter_mut().for_each(|it| it.rack = None);
         }
-        if env.has(PlantedFault::MissFailedDir) {
+        if env.has_bug(PlantedFault::MissFailedDir) {
             cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.offline = false);
         }
         let defaults = host.image.configs.broker_default();
         // The last broker of a rack may leave, so the operator relaxes the rack constraint every other
         // second.
         let policy = Policy { keeps_racks: env.now.0 / 1000 % 2 == 0, ..POLICY };
-        let Report { mut actions, outages, progress, problems, .. } =
+        let StepReport { mut actions, outages, progress, problems, .. } =
             self.rules.step(&cluster, &policy, &Outages::read(defaults, env.wall), env.now);
         if let Some(starts) = outages {
             let write = Outages::write(defaults, &starts).expect("one version");
             let command = Box::new(Command::IncrementalAlterConfigs(state_request(&[write])));
             // Reassignments do not wait for the response to this write.
             let id = env.id();
-            env.send(host.hint, Message::Command { id, command });
+            env.send(host.controller_hint, Message::Command { id, command });
         }
-        if env.has(PlantedFault::KeepThrottles) {
+        if env.has_bug(PlantedFault::KeepThrottles) {
             actions.settings.retain(|setting| setting.value.is_some());
         }
         if progress.pause.is_some() || !problems.is_empty() {
@@ -160,9 +160,9 @@ impl Balancer {
             let dir = path.parse().expect("the path of a log dir is its number");
             env.send(*broker, Message::MoveToDir { name: name.clone(), dir });
         }
-        let commands = requests::of(&actions, env.has(PlantedFault::MoveToOneReplica));
+        let commands = requests::of(&actions, env.has_bug(PlantedFault::MoveToOneReplica));
         if !commands.is_empty() || !actions.dirs.is_empty() {
-            env.note(Note::Balances(actions));
+            env.note(Observation::Balances(actions));
         }
         self.send(env, host, commands);
     }
@@ -171,14 +171,14 @@ impl Balancer {
     fn send(&mut self, env: &mut Env<'_>, host: &Broker, mut commands: VecDeque<Command>) {
         let Some(command) = commands.pop_front() else { return self.rest(env) };
         let id = self.wait(env, Phase::Sending(commands));
-        env.send(host.hint, Message::Command { id, command: Box::new(command) });
+        env.send(host.controller_hint, Message::Command { id, command: Box::new(command) });
     }
 
     /// Begins a phase. Returns the id for its requests.
     fn wait(&mut self, env: &mut Env<'_>, phase: Phase) -> u64 {
         self.phase = phase;
         self.deadline = env.now.plus(REQUEST_TIMEOUT_MS);
-        *self.asked.insert(env.id())
+        *self.request_id.insert(env.id())
     }
 
     /// Ends a step after an error or a timeout. A command may still take effect.
@@ -191,7 +191,7 @@ impl Balancer {
     }
 
     fn rest(&mut self, env: &Env<'_>) {
-        self.asked = None;
+        self.request_id = None;
         self.deadline = env.now.plus(INTERVAL_MS);
     }
 }

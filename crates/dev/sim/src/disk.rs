@@ -6,14 +6,14 @@ use std::{
     sync::Arc,
 };
 
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use crate::{env::Env, log::Log, quorum::QuorumDisk, rng::Rng};
 
 /// The records that a failure has removed from a disk. Records after a missing one are included, because the
 /// replica must fetch them again.
-pub(crate) type Destroyed = Vec<(TopicPartitionId, Range<Offset>)>;
+pub(crate) type LostRanges = Vec<(TopicPartitionId, Range<Offset>)>;
 
 /// Everything that a node keeps while it is off.
 #[derive(Debug, Default)]
@@ -38,7 +38,12 @@ impl Disk {
     ///
     /// If the partition's directory contains the log of a deleted topic with the same name, that log is
     /// removed. With the injected bug `by_name`, it is reused instead.
-    pub(crate) fn claim(&mut self, topic: &Arc<str>, tp: TopicPartitionId, by_name: bool) -> &mut Log {
+    pub(crate) fn open_or_create_log(
+        &mut self,
+        topic: &Arc<str>,
+        tp: TopicPartitionId,
+        by_name: bool,
+    ) -> &mut Log {
         let before = self.names.insert((Arc::clone(topic), tp.partition), tp.topic);
         let older = before.filter(|id| *id != tp.topic).map(|topic| TopicPartitionId { topic, ..tp });
         if let Some(log) = older.and_then(|older| self.logs.remove(&older))
@@ -48,7 +53,7 @@ impl Disk {
         }
         let log = self.logs.entry(tp).or_default();
         if self.replaced.remove(&tp) {
-            log.loss = Some(Loss::End);
+            log.loss = Some(LogLoss::End);
         }
         log
     }
@@ -60,25 +65,25 @@ impl Disk {
     }
 
     /// Simulates a power failure.
-    pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> Destroyed {
+    pub(crate) fn power_cut(&mut self, rng: &mut Rng) -> LostRanges {
         self.clean = None;
         self.quorum.power_cut();
         self.destroy(|log| log.power_cut(rng))
     }
 
     /// Fails a sync of all logs. Some records then never reach the disk.
-    pub(crate) fn fail_syncs(&mut self, rng: &mut Rng) -> Destroyed {
+    pub(crate) fn fail_syncs(&mut self, rng: &mut Rng) -> LostRanges {
         self.destroy(|log| log.fail_sync(rng))
     }
 
     /// Removes or shortens files of some logs.
-    pub(crate) fn lose_files(&mut self, rng: &mut Rng) -> Destroyed {
+    pub(crate) fn lose_files(&mut self, rng: &mut Rng) -> LostRanges {
         self.destroy(|log| if rng.permille(400) { log.lose_files(rng) } else { None })
     }
 
     /// Replaces the disk with an empty one, which also destroys the old logs that unfinished resyncs have
     /// kept.
-    pub(crate) fn replace(&mut self) -> Destroyed {
+    pub(crate) fn replace(&mut self) -> LostRanges {
         let quorum = self.quorum.successor();
         let replaced = self.logs.keys().chain(&self.replaced).copied().collect();
         let old = std::mem::replace(self, Self { quorum, replaced, ..Self::default() });
@@ -86,7 +91,7 @@ impl Disk {
     }
 
     /// Applies `fault` to each log. It returns the first offset that it has destroyed.
-    fn destroy(&mut self, mut fault: impl FnMut(&mut Log) -> Option<Offset>) -> Destroyed {
+    fn destroy(&mut self, mut fault: impl FnMut(&mut Log) -> Option<Offset>) -> LostRanges {
         self.logs.iter_mut().filter_map(|(tp, log)| Some((*tp, fault(log)?..log.files().end()))).collect()
     }
 
@@ -124,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loses_the_old_log_when_it_is_replaced_during_a_refill() {
+    fn loses_the_old_log_when_it_is_replaced_during_a_resync() {
         let tp = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
         let mut disk = Disk::default();
         disk.logs.entry(tp).or_default().old_end = Some(EpochEnd { epoch: 1, end_offset: 9 });

@@ -4,18 +4,18 @@ use std::{ops::Range, sync::Arc};
 
 use ottla_balancer_core::Actions;
 use ottla_state_machine::Ctx;
-use ottla_storage_core::{BatchInfo, Copied};
+use ottla_storage_core::{BatchInfo, RepairResult};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
 use crate::{
     PlantedFault,
-    holding::{Confirmation, Holding},
-    log::{Batch, Entry, Log},
+    log::{Batch, Log, RecordId},
+    member_state::{Confirmation, MemberState},
     message::Message,
     mirroring::MirrorEvent,
     rng::Rng,
     sharing::ShareEvent,
-    tiering::{Remote, TierEvent},
+    tiering::{RemoteStorage, TierEvent},
     variant::Variant,
 };
 
@@ -24,7 +24,7 @@ pub(crate) type Addr = i32;
 
 /// An operator request that waives a durability guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Risk {
+pub(crate) enum RiskyRequest {
     UncleanElection,
     /// An unclean election for a partition that has a reason to wait (see `oracle/waits.rs`).
     EndOfWait,
@@ -32,28 +32,28 @@ pub(crate) enum Risk {
 
 /// An event that the checks or the trace need to know.
 #[derive(Clone, Debug)]
-pub(crate) enum Note {
+pub(crate) enum Observation {
     /// A broker whose disk is not hung sends a heartbeat with reports on these logs.
     Reports(Vec<(TopicPartitionId, LeaderEpoch)>),
     /// A controller has received a broker's report on its log of a partition that is leaderless in `epoch`.
     Reported { broker_epoch: i64, tp: TopicPartitionId, epoch: LeaderEpoch },
     /// This broker starts to lead in this epoch.
-    Led { tp: TopicPartitionId, epoch: LeaderEpoch, high_watermark: Offset, has_lost_start: bool },
+    BecameLeader { tp: TopicPartitionId, epoch: LeaderEpoch, high_watermark: Offset, has_lost_start: bool },
     /// A replica's high watermark moved.
     HighWatermark { tp: TopicPartitionId, epoch: LeaderEpoch, leads: bool, from: Offset, to: Offset },
     /// A follower in `epoch` removed these records from its disk.
-    Truncated { tp: TopicPartitionId, epoch: LeaderEpoch, removed: Vec<(Offset, Entry)> },
+    Truncated { tp: TopicPartitionId, epoch: LeaderEpoch, removed: Vec<(Offset, RecordId)> },
     /// A corrupt replica received a copy of a batch.
-    Repairs { copied: Copied },
+    Repairs { copied: RepairResult },
     /// A corrupt replica discarded all its records in order to resync.
-    StartedOver { tp: TopicPartitionId },
+    ResyncStarted { tp: TopicPartitionId },
     /// A salvage has filled `gaps`, which resulted in `log`. It knew the outcomes of the transactions before
     /// `known_end`.
     Salvaged { tp: TopicPartitionId, log: Box<Log>, gaps: Vec<Range<Offset>>, known_end: Offset },
     /// A follower wrote this batch to its disk.
     Copied { tp: TopicPartitionId, base_offset: Offset, leader_epoch: LeaderEpoch },
     /// A node treats metadata batches as committed. `from` is the index of the first one in its metadata log.
-    Facts { from: usize },
+    MetadataCommitted { from: usize },
     /// This controller became active in this term.
     Active { term: LeaderEpoch },
     /// The leader of `epoch` acknowledges all records before `end` with acks=all.
@@ -74,7 +74,7 @@ pub(crate) enum Note {
     /// A group member was assigned these partitions of its group's topic.
     Assigned { group: Arc<str>, generation: i32, member: Arc<str>, partitions: Vec<i32> },
     /// A member of a modern group has a new view, or got a response that confirms its view.
-    Holds { holding: Holding, confirmation: Option<Confirmation> },
+    MemberState { holding: MemberState, confirmation: Option<Confirmation> },
     /// A member of a modern group sent an offset commit.
     Commits { id: u64 },
     /// The broker `from` accepted the offset commit with this id.
@@ -98,12 +98,12 @@ pub(crate) enum Note {
     /// The balancer on this broker begins to send these requests.
     Balances(Actions),
     /// The operator sends a request that may harm these partitions.
-    Risks { risk: Risk, topic: Arc<str>, partitions: Vec<i32> },
+    Risks { risk: RiskyRequest, topic: Arc<str>, partitions: Vec<i32> },
     /// The operator's request has completed or timed out. Unless `is_decided` is true, it may still take
     /// effect.
     OperatorDone { is_decided: bool },
     /// A broker with metadata up to `position` answered that the topic does not exist.
-    Unknown { topic: TopicId, position: Offset },
+    UnknownTopic { topic: TopicId, position: Offset },
     /// A broker with metadata up to `position` acknowledged a batch or served a read.
     Served { topic: TopicId, position: Offset },
     /// This broker may exit: the controller granted its shutdown.
@@ -128,9 +128,9 @@ pub(crate) struct Env<'a> {
     /// True if the run keeps a trace.
     pub(crate) traces: bool,
     pub(crate) rng: &'a mut Rng,
-    pub(crate) remote: &'a mut Remote,
+    pub(crate) remote: &'a mut RemoteStorage,
     pub(crate) out: &'a mut Vec<(Addr, Message)>,
-    pub(crate) notes: &'a mut Vec<Note>,
+    pub(crate) notes: &'a mut Vec<Observation>,
     pub(crate) fault: Option<PlantedFault>,
     pub(crate) variant: &'a Variant,
     pub(crate) next_id: &'a mut u64,
@@ -147,17 +147,17 @@ impl Env<'_> {
         self.out.push((to, message));
     }
 
-    pub(crate) fn note(&mut self, note: Note) {
+    pub(crate) fn note(&mut self, note: Observation) {
         self.notes.push(note);
     }
 
     pub(crate) fn trace_line(&mut self, text: impl FnOnce() -> String) {
         if self.traces {
-            self.notes.push(Note::Trace(text()));
+            self.notes.push(Observation::Trace(text()));
         }
     }
 
-    pub(crate) fn has(&self, fault: PlantedFault) -> bool {
+    pub(crate) fn has_bug(&self, fault: PlantedFault) -> bool {
         self.fault == Some(fault)
     }
 

@@ -18,7 +18,7 @@
 //! - The continuous balancer runs (`balancer.rs`). Brokers join, get cordoned and fail permanently.
 //! - Replicas compact the topics of groups and transactions with the real cleaner (`log/compaction.rs`).
 //! - Brokers have racks, or two log directories (`broker/dirs.rs`).
-//! - Isolated brokers fence themselves, and leaders hand over leadership (`broker/standing.rs`).
+//! - Isolated brokers fence themselves, and leaders hand over leadership (`broker/connectivity.rs`).
 //!
 //! The production logic runs for the coordinators, the replica fetcher with its sessions, the observer of the
 //! metadata quorum, log recovery, and recovery elections. The drivers in this crate (`replica`, `broker`,
@@ -43,10 +43,10 @@ mod broker;
 mod client;
 mod disk;
 mod env;
-mod fault;
-mod holding;
+mod faulty_controller;
+mod injected_bug;
 mod log;
-mod machine;
+mod member_state;
 mod message;
 mod mirroring;
 mod nemesis;
@@ -54,11 +54,11 @@ mod network;
 mod node;
 mod oracle;
 mod pair;
-mod population;
 mod quorum;
 mod remedies;
 mod replica;
 mod rng;
+mod setup;
 mod sharing;
 mod skew;
 mod tiering;
@@ -68,7 +68,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub use fault::PlantedFault;
+pub use injected_bug::PlantedFault;
 pub use mirroring::MirrorCounts;
 pub use oracle::{BalanceCounts, Violation};
 pub use sharing::ShareCounts;
@@ -128,7 +128,7 @@ pub struct Report {
     /// Number of corrupt batches that were repaired in place.
     pub repairs: usize,
     /// Number of corrupt replicas that discarded their logs and resynced.
-    pub starts_over: usize,
+    pub resyncs: usize,
     /// Number of batches that compaction has rewritten or removed.
     pub compacted: usize,
     /// Number of committed transactions.
@@ -148,7 +148,7 @@ pub struct Report {
     /// The checked events of mirrors.
     pub mirrors: MirrorCounts,
     /// Checksum of all events. Equal runs have equal checksums.
-    pub sum: u64,
+    pub checksum: u64,
 }
 
 /// A failed run.
@@ -205,7 +205,7 @@ const GROUP: &str = "group";
 
 /// Returns the names of the features and faults that a seed selects.
 #[must_use]
-pub fn drawn_by(seed: u64) -> Vec<&'static str> {
+pub fn options_of_seed(seed: u64) -> Vec<&'static str> {
     Variant::of(seed).names()
 }
 
@@ -215,7 +215,7 @@ pub fn drawn_by(seed: u64) -> Vec<&'static str> {
 /// Returns the first check that failed. A panic in a core counts as a failed check.
 pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
     let fault = if options.is_control { None } else { options.fault };
-    machine::plant(fault);
+    faulty_controller::inject_bug(fault);
     let new = |seed| World::new(seed, options.variant(seed), fault, options.trace);
     let mut worlds = vec![new(seed)];
     if worlds[0].variant.mirrors {
@@ -223,7 +223,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
     }
     let result = catch_unwind(AssertUnwindSafe(|| match &mut worlds[..] {
         [world] => run_world(world, options).map(|()| MirrorCounts::default()),
-        both => Pair::run(both, options.steps.div_ceil(STEPS_PER_SWITCH), fault),
+        both => Pair::run(both, options.steps.div_ceil(STEPS_PER_CUTOVER), fault),
     }));
     let violation = match result {
         Ok(Ok(mirrors)) => return Ok(report(&worlds, mirrors)),
@@ -253,10 +253,10 @@ fn report(worlds: &[World], mirrors: MirrorCounts) -> Report {
         steps: worlds.iter().map(|world| world.steps).sum(),
         millis: worlds[0].now / 1000,
         committed: sum(Oracle::committed),
-        tainted: sum(Oracle::tainted),
+        tainted: sum(Oracle::partitions_with_allowed_loss),
         recoveries: sum(|it| it.recoveries),
         repairs: oracle.repairs,
-        starts_over: oracle.starts_over,
+        resyncs: oracle.resyncs,
         compacted: sum(|it| it.compacted),
         transactions: sum(|it| it.transactions.committed()),
         handovers: oracle.ownership.handovers,
@@ -266,38 +266,38 @@ fn report(worlds: &[World], mirrors: MirrorCounts) -> Report {
         tiers: oracle.tiers.counts,
         balance: oracle.balance.counts(&oracle.image),
         mirrors,
-        sum: worlds.iter().fold(0, |sum, world| sum ^ world.trace.sum()),
+        checksum: worlds.iter().fold(0, |sum, world| sum ^ world.trace.checksum()),
     }
 }
 
 /// Number of [`Options::steps`] per cutover in a run with two clusters.
-const STEPS_PER_SWITCH: u64 = 2_000;
+const STEPS_PER_CUTOVER: u64 = 2_000;
 /// Virtual time in microseconds within which all topics must be created, or the run fails.
-const FOUNDING_US: u64 = 20_000_000;
+const STARTUP_TIMEOUT_US: u64 = 20_000_000;
 /// Virtual time in microseconds within which the cluster must recover from the last faults, or the run fails.
-const HEALING_US: u64 = 40_000_000;
+const RECOVERY_TIMEOUT_US: u64 = 40_000_000;
 /// Virtual time in microseconds for which unrepaired corruption can keep extending the recovery deadline.
 /// Repairs back off for up to 30 s, and may do so three times: once until an intact replica leads, and once
 /// for each of two replicas that resync in turn.
-const REPAIRS_US: u64 = HEALING_US + 3 * 30_000_000;
+const REPAIRS_US: u64 = RECOVERY_TIMEOUT_US + 3 * 30_000_000;
 
 /// Virtual time in microseconds after the last fault at which the operator starts to intervene (see
 /// `remedies`).
-const PATIENCE_US: u64 = 8_000_000;
+const INTERVENTION_DELAY_US: u64 = 8_000_000;
 /// Virtual time in microseconds between two checks for recovery. It must not be a multiple of a client's
 /// interval, because otherwise every check could find one of that client's writes in flight.
 const CHECK_INTERVAL_US: u64 = 211_000;
 
 fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
-    population::populate(world);
-    world.network.calm();
-    while !is_founded(world) {
+    setup::populate(world);
+    world.network.heal_all();
+    while !is_set_up(world) {
         world.step()?;
-        if world.now > FOUNDING_US {
-            return oracle::wrong("cluster-starts", "topics could not be created");
+        if world.now > STARTUP_TIMEOUT_US {
+            return oracle::violation("cluster-starts", "topics could not be created");
         }
     }
-    nemesis::stage(world)?;
+    nemesis::run_opening_scenario(world)?;
     let end = world.steps + options.steps * world.variant.length();
     world.nemesis_after(100_000);
     while world.steps < end {
@@ -310,7 +310,7 @@ fn run_world(world: &mut World, options: &Options) -> Result<(), Violation> {
 fn recover(world: &mut World) -> Result<(), Violation> {
     world.heal();
     let healed = world.now;
-    let mut deadline = healed + HEALING_US;
+    let mut deadline = healed + RECOVERY_TIMEOUT_US;
     loop {
         let until = world.now + CHECK_INTERVAL_US;
         while world.now < until {
@@ -319,13 +319,13 @@ fn recover(world: &mut World) -> Result<(), Violation> {
         let Err(unfinished) = world.check_recovered() else { return Ok(()) };
         // Trace every attempt, because a write in flight can hide the persistent cause in the last one.
         world.trace_line(0, &format!("not recovered: {unfinished:?}"));
-        if world.now > healed + PATIENCE_US {
+        if world.now > healed + INTERVENTION_DELAY_US {
             remedies::apply(world);
         }
-        if world.now < healed + REPAIRS_US && nemesis::has_damage(world) {
+        if world.now < healed + REPAIRS_US && nemesis::has_corruption(world) {
             // The balancer starts only when all replicas are intact, so it needs the full recovery time from
             // then on.
-            let rest = if world.variant.balances { HEALING_US } else { HEALING_US / 2 };
+            let rest = if world.variant.balances { RECOVERY_TIMEOUT_US } else { RECOVERY_TIMEOUT_US / 2 };
             deadline = deadline.max(world.now + rest);
         }
         if world.now > deadline {
@@ -334,6 +334,6 @@ fn recover(world: &mut World) -> Result<(), Violation> {
     }
 }
 
-fn is_founded(world: &World) -> bool {
+fn is_set_up(world: &World) -> bool {
     matches!(world.client(OPERATOR), Some(Client::Operator(operator)) if operator.is_ready())
 }

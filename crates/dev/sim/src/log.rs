@@ -4,7 +4,7 @@
 //! knowledge. The broker sees only its recovery point, which may be wrong.
 
 mod compaction;
-mod damage;
+mod corruption;
 mod faults;
 mod recovery;
 mod salvage;
@@ -19,13 +19,13 @@ use std::{
 use bytes::Bytes;
 use ottla_storage_core::{
     BatchInfo, EpochEnd, LeaderEpochs, ProducerTable, TransactionEnd,
-    recovery::{Loss, Outcomes},
-    retention::StoredSegment,
+    recovery::{KnownOutcomes, LogLoss},
+    retention::RetentionSegment,
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
-pub(crate) use compaction::Stored;
-pub(crate) use damage::Damage;
+pub(crate) use compaction::CompactionState;
+pub(crate) use corruption::Corruption;
 
 /// Number of records after which a new segment begins.
 const SEGMENT_RECORDS: Offset = 8;
@@ -50,22 +50,34 @@ pub(crate) enum Payload {
 #[derive(Clone, Debug)]
 pub(crate) struct Batch {
     /// The batch as the partition core sees it.
-    pub(crate) facts: BatchInfo,
+    pub(crate) info: BatchInfo,
     /// The partition that the batch was written for.
     pub(crate) tp: TopicPartitionId,
     /// The epoch of the leader that appended the batch.
     pub(crate) leader_epoch: LeaderEpoch,
     /// A number that identifies the batch's content. It is unique to each batch that a client builds, and a
     /// retry has the same number.
-    pub(crate) content: u64,
+    pub(crate) content_id: u64,
     pub(crate) payload: Arc<Payload>,
-    pub(crate) stored: Stored,
+    pub(crate) stored: CompactionState,
 }
 
 impl Batch {
     /// Returns a batch that no leader has appended yet.
-    pub(crate) fn new(facts: BatchInfo, tp: TopicPartitionId, content: u64, payload: Arc<Payload>) -> Self {
-        Self { facts, tp, leader_epoch: -1, content, payload, stored: Stored::Whole }
+    pub(crate) fn new(
+        metadata: BatchInfo,
+        tp: TopicPartitionId,
+        content: u64,
+        payload: Arc<Payload>,
+    ) -> Self {
+        Self {
+            info: metadata,
+            tp,
+            leader_epoch: -1,
+            content_id: content,
+            payload,
+            stored: CompactionState::Whole,
+        }
     }
 
     /// Returns the transaction's outcome, if this batch is a marker.
@@ -79,31 +91,31 @@ impl Batch {
     }
 
     /// Returns the record at `offset`, if this batch has it.
-    pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
+    pub(crate) fn entry(&self, offset: Offset) -> Option<RecordId> {
         let leader_epoch = self.leader_epoch;
-        let content = self.content;
-        let index = offset - self.facts.base_offset;
-        let has_record = index >= 0 && offset <= self.facts.last_offset && !self.is_filler();
-        has_record.then_some(Entry { leader_epoch, content, index })
+        let content = self.content_id;
+        let index = offset - self.info.base_offset;
+        let has_record = index >= 0 && offset <= self.info.last_offset && !self.is_placeholder();
+        has_record.then_some(RecordId { leader_epoch, content, index })
     }
 }
 
 /// Identifies one record, to compare two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct RecordId {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) content: u64,
     pub(crate) index: Offset,
 }
 
-impl Entry {
+impl RecordId {
     /// Represents an offset that has no record.
     pub(crate) const GAP: Self = Self { leader_epoch: -1, content: 0, index: -1 };
 }
 
 /// A segment's file. It has the batches from `base` to `end`.
 #[derive(Clone, Copy, Debug)]
-struct File {
+struct SegmentFile {
     base: Offset,
     end: Offset,
     /// True if the last batch is followed by bytes that are not a valid batch.
@@ -123,30 +135,30 @@ pub(crate) struct Log {
     head: Option<(Offset, ProducerTable)>,
     end: Offset,
     epochs: LeaderEpochs,
-    files: Vec<File>,
+    files: Vec<SegmentFile>,
     /// Base offsets of the batches that the next sync writes.
     dirty: BTreeSet<Offset>,
     /// Base offsets of the batches whose sync failed. Their pages look clean, but no sync writes them.
-    dropped: BTreeSet<Offset>,
+    failed_sync: BTreeSet<Offset>,
     /// Corrupt batches, by last offset. `batches` keeps their original content for the oracle.
-    pub(crate) damage: BTreeMap<Offset, Damage>,
+    pub(crate) corruption: BTreeMap<Offset, Corruption>,
     /// The broker believes that all records before this offset are synced.
     recovery_point: Offset,
     /// The checkpointed recovery point, which the next startup reads.
     checkpoint: Option<Offset>,
     /// The stored producer snapshot. It is set only between a loss of files and the next startup.
-    outcomes: Option<Outcomes>,
+    outcomes: Option<KnownOutcomes>,
     /// The producer state before the last loss of files. Only an injected bug reads it.
     pub(crate) producers_before_loss: Option<Box<ProducerTable>>,
     /// Producer ids and epochs whose transactions a salvage has aborted because it had no snapshot. Later
     /// snapshots repeat that guessed outcome.
     guessed: BTreeSet<(i64, i16)>,
     /// The persisted record of a loss of synced records.
-    pub(crate) loss: Option<Loss>,
+    pub(crate) loss: Option<LogLoss>,
     /// If recovery has refused to open the log, its untouched files. This log is then an empty placeholder.
     closed: Option<Box<Self>>,
     /// The intact batches in `-stray` directories.
-    kept: Vec<Batch>,
+    stray_batches: Vec<Batch>,
     /// The last epoch and the end offset of the old log that a resync is replacing.
     pub(crate) old_end: Option<EpochEnd>,
     /// True once the log has passed the scrub for a reassignment.
@@ -165,7 +177,7 @@ impl Log {
     }
 
     /// Returns the records from `from` on that can be read from the local log start without a gap.
-    pub(crate) fn entries_from(&self, from: Offset) -> Vec<(Offset, Entry)> {
+    pub(crate) fn entries_from(&self, from: Offset) -> Vec<(Offset, RecordId)> {
         let entries = (self.start..self.end).map_while(|offset| Some((offset, self.entry(offset)?)));
         let is_stored =
             |offset| self.batch_at(offset).is_some_and(|it| it.stored_offsets().contains(&offset));
@@ -186,7 +198,11 @@ impl Log {
 
     /// Returns the offset before which all records would really survive a power failure.
     pub(crate) fn durable_end(&self) -> Offset {
-        self.dirty.first().into_iter().chain(self.dropped.first()).fold(self.end, |end, base| end.min(*base))
+        self.dirty
+            .first()
+            .into_iter()
+            .chain(self.failed_sync.first())
+            .fold(self.end, |end, base| end.min(*base))
     }
 
     pub(crate) fn epochs(&self) -> &LeaderEpochs {
@@ -206,21 +222,21 @@ impl Log {
     }
 
     pub(crate) fn append(&mut self, batch: Batch) {
-        assert!(batch.facts.base_offset >= self.end, "batches are appended at the log end");
+        assert!(batch.info.base_offset >= self.end, "batches are appended at the log end");
         if !batch.is_removed() {
-            self.epochs.assign(batch.leader_epoch, batch.facts.base_offset);
+            self.epochs.assign(batch.leader_epoch, batch.info.base_offset);
         }
         // A real follower never receives a batch that compaction has removed, so it cannot roll a segment
         // after one.
         let is_in_gap = self.batches.last().is_some_and(Batch::is_removed);
         let base = self.end;
-        let end = batch.facts.last_offset + 1;
+        let end = batch.info.last_offset + 1;
         match self.files.last_mut().filter(|file| is_in_gap || file.end - file.base < SEGMENT_RECORDS) {
             Some(file) => file.end = end,
-            None => self.files.push(File { base, end, is_torn: false }),
+            None => self.files.push(SegmentFile { base, end, is_torn: false }),
         }
         self.end = end;
-        self.dirty.insert(batch.facts.base_offset);
+        self.dirty.insert(batch.info.base_offset);
         self.batches.push(batch);
     }
 
@@ -230,37 +246,37 @@ impl Log {
         self.remote_start =
             self.remote_start.map(|start| start.max(offset)).filter(|start| *start < self.start);
         self.sync_to(offset);
-        self.dropped.retain(|base| *base >= offset);
-        self.damage.retain(|last, _| *last >= offset);
+        self.failed_sync.retain(|base| *base >= offset);
+        self.corruption.retain(|last, _| *last >= offset);
         self.files.retain(|file| file.end > offset);
         self.epochs.advance_start(offset);
     }
 
     /// Removes all records. The next one gets `offset`.
-    pub(crate) fn start_over_at(&mut self, offset: Offset) {
+    pub(crate) fn reset_to(&mut self, offset: Offset) {
         let recovery_point = offset;
         let checkpoint = Some(offset);
         let loss = self.loss;
-        let Self { kept, old_end, .. } = std::mem::take(self);
+        let Self { stray_batches: kept, old_end, .. } = std::mem::take(self);
         *self = Self {
             start: offset,
             end: offset,
             recovery_point,
             checkpoint,
             loss,
-            kept,
+            stray_batches: kept,
             old_end,
             ..Self::default()
         };
     }
 
     /// Returns the batches that are not deleted, each as a segment of one byte.
-    pub(crate) fn segments(&self) -> Vec<StoredSegment> {
-        let first = self.batches.partition_point(|batch| batch.facts.last_offset < self.start);
-        let segment = |Batch { facts, .. }: &Batch| StoredSegment {
-            base: facts.base_offset,
+    pub(crate) fn segments(&self) -> Vec<RetentionSegment> {
+        let first = self.batches.partition_point(|batch| batch.info.last_offset < self.start);
+        let segment = |Batch { info: metadata, .. }: &Batch| RetentionSegment {
+            base: metadata.base_offset,
             size: 1,
-            newest: facts.max_timestamp,
+            newest: metadata.max_timestamp,
         };
         self.batches[first..].iter().map(segment).collect()
     }
@@ -289,10 +305,10 @@ impl Log {
 
     /// Removes the batches that end in this range.
     fn forget(&mut self, range: Range<Offset>) {
-        for batch in self.batches.extract_if(.., |batch| range.contains(&batch.facts.last_offset)) {
-            self.dirty.remove(&batch.facts.base_offset);
-            self.dropped.remove(&batch.facts.base_offset);
-            self.damage.remove(&batch.facts.last_offset);
+        for batch in self.batches.extract_if(.., |batch| range.contains(&batch.info.last_offset)) {
+            self.dirty.remove(&batch.info.base_offset);
+            self.failed_sync.remove(&batch.info.base_offset);
+            self.corruption.remove(&batch.info.last_offset);
         }
     }
 
@@ -315,26 +331,26 @@ impl Log {
     /// Returns up to `most` whole batches that end before `bound`, starting with the one that contains
     /// `from`.
     pub(crate) fn read(&self, from: Offset, bound: Offset, most: usize) -> Vec<Batch> {
-        let first = self.batches.partition_point(|batch| batch.facts.last_offset < from);
-        let below = self.batches[first..].iter().take_while(|batch| batch.facts.last_offset < bound);
+        let first = self.batches.partition_point(|batch| batch.info.last_offset < from);
+        let below = self.batches[first..].iter().take_while(|batch| batch.info.last_offset < bound);
         below.take(most).cloned().collect()
     }
 
     /// Like [`read`](Self::read), but batches that compaction has removed do not count toward `most`, and the
     /// result never ends with one.
     pub(crate) fn read_stored(&self, from: Offset, bound: Offset, most: usize) -> Vec<Batch> {
-        let first = self.batches.partition_point(|batch| batch.facts.last_offset < from);
-        let below = self.batches[first..].iter().take_while(|batch| batch.facts.last_offset < bound);
+        let first = self.batches.partition_point(|batch| batch.info.last_offset < from);
+        let below = self.batches[first..].iter().take_while(|batch| batch.info.last_offset < bound);
         let last = below.enumerate().filter(|(_, batch)| !batch.is_removed()).take(most).last();
         self.read(from, bound, last.map_or(0, |(at, _)| at + 1))
     }
 
-    pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
+    pub(crate) fn entry(&self, offset: Offset) -> Option<RecordId> {
         self.batch_at(offset)?.entry(offset)
     }
 
     pub(crate) fn batch_at(&self, offset: Offset) -> Option<&Batch> {
-        let at = self.batches.partition_point(|batch| batch.facts.last_offset < offset);
+        let at = self.batches.partition_point(|batch| batch.info.last_offset < offset);
         self.batches.get(at).filter(|batch| batch.entry(offset).is_some())
     }
 
@@ -346,10 +362,10 @@ impl Log {
     fn producers_before(&self, end: Offset) -> ProducerTable {
         let (from, mut producers) = self.head.clone().unwrap_or_default();
         let stored = self.batches.iter().filter(|batch| !batch.is_removed());
-        for batch in stored.filter(|batch| (from..end).contains(&batch.facts.base_offset)) {
+        for batch in stored.filter(|batch| (from..end).contains(&batch.info.base_offset)) {
             match batch.stored_end() {
-                Some(end) => drop(producers.record_end(&batch.facts, end, batch.facts.max_timestamp)),
-                None => producers.record(&batch.facts, batch.facts.max_timestamp),
+                Some(end) => drop(producers.record_end(&batch.info, end, batch.info.max_timestamp)),
+                None => producers.record(&batch.info, batch.info.max_timestamp),
             }
         }
         producers
@@ -357,7 +373,7 @@ impl Log {
 }
 
 /// Returns a batch as a producer or coordinator builds it. The leader sets its offsets.
-pub(crate) fn unplaced(producer: (i64, i16, i32), count: i32, at: Millis) -> BatchInfo {
+pub(crate) fn new_batch_info(producer: (i64, i16, i32), count: i32, at: Millis) -> BatchInfo {
     let (producer_id, epoch, first_sequence) = producer;
     BatchInfo {
         producer_id,

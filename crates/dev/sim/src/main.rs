@@ -10,7 +10,7 @@ use std::{
 };
 
 use lexopt::prelude::*;
-use ottla_sim::{Failure, Options, PlantedFault, Report, drawn_by, run};
+use ottla_sim::{Failure, Options, PlantedFault, Report, options_of_seed, run};
 
 const USAGE: &str = "\
 Runs simulated clusters, one per seed. Checks at every step that no record is lost, duplicated or out of order.
@@ -40,7 +40,7 @@ struct Arguments {
     /// How long to keep starting new seeds.
     duration: Duration,
     /// Names of options in `variant.rs`. A seed is skipped unless it enables all of them.
-    wanted: Vec<String>,
+    required_options: Vec<String>,
     options: Options,
     threads: usize,
     keep_going: bool,
@@ -48,18 +48,19 @@ struct Arguments {
 
 impl Arguments {
     fn options(&self, seed: u64) -> Options {
-        let mixes = self.duration < Duration::MAX && self.wanted.is_empty() && self.options.fault.is_none();
+        let mixes =
+            self.duration < Duration::MAX && self.required_options.is_empty() && self.options.fault.is_none();
         let mirrors = self.options.mirrors || (mixes && seed.is_multiple_of(MIRRORS_EVERY));
         Options { mirrors, ..self.options }
     }
 
     fn wants(&self, seed: u64) -> bool {
-        let drawn = drawn_by(seed);
-        self.wanted.iter().all(|name| drawn.contains(&name.as_str()))
+        let drawn = options_of_seed(seed);
+        self.required_options.iter().all(|name| drawn.contains(&name.as_str()))
     }
 }
 
-enum Asked {
+enum CliCommand {
     Help,
     ListFaults,
     Run(Arguments),
@@ -67,15 +68,15 @@ enum Asked {
 
 fn main() -> ExitCode {
     match parse() {
-        Ok(Asked::Help) => {
+        Ok(CliCommand::Help) => {
             println!("{USAGE}");
             ExitCode::SUCCESS
         }
-        Ok(Asked::ListFaults) => {
+        Ok(CliCommand::ListFaults) => {
             PlantedFault::ALL.iter().for_each(|fault| println!("{}", fault.name()));
             ExitCode::SUCCESS
         }
-        Ok(Asked::Run(arguments)) => run_seeds(&arguments),
+        Ok(CliCommand::Run(arguments)) => run_seeds(&arguments),
         Err(error) => {
             eprintln!("ottla-sim: {error}\n\n{USAGE}");
             ExitCode::from(2)
@@ -83,12 +84,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn parse() -> Result<Asked, lexopt::Error> {
+fn parse() -> Result<CliCommand, lexopt::Error> {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let mut arguments = Arguments {
         seeds: 0..200,
         duration: Duration::MAX,
-        wanted: Vec::new(),
+        required_options: Vec::new(),
         options: Options::default(),
         threads,
         keep_going: false,
@@ -108,7 +109,9 @@ fn parse() -> Result<Asked, lexopt::Error> {
                 let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
                 arguments.seeds = now.as_secs() * 1_000_000..u64::MAX;
             }
-            Long("with") => arguments.wanted = parser.value()?.string()?.split(',').map(Into::into).collect(),
+            Long("with") => {
+                arguments.required_options = parser.value()?.string()?.split(',').map(Into::into).collect()
+            }
             Long("steps") => arguments.options.steps = parser.value()?.parse()?,
             Long("threads") => arguments.threads = parser.value()?.parse::<usize>()?.max(1),
             Long("trace") => {
@@ -123,7 +126,7 @@ fn parse() -> Result<Asked, lexopt::Error> {
                 arguments.options.is_control = option == "control";
                 let name = parser.value()?.string()?;
                 if name == "list" {
-                    return Ok(Asked::ListFaults);
+                    return Ok(CliCommand::ListFaults);
                 }
                 let fault = PlantedFault::by_name(&name)
                     .ok_or(format!("unknown bug {name}; --fault list prints all names"))?;
@@ -131,14 +134,14 @@ fn parse() -> Result<Asked, lexopt::Error> {
             }
             Long("mirrors") => arguments.options.mirrors = true,
             Long("keep-going") => arguments.keep_going = true,
-            Short('h') | Long("help") => return Ok(Asked::Help),
+            Short('h') | Long("help") => return Ok(CliCommand::Help),
             other => return Err(other.unexpected()),
         }
     }
     if !arguments.seeds.clone().take(1_000_000).any(|seed| arguments.wants(seed)) {
         return Err("no seed enables all options of --with; src/variant.rs lists their names".into());
     }
-    Ok(Asked::Run(arguments))
+    Ok(CliCommand::Run(arguments))
 }
 
 fn duration(text: &str) -> Result<Duration, lexopt::Error> {
@@ -157,7 +160,7 @@ fn range(text: &str) -> Result<Range<u64>, lexopt::Error> {
 }
 
 #[derive(Default)]
-struct Sums {
+struct Totals {
     finished: AtomicU64,
     steps: AtomicU64,
     millis: AtomicU64,
@@ -166,18 +169,18 @@ struct Sums {
     recoveries: AtomicUsize,
     repairs: AtomicUsize,
     transactions: AtomicUsize,
-    switches: AtomicUsize,
+    cutovers: AtomicUsize,
 }
 
-impl Sums {
+impl Totals {
     fn add(&self, report: &Report) {
         self.steps.fetch_add(report.steps, Ordering::Relaxed);
         self.millis.fetch_add(report.millis, Ordering::Relaxed);
         self.committed.fetch_add(report.committed, Ordering::Relaxed);
         self.tainted.fetch_add(report.tainted, Ordering::Relaxed);
         self.recoveries.fetch_add(report.recoveries, Ordering::Relaxed);
-        self.switches.fetch_add(report.mirrors.planned + report.mirrors.emergencies, Ordering::Relaxed);
-        self.repairs.fetch_add(report.repairs + report.starts_over, Ordering::Relaxed);
+        self.cutovers.fetch_add(report.mirrors.planned + report.mirrors.emergencies, Ordering::Relaxed);
+        self.repairs.fetch_add(report.repairs + report.resyncs, Ordering::Relaxed);
         self.transactions.fetch_add(report.transactions, Ordering::Relaxed);
     }
 }
@@ -187,7 +190,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let next = AtomicU64::new(arguments.seeds.start);
     let failed = AtomicUsize::new(0);
-    let sums = Sums::default();
+    let sums = Totals::default();
     let started = Instant::now();
     let shows = std::io::stderr().is_terminal();
     std::thread::scope(|scope| {
@@ -239,7 +242,7 @@ fn run_seeds(arguments: &Arguments) -> ExitCode {
         sums.recoveries.into_inner(),
         sums.repairs.into_inner(),
         sums.tainted.into_inner(),
-        sums.switches.into_inner(),
+        sums.cutovers.into_inner(),
     );
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use ottla_codec::messages::{FetchRequest, FetchResponse, FetchSnapshotRequest, FetchSnapshotResponse};
-use ottla_controller_core::{Answer, Command};
+use ottla_controller_core::{Command, CommandResponse};
 use ottla_groups as groups;
 use ottla_metadata::Image;
 use ottla_raft::VoterChange;
@@ -13,16 +13,16 @@ use ottla_replica_core::{
 };
 use ottla_share_state::state;
 use ottla_storage_core::{AbortedTransaction, EpochEnd};
-use ottla_transactions::{self as transactions, Producer, Unwritten};
+use ottla_transactions::{self as transactions, PendingMarkers, Producer};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
-    balancer::Described,
+    balancer::BrokerDescription,
     broker::{MarkerResult, ShardId, Write},
     log::Batch,
-    mirroring::{Reply, Request},
-    network::Turn,
+    mirroring::{MirrorRequest, MirrorResponse},
+    network::BatchPosition,
     sharing::ShareRequest,
     tiering::LocalStart,
 };
@@ -84,7 +84,7 @@ pub(crate) enum Message {
     /// The response to a `Command`. `Err` contains the active controller, if it is known.
     Answer {
         id: u64,
-        answer: Result<Box<Answer>, Option<NodeId>>,
+        answer: Result<Box<CommandResponse>, Option<NodeId>>,
     },
     /// From an observer to a controller.
     FetchLog {
@@ -133,31 +133,31 @@ pub(crate) enum Message {
         partitions: Vec<FetchedPartition>,
     },
     /// The Fetch of a follower, in a session (KIP-227).
-    Replicate {
+    FollowerFetch {
         id: u64,
         broker_epoch: i64,
         request: SessionRequest,
     },
-    /// The response to `Replicate`. `Ok` contains the id of the fetch session.
-    Replicated {
+    /// The response to `FollowerFetch`. `Ok` contains the id of the fetch session.
+    FollowerFetchResponse {
         id: u64,
         session: Result<i32, ErrorCode>,
         partitions: Vec<FetchedPartition>,
     },
     /// A follower's ListOffsets, for the start and end of the leader's logs.
-    Locate {
+    ListOffsets {
         id: u64,
         partitions: Vec<(TopicPartitionId, LeaderEpoch)>,
     },
     /// A range is `None` if the broker does not lead the partition in the epoch.
-    Located {
+    ListOffsetsResponse {
         id: u64,
         ranges: Vec<(TopicPartitionId, LeaderEpoch, Option<Range<Offset>>)>,
         local_starts: Vec<LocalStart>,
     },
     /// A Produce with acks=all.
     Produce {
-        turn: Turn,
+        turn: BatchPosition,
         id: u64,
         tp: TopicPartitionId,
         batch: Batch,
@@ -193,12 +193,12 @@ pub(crate) enum Message {
     },
     TransactionAnswer {
         id: u64,
-        answer: Result<Box<transactions::Answer>, ErrorCode>,
+        answer: Result<Box<transactions::Response>, ErrorCode>,
     },
     /// WriteTxnMarkers. Each marker comes with the epoch of its coordinator.
     WriteMarkers {
         id: u64,
-        markers: Vec<(LeaderEpoch, Unwritten<ShardId>)>,
+        markers: Vec<(LeaderEpoch, PendingMarkers<ShardId>)>,
     },
     MarkersWritten {
         id: u64,
@@ -211,7 +211,7 @@ pub(crate) enum Message {
     },
     GroupAnswer {
         id: u64,
-        answer: Result<Box<groups::Answer>, ErrorCode>,
+        answer: Result<Box<groups::GroupResponse>, ErrorCode>,
     },
     /// From a share consumer to the leader of a partition.
     Share {
@@ -219,7 +219,7 @@ pub(crate) enum Message {
         request: ShareRequest,
     },
     /// `Ok` has the acquired offsets.
-    Shared {
+    ShareResponse {
         id: u64,
         result: Result<Vec<Offset>, ErrorCode>,
     },
@@ -231,12 +231,12 @@ pub(crate) enum Message {
     },
     ShareStateAnswer {
         id: u64,
-        answer: Result<Box<state::Answer>, ErrorCode>,
+        answer: Result<Box<state::Response>, ErrorCode>,
     },
     Metadata {
         id: u64,
     },
-    MetadataIs {
+    MetadataResponse {
         id: u64,
         image: Arc<Image>,
     },
@@ -246,7 +246,7 @@ pub(crate) enum Message {
     },
     Described {
         id: u64,
-        described: Described,
+        described: BrokerDescription,
     },
     /// AlterReplicaLogDirs. There is no response, because the balancer sees the result in its next cluster
     /// snapshot.
@@ -254,18 +254,18 @@ pub(crate) enum Message {
         name: TopicPartition,
         dir: usize,
     },
-    /// From the balancer to a controller. Only an active one answers, with `MetadataIs`.
+    /// From the balancer to a controller. Only an active one answers, with `MetadataResponse`.
     ListReassignments {
         id: u64,
     },
     /// From a mirror or its tool to a broker.
     Mirror {
         id: u64,
-        request: Request,
+        request: MirrorRequest,
     },
     MirrorAnswer {
         id: u64,
-        reply: Result<Reply, ErrorCode>,
+        reply: Result<MirrorResponse, ErrorCode>,
     },
     /// From the network: the connection to the sender is broken. Outstanding requests on this connection get
     /// no response.
@@ -277,24 +277,24 @@ pub(crate) enum Message {
 
 impl Message {
     /// True for responses. They use the connection that the other side opened.
-    pub(crate) fn is_answer(&self) -> bool {
+    pub(crate) fn is_response(&self) -> bool {
         matches!(
             self,
             Self::Answer { .. }
                 | Self::VotersChanged { .. }
                 | Self::LogFetched { .. }
                 | Self::SnapshotFetched { .. }
-                | Self::Replicated { .. }
-                | Self::Located { .. }
+                | Self::FollowerFetchResponse { .. }
+                | Self::ListOffsetsResponse { .. }
                 | Self::Fetched { .. }
                 | Self::Produced { .. }
                 | Self::RecordsDeleted { .. }
                 | Self::GroupAnswer { .. }
                 | Self::TransactionAnswer { .. }
                 | Self::MarkersWritten { .. }
-                | Self::Shared { .. }
+                | Self::ShareResponse { .. }
                 | Self::ShareStateAnswer { .. }
-                | Self::MetadataIs { .. }
+                | Self::MetadataResponse { .. }
                 | Self::Described { .. }
                 | Self::MirrorAnswer { .. }
         )
@@ -302,7 +302,7 @@ impl Message {
 
     /// True for messages that are sent like datagrams, without a connection. They may arrive out of order,
     /// and the sender does not notice their loss.
-    pub(crate) fn is_loose(&self) -> bool {
+    pub(crate) fn is_connectionless(&self) -> bool {
         matches!(self, Self::Raft(..) | Self::Announce(..) | Self::BrokerGone | Self::SnapshotArrived { .. })
     }
 
@@ -361,21 +361,21 @@ impl Message {
             Self::FetchSnapshot { .. } => "FetchSnapshot".into(),
             Self::SnapshotFetched { .. } => "SnapshotFetched".into(),
             Self::Committed(image) => format!("Committed {}", image.position.offset),
-            Self::Replicate { request, .. } => {
+            Self::FollowerFetch { request, .. } => {
                 let of = |(tp, at): &(TopicPartitionId, PartitionFetch)| {
-                    format!(" {}@{} e{}/{}", short(*tp), at.offset, at.leader_epoch, at.last_epoch)
+                    format!(" {}@{} e{}/{}", short_name(*tp), at.offset, at.leader_epoch, at.last_epoch)
                 };
                 let partitions: String = request.partitions.iter().map(of).collect();
                 format!("Replicate {}{partitions}", request.session_epoch)
             }
-            Self::Locate { .. } => "Locate".into(),
-            Self::Located { ranges, .. } => format!("Located {ranges:?}"),
+            Self::ListOffsets { .. } => "Locate".into(),
+            Self::ListOffsetsResponse { ranges, .. } => format!("Located {ranges:?}"),
             Self::Raft(_, message) => crate::quorum::describe(message),
             Self::Fetch { reader, partitions, .. } => {
                 let of = |FetchPartition { tp, position: at, .. }: &FetchPartition| {
                     format!(
                         "{}@{} e{}/{}",
-                        short(*tp),
+                        short_name(*tp),
                         at.from,
                         at.current_leader_epoch,
                         at.last_fetched_epoch
@@ -383,14 +383,14 @@ impl Message {
                 };
                 format!("Fetch {reader:?} {}", partitions.iter().map(of).collect::<Vec<_>>().join(" "))
             }
-            Self::Fetched { partitions, .. } | Self::Replicated { partitions, .. } => {
+            Self::Fetched { partitions, .. } | Self::FollowerFetchResponse { partitions, .. } => {
                 let of = |p: &FetchedPartition| {
                     let diverging =
                         p.diverging.map(|end| format!(" diverges at {}/{}", end.epoch, end.end_offset));
                     let error = if p.error == ErrorCode::NONE { "" } else { p.error.name() };
                     format!(
                         "{} {}b hw{}{}{error}",
-                        short(p.tp),
+                        short_name(p.tp),
                         p.batches.len(),
                         p.high_watermark,
                         diverging.unwrap_or_default()
@@ -399,11 +399,16 @@ impl Message {
                 format!("Fetched {}", partitions.iter().map(of).collect::<Vec<_>>().join(", "))
             }
             Self::Produce { tp, batch, .. } => {
-                let facts = &batch.facts;
-                format!("Produce {} pid {} seq {}", short(*tp), facts.producer_id, facts.first_sequence)
+                let metadata = &batch.info;
+                format!(
+                    "Produce {} pid {} seq {}",
+                    short_name(*tp),
+                    metadata.producer_id,
+                    metadata.first_sequence
+                )
             }
             Self::Produced { result, .. } => format!("Produced {result:?}"),
-            Self::DeleteRecords { tp, before, .. } => format!("DeleteRecords {}@{before}", short(*tp)),
+            Self::DeleteRecords { tp, before, .. } => format!("DeleteRecords {}@{before}", short_name(*tp)),
             Self::RecordsDeleted { result, .. } => format!("RecordsDeleted {result:?}"),
             Self::Group { command, .. } => format!("Group {command:?}").chars().take(200).collect(),
             Self::GroupAnswer { answer, .. } => {
@@ -414,7 +419,9 @@ impl Message {
                 let id = producer.producer_id;
                 let epoch = producer.producer_epoch;
                 let what = match &**write {
-                    Write::Batch(tp, batch) => format!("{} seq {}", short(*tp), batch.facts.first_sequence),
+                    Write::Batch(tp, batch) => {
+                        format!("{} seq {}", short_name(*tp), batch.info.first_sequence)
+                    }
                     Write::Offsets(_) => "offsets".to_owned(),
                 };
                 format!("Write {what} pid {id} epoch {epoch} adds {adds}")
@@ -424,7 +431,7 @@ impl Message {
             | Self::Share { .. }
             | Self::Mirror { .. }
             | Self::MirrorAnswer { .. }
-            | Self::Shared { .. }
+            | Self::ShareResponse { .. }
             | Self::ShareState { .. }
             | Self::ShareStateAnswer { .. }
             | Self::WriteMarkers { .. }
@@ -439,13 +446,13 @@ impl Message {
             Self::ListReassignments { .. } => "ListReassignments".into(),
             Self::Disconnected => "Disconnected".into(),
             Self::BrokerGone => "BrokerGone".into(),
-            Self::MetadataIs { image, .. } => format!("Metadata at {}", image.position.offset),
+            Self::MetadataResponse { image, .. } => format!("Metadata at {}", image.position.offset),
         }
     }
 }
 
 /// Abbreviates a partition for the trace, as the first characters of the topic id and the partition number.
-pub(crate) fn short(tp: TopicPartitionId) -> String {
+pub(crate) fn short_name(tp: TopicPartitionId) -> String {
     let id = tp.topic.to_string();
     format!("{}-{}", &id[..4.min(id.len())], tp.partition)
 }

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use ottla_codec::messages::OttlaAlterMirrorRequest;
 use ottla_controller_core::Command;
 use ottla_mirror_core::{Action, Note, Status};
-use ottla_mirror_state::{Alteration, Change, to_json};
+use ottla_mirror_state::{AlterMirrorRequest, MirrorChange, to_json};
 use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
 use crate::{
     client::{INPUT, OUTPUT},
     env::Addr,
-    log::Entry,
+    log::RecordId,
     message::Message,
 };
 
@@ -25,8 +25,8 @@ pub(crate) const OUTSIDE: Addr = 10_000;
 
 /// A request that only mirrors and their tool send.
 #[derive(Clone, Debug)]
-pub(crate) enum Request {
-    /// OttlaMirror, with the JSON of an [`Action`].
+pub(crate) enum MirrorRequest {
+    /// OttlaMirror, with the JSON of an [`ShareAction`].
     Query(Bytes),
     /// OffsetForLeaderEpoch.
     EpochEnd { tp: TopicPartitionId, current: LeaderEpoch, epoch: LeaderEpoch },
@@ -34,9 +34,9 @@ pub(crate) enum Request {
     Offsets(TopicPartitionId),
 }
 
-/// The response to a [`Request`].
+/// The response to a [`MirrorRequest`].
 #[derive(Clone, Debug)]
-pub(crate) enum Reply {
+pub(crate) enum MirrorResponse {
     Status(Box<Status>),
     EpochEnd(EpochEnd),
     Offsets(Offset, Offset),
@@ -50,7 +50,7 @@ pub(crate) enum MirrorEvent {
     /// A client or a coordinator of this cluster has appended a batch.
     Written { is_marker: bool },
     /// The mirror truncates these records and gaps from the log.
-    Cuts(Vec<(Offset, Entry)>),
+    Truncated(Vec<(Offset, RecordId)>),
 }
 
 /// How often each kind of checked event occurred in a run with two clusters.
@@ -63,7 +63,7 @@ pub struct MirrorCounts {
     /// Emergency cutovers.
     pub emergencies: usize,
     /// Truncations that the operator approved.
-    pub cuts: usize,
+    pub truncations: usize,
     /// Committed offsets that were compared after a planned cutover.
     pub offsets: usize,
 }
@@ -74,11 +74,11 @@ pub(crate) fn is_mirrored(topic: &str) -> bool {
 }
 
 pub(crate) fn query(id: u64, action: &Action) -> Message {
-    Message::Mirror { id, request: Request::Query(to_json(action)) }
+    Message::Mirror { id, request: MirrorRequest::Query(to_json(action)) }
 }
 
-pub(crate) fn alteration(change: Change) -> Box<Command> {
-    let json = to_json(&Alteration { mirror: MIRROR.to_owned(), change });
+pub(crate) fn alteration(change: MirrorChange) -> Box<Command> {
+    let json = to_json(&AlterMirrorRequest { mirror: MIRROR.to_owned(), change });
     Box::new(Command::AlterMirror(OttlaAlterMirrorRequest::default().with_json(json.into())))
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn alteration(change: Change) -> Box<Command> {
 pub(crate) fn merged(mut status: Status, answers: Vec<Message>) -> Status {
     for answer in answers {
         match answer {
-            Message::MirrorAnswer { reply: Ok(Reply::Status(report)), .. } => status.merge(*report),
+            Message::MirrorAnswer { reply: Ok(MirrorResponse::Status(report)), .. } => status.merge(*report),
             _ => drop(status.notes.insert(Note::error("a broker has not answered".to_owned()))),
         }
     }
@@ -95,9 +95,9 @@ pub(crate) fn merged(mut status: Status, answers: Vec<Message>) -> Status {
 
 /// A set of concurrent requests, each with its id, its destination and its response once that has arrived.
 #[derive(Default)]
-pub(crate) struct Awaited(Vec<(u64, Addr, Option<Message>)>);
+pub(crate) struct PendingRequests(Vec<(u64, Addr, Option<Message>)>);
 
-impl Awaited {
+impl PendingRequests {
     pub(crate) fn add(&mut self, id: u64, to: Addr) {
         self.0.push((id, to, None));
     }
@@ -110,7 +110,7 @@ impl Awaited {
             | Message::Fetched { id, .. }
             | Message::Produced { id, .. }
             | Message::GroupAnswer { id, .. }
-            | Message::MetadataIs { id, .. }
+            | Message::MetadataResponse { id, .. }
             | Message::MirrorAnswer { id, .. } => Some(*id),
             Message::Disconnected => None,
             _ => return false,

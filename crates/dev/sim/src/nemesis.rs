@@ -4,26 +4,26 @@
 //! mostly network faults. Situations that random faults rarely produce are scripted at the beginning of a
 //! run, before the random faults begin.
 
+mod bit_rot;
 mod brokers;
 mod cleaners;
-mod gray;
+mod gray_failures;
 mod majority;
-mod rot;
 
 use ottla_types::NodeId;
 
 use crate::{
     GROUP, MEMBERS,
     env::Addr,
-    message::short,
-    oracle::{Cause, Violation},
+    message::short_name,
+    oracle::{LossCause, Violation},
     rng::Rng,
-    world::{End, World},
+    world::{ExitKind, World},
 };
 
+pub(crate) use bit_rot::{has_corruption, is_repairable};
 pub(crate) use majority::admit_change;
 use majority::is_dispensable;
-pub(crate) use rot::{has_damage, is_repairable};
 
 /// The state of the fault injector, including the relative probability of each kind of fault.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct Nemesis {
     replacement: Replacement,
     /// Controllers that may be part of a quorum of fewer than three voters, and therefore must not lose their
     /// disks.
-    needed: Vec<NodeId>,
+    protected_controllers: Vec<NodeId>,
     /// Brokers for which a cordon was requested.
     cordoned: Vec<NodeId>,
     /// The id of the broker that joined last. The next one gets this id plus one.
@@ -74,7 +74,7 @@ impl Nemesis {
             shutdown,
             every_ms,
             replacement: Replacement::Due,
-            needed: Vec::new(),
+            protected_controllers: Vec::new(),
             cordoned: Vec::new(),
             last_joined: 30,
             is_over: false,
@@ -84,16 +84,16 @@ impl Nemesis {
 
 /// Begins a run with a scripted scenario that random faults rarely produce, and then enables the random
 /// faults. The scenario comes first because it needs a healthy cluster.
-pub(crate) fn stage(world: &mut World) -> Result<(), Violation> {
+pub(crate) fn run_opening_scenario(world: &mut World) -> Result<(), Violation> {
     let variant = world.variant;
     if variant.balances && variant.two_dirs && world.rng.permille(500) {
         brokers::hold_failed_dir(world)?;
     } else if variant.balances && world.rng.permille(400) {
         brokers::replace_host(world)?;
     } else if variant.watches_stable && variant.has_classic_group() {
-        gray::replace_coordinator(world, GROUP, MEMBERS)?;
+        gray_failures::replace_coordinator(world, GROUP, MEMBERS)?;
     } else if variant.cuts {
-        gray::hold_one_cut(world)?;
+        gray_failures::check_persistent_partition(world)?;
     }
     world.known.has_random_faults = true;
     Ok(())
@@ -110,7 +110,7 @@ pub(crate) fn cause_fault(world: &mut World) {
     if !world.known.has_random_faults {
         return;
     }
-    majority::review(world);
+    majority::release_protected_disks(world);
     if world.variant.balances && world.rng.permille(400) {
         brokers::change(world);
     }
@@ -138,20 +138,20 @@ pub(crate) fn cause_fault(world: &mut World) {
     let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
     let node = nodes[world.rng.index(nodes.len())];
     if world.variant.cuts && world.rng.permille(250) {
-        gray::close_port(world, node);
+        gray_failures::close_port(world, node);
     }
     if world.variant.compacts {
         cleaners::run(world);
     }
     if world.variant.rots {
-        rot::rot(world, node);
+        bit_rot::bit_rot(world, node);
     }
     match kind {
         _ if matches!(world.nemesis.replacement, Replacement::Lagging(_)) => {
             replace_disk(world, node, &nodes)
         }
-        Some(0) => crash(world, node, End::Killed),
-        Some(1) => crash(world, node, End::PowerCut),
+        Some(0) => crash(world, node, ExitKind::Killed),
+        Some(1) => crash(world, node, ExitKind::PowerCut),
         Some(2) => {
             let us = world.rng.between(50_000, 3_000_000).unsigned_abs();
             if world.rng.permille(700) { world.pause(node, us) } else { world.delay_metadata(node, us) }
@@ -162,10 +162,10 @@ pub(crate) fn cause_fault(world: &mut World) {
             // No check can fail here, because the start of a shutdown only adds a line to the trace.
             let _ = world.shut_down(node);
         }
-        Some(6) => crash(world, node, End::SyncFailed),
+        Some(6) => crash(world, node, ExitKind::SyncFailed),
         Some(7) => {
             world.trace_line(0, "all nodes lose power");
-            nodes.iter().for_each(|node| crash(world, *node, End::PowerCut));
+            nodes.iter().for_each(|node| crash(world, *node, ExitKind::PowerCut));
         }
         Some(12) => fail_dir(world, node),
         Some(9) => replace_disk(world, node, &nodes),
@@ -178,7 +178,7 @@ pub(crate) fn cause_fault(world: &mut World) {
             world.trace_line(node, &format!("has a {state} disk for {ms} ms"));
         }
         _ => {
-            world.network.mend();
+            world.network.heal_partitions();
             world.trace_line(0, "all network cuts end");
         }
     }
@@ -191,30 +191,30 @@ fn fail_dir(world: &mut World, node: NodeId) {
     world.trace_line(node, &format!("loses its log dir {dir}"));
 }
 
-fn crash(world: &mut World, node: NodeId, how: End) {
+fn crash(world: &mut World, node: NodeId, how: ExitKind) {
     if !world.is_up(node) {
         return;
     }
     world.end(node, how);
     if world.rng.permille(200) {
-        damage_stopped(world, node);
+        corrupt_stopped_node(world, node);
     }
-    let rest =
+    let pause =
         if world.rng.permille(500) { world.rng.between(5, 300) } else { world.rng.between(300, 4_000) };
-    world.restart_after(rest.unsigned_abs() * 1000, node);
+    world.restart_after(pause.unsigned_abs() * 1000, node);
 }
 
 /// Removes some files from the disk of a stopped node, in runs that have the option `loses_files`.
-pub(crate) fn damage_stopped(world: &mut World, node: NodeId) {
+pub(crate) fn corrupt_stopped_node(world: &mut World, node: NodeId) {
     if !world.variant.loses_files || world.nemesis.is_over {
         return;
     }
     let Some(stopped) = world.nodes.get_mut(&node) else { return };
     let hit = stopped.disk.lose_files(&mut world.rng);
     for (tp, offsets) in &hit {
-        world.trace_line(node, &format!("loses files of {} in {offsets:?}", short(*tp)));
+        world.trace_line(node, &format!("loses files of {} in {offsets:?}", short_name(*tp)));
     }
-    world.oracle.hit(node, hit, Cause::LostFiles);
+    world.oracle.record_destroyed(node, hit, LossCause::LostFiles);
 }
 
 /// Replaces a node's disk with an empty one. Only one controller at a time is affected, because no quorum
@@ -238,15 +238,15 @@ fn replace_disk(world: &mut World, node: NodeId, nodes: &[NodeId]) {
             let Some(victim) = voters.into_iter().find(|voter| is_dispensable(world, *voter)) else {
                 return world.nemesis.replacement = Replacement::Due;
             };
-            world.network.mend();
+            world.network.heal_partitions();
             isolate(world, away, nodes);
             victim
         }
     };
     world.nemesis.replacement = Replacement::Due;
-    crash(world, replaced, End::Killed);
+    crash(world, replaced, ExitKind::Killed);
     let hit = world.nodes.get_mut(&replaced).expect("the node exists").disk.replace();
-    world.oracle.hit(replaced, hit, Cause::LostFiles);
+    world.oracle.record_destroyed(replaced, hit, LossCause::LostFiles);
     *world.known.replacements.entry(replaced).or_default() += 1;
     world.trace_line(replaced, "gets an empty disk");
 }
@@ -262,7 +262,7 @@ fn isolate(world: &mut World, node: NodeId, nodes: &[NodeId]) {
 
 fn cut(world: &mut World, node: NodeId, nodes: &[NodeId]) {
     if world.rng.permille(350) {
-        world.network.mend();
+        world.network.heal_partitions();
         return world.trace_line(0, "all network cuts end");
     }
     let others: Vec<Addr> = nodes.iter().copied().filter(|other| *other != node).collect();

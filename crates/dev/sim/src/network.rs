@@ -24,7 +24,7 @@ pub(crate) struct Network {
     pub(crate) delay: (i64, i64),
     /// Keyed by the address that opened the connection and the address of its peer.
     connections: BTreeMap<(Addr, Addr), Connection>,
-    /// Number of delivered batches, by [`Turn::connection`].
+    /// Number of delivered batches, by [`BatchPosition::connection`].
     delivered: BTreeMap<u64, u64>,
 }
 
@@ -37,13 +37,13 @@ struct Connection {
 
 /// The position of a produced batch on its connection. Leaders rely on a connection never skipping a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Turn {
+pub(crate) struct BatchPosition {
     pub(crate) connection: u64,
     /// The number of earlier batches on the connection.
     pub(crate) number: u64,
 }
 
-impl Turn {
+impl BatchPosition {
     pub(crate) fn first(connection: u64) -> Self {
         Self { connection, number: 0 }
     }
@@ -51,7 +51,7 @@ impl Turn {
 
 /// What happens to a message that is sent over a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Passage {
+pub(crate) enum SendOutcome {
     /// The message arrives at this time.
     Arrives(u64),
     /// The message is lost, because the connection is already broken.
@@ -63,7 +63,7 @@ pub(crate) enum Passage {
 
 impl Network {
     /// True if two nodes can reach each other in both directions.
-    pub(crate) fn joins(&self, one: Addr, other: Addr) -> bool {
+    pub(crate) fn is_connected(&self, one: Addr, other: Addr) -> bool {
         !self.cut.contains(&(one, other)) && !self.cut.contains(&(other, one))
     }
 
@@ -86,27 +86,27 @@ impl Network {
     }
 
     /// Sends a message from `from` to `to`. A response uses the connection that `to` opened.
-    pub(crate) fn pass(
+    pub(crate) fn send(
         &mut self,
         rng: &mut Rng,
         now: u64,
         (from, to): (Addr, Addr),
         answer: bool,
-    ) -> Passage {
+    ) -> SendOutcome {
         let key = if answer { (to, from) } else { (from, to) };
         let arrives = self.deliveries(rng, from, to).first().map(|us| now + us);
         let connection = self.connections.entry(key).or_default();
         if connection.broken_until > now {
-            return Passage::Lost;
+            return SendOutcome::Lost;
         }
         let Some(arrives) = arrives else {
             let reported = now + rng.between(5_000, 300_000).unsigned_abs();
             *connection = Connection { broken_until: reported, last: [0; 2] };
-            return Passage::Breaks(reported);
+            return SendOutcome::Breaks(reported);
         };
         let last = &mut connection.last[usize::from(answer)];
         *last = arrives.max(*last + 1);
-        Passage::Arrives(*last)
+        SendOutcome::Arrives(*last)
     }
 
     /// Closes all connections of a process that has exited. Returns the peers that notice this, each with the
@@ -137,7 +137,7 @@ impl Network {
 
     /// Counts a batch as delivered if it is the next one on its connection. Returns false if an earlier batch
     /// is still missing because of a pause or a refused connection.
-    pub(crate) fn take_turn(&mut self, turn: Turn) -> bool {
+    pub(crate) fn take_turn(&mut self, turn: BatchPosition) -> bool {
         let delivered = self.delivered.entry(turn.connection).or_default();
         let is_next = *delivered == turn.number;
         *delivered += u64::from(is_next);
@@ -151,14 +151,14 @@ impl Network {
     }
 
     /// Heals all network partitions and unblocks all ports.
-    pub(crate) fn mend(&mut self) {
+    pub(crate) fn heal_partitions(&mut self) {
         self.cut.clear();
         self.closed_ports.clear();
     }
 
     /// Ends all network faults.
-    pub(crate) fn calm(&mut self) {
-        self.mend();
+    pub(crate) fn heal_all(&mut self) {
+        self.heal_partitions();
         self.loss = 0;
         self.duplicates = 0;
         self.stragglers = 0;

@@ -9,9 +9,9 @@ mod operator;
 mod tool;
 
 use crate::{
-    HEALING_US, PATIENCE_US, PlantedFault,
-    mirroring::{Awaited, MirrorCounts, OUTSIDE},
-    oracle::{Violation, wrong},
+    INTERVENTION_DELAY_US, PlantedFault, RECOVERY_TIMEOUT_US,
+    mirroring::{MirrorCounts, OUTSIDE, PendingRequests},
+    oracle::{Violation, violation},
     remedies,
     rng::Rng,
     world::World,
@@ -34,12 +34,12 @@ pub(crate) struct Pair<'a> {
     rng: Rng,
     fault: Option<PlantedFault>,
     /// Delay of the link in microseconds.
-    distance: u64,
+    link_delay_us: u64,
     /// The link loses all messages before this time.
     cut_until: u64,
     next_cut: u64,
     /// The tool's outstanding requests.
-    awaited: Awaited,
+    awaited: PendingRequests,
     checks: checks::Checks,
 }
 
@@ -47,17 +47,26 @@ impl<'a> Pair<'a> {
     /// Runs two new worlds through this number of cutovers.
     pub(crate) fn run(
         worlds: &'a mut [World],
-        switches: u64,
+        cutovers: u64,
         fault: Option<PlantedFault>,
     ) -> Result<MirrorCounts, Violation> {
         worlds[1].separate_ids();
         let mut rng = Rng::new(worlds[0].rng.next());
         let distance = rng.below(40_000);
-        let awaited = Awaited::default();
+        let awaited = PendingRequests::default();
         let checks = checks::Checks::default();
-        let mut pair =
-            Self { worlds, standby: 1, rng, fault, distance, cut_until: 0, next_cut: 0, awaited, checks };
-        pair.operate(switches)?;
+        let mut pair = Self {
+            worlds,
+            standby: 1,
+            rng,
+            fault,
+            link_delay_us: distance,
+            cut_until: 0,
+            next_cut: 0,
+            awaited,
+            checks,
+        };
+        pair.operate(cutovers)?;
         Ok(pair.checks.counts)
     }
 
@@ -92,7 +101,7 @@ impl<'a> Pair<'a> {
             if to == OUTSIDE && side == self.standby {
                 self.awaited.offer(from, &message);
             } else if to > OUTSIDE && self.cut_until <= now {
-                self.worlds[1 - side].admit(self.distance, (OUTSIDE + from, to - OUTSIDE), message);
+                self.worlds[1 - side].admit(self.link_delay_us, (OUTSIDE + from, to - OUTSIDE), message);
             }
         }
         let notes = std::mem::take(&mut self.worlds[side].observed);
@@ -125,11 +134,11 @@ impl<'a> Pair<'a> {
         while let Err(reason) = attempt(self)? {
             self.say(&format!("waits for {check}: {reason}"));
             let now = self.now();
-            if now > calm + HEALING_US {
-                return wrong(check, reason);
+            if now > calm + RECOVERY_TIMEOUT_US {
+                return violation(check, reason);
             } else if now > calm && self.worlds[0].known.has_random_faults {
                 self.worlds.iter_mut().for_each(World::suspend_faults);
-            } else if now > calm + PATIENCE_US {
+            } else if now > calm + INTERVENTION_DELAY_US {
                 self.worlds.iter_mut().for_each(remedies::apply);
             }
             self.run_for(POLL_US)?;

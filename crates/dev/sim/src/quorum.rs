@@ -6,14 +6,16 @@ mod observers;
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_codec::messages::BrokerHeartbeatRequest;
-use ottla_controller_core::{Answer, Command, Evidence, Settings, State, bootstrap_features};
-use ottla_metadata::{Fact, records};
+use ottla_controller_core::{
+    BrokerLossEvidence, Command, CommandResponse, Settings, State, bootstrap_features,
+};
+use ottla_metadata::{MetadataEntry, records};
 use ottla_raft::{
-    Change, Codec, Core, InitialVoters, Keys, MemoryDisk, MessageType, MetadataLog, Options, Output, Pair,
-    PeerInfo, RaftError, SubmitError, Visitor, Voter, VoterEndpoint, node_of, raft_id,
+    Codec, Core, InitialVoters, KeyChange, KeyValueStore, MemoryDisk, MessageType, MetadataLog, Options,
+    Output, Pair, PeerInfo, RaftError, SubmitError, Visitor, Voter, VoterEndpoint, node_of, raft_id,
 };
 use ottla_replica_core::election::{REPORTS_TAG, decode_reports};
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 use uuid::Uuid;
 
@@ -21,8 +23,8 @@ use crate::{
     PlantedFault,
     broker::CLUSTER,
     disk::Disk,
-    env::{Addr, Env, Note},
-    machine::{self, Faulty},
+    env::{Addr, Env, Observation},
+    faulty_controller::{self, FaultyController},
     message::Message,
 };
 
@@ -36,12 +38,12 @@ pub(crate) fn describe(message: &RaftMessage) -> String {
 
 /// One committed batch of the metadata log.
 #[derive(Debug)]
-pub(crate) struct FactBatch {
+pub(crate) struct MetadataBatch {
     pub(crate) base: Offset,
     pub(crate) next: Offset,
     pub(crate) epoch: LeaderEpoch,
     /// The records. The first one holds the timestamp and epoch of the batch.
-    pub(crate) facts: Vec<Fact>,
+    pub(crate) metadata: Vec<MetadataEntry>,
 }
 
 /// The disk of a controller.
@@ -49,8 +51,8 @@ pub(crate) struct FactBatch {
 pub(crate) struct QuorumDisk {
     disk: MemoryDisk,
     /// The committed batches of the log, decoded.
-    pub(crate) facts: Vec<Arc<FactBatch>>,
-    /// The number of uncommitted batches at the end of `facts`. Always 0 unless the bug `apply-uncommitted`
+    pub(crate) metadata: Vec<Arc<MetadataBatch>>,
+    /// The number of uncommitted batches at the end of `metadata`. Always 0 unless the bug `apply-uncommitted`
     /// is injected.
     premature: usize,
     /// Number of disks that this node has lost.
@@ -59,7 +61,7 @@ pub(crate) struct QuorumDisk {
 
 impl std::fmt::Debug for QuorumDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "QuorumDisk of {} batches", self.facts.len())
+        write!(f, "QuorumDisk of {} batches", self.metadata.len())
     }
 }
 
@@ -74,29 +76,29 @@ impl QuorumDisk {
     }
 
     fn end(&self) -> Offset {
-        self.facts.last().map_or(0, |batch| batch.next)
+        self.metadata.last().map_or(0, |batch| batch.next)
     }
 
     /// Adds the batches that are new in the log. Returns the index of the first one.
     fn follow(&mut self, log: &dyn MetadataLog) -> usize {
-        self.facts.truncate(self.facts.len() - self.premature);
+        self.metadata.truncate(self.metadata.len() - self.premature);
         self.premature = 0;
         if log.start() > self.end() {
             // A snapshot replaced the older batches.
-            self.facts.clear();
+            self.metadata.clear();
         }
-        let first = self.facts.len();
+        let first = self.metadata.len();
         let from = self.end().max(log.start());
-        let facts = &mut self.facts;
+        let metadata = &mut self.metadata;
         log.read(from, &mut |batch| {
             let header = &batch.header;
             let epoch = header.partition_leader_epoch;
             let decoded = records::decode(&batch, epoch).expect("the controller writes valid records");
-            facts.push(Arc::new(FactBatch {
+            metadata.push(Arc::new(MetadataBatch {
                 base: header.base_offset,
                 next: header.next_offset(),
                 epoch,
-                facts: decoded,
+                metadata: decoded,
             }));
             Ok(())
         })
@@ -106,9 +108,9 @@ impl QuorumDisk {
 }
 
 /// A wrapper of Raft's key-value store that never syncs, for an injected bug.
-struct Unsynced(Box<dyn Keys>);
+struct Unsynced(Box<dyn KeyValueStore>);
 
-impl Keys for Unsynced {
+impl KeyValueStore for Unsynced {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, RaftError> {
         self.0.get(key)
     }
@@ -121,7 +123,7 @@ impl Keys for Unsynced {
         self.0.scan(from, to, visit)
     }
 
-    fn write(&mut self, changes: Vec<Change>, _: bool) -> Result<(), RaftError> {
+    fn write(&mut self, changes: Vec<KeyChange>, _: bool) -> Result<(), RaftError> {
         self.0.write(changes, false)
     }
 }
@@ -138,11 +140,11 @@ const SNAPSHOT_MS: i64 = 1_000;
 
 /// A running controller.
 pub(crate) struct Controller {
-    core: Core<Faulty>,
+    core: Core<FaultyController>,
     /// Id of the metadata log's directory.
     directory: Uuid,
-    asked: BTreeMap<Token, (Addr, u64)>,
-    waiting: Vec<observers::Waiting>,
+    asked: BTreeMap<RequestToken, (Addr, u64)>,
+    waiting: Vec<observers::PendingFetch>,
     /// True if this process is also a broker.
     has_broker: bool,
     /// The other controllers, if the quorum is dynamic. Else empty.
@@ -172,7 +174,7 @@ fn settings(env: &Env<'_>) -> Arc<Settings> {
     let mut config = ottla_config::Settings::default();
     if env.variant.ends_recovery_wait {
         let timeout_ms =
-            if env.has(PlantedFault::EndWaitEarly) { 1 } else { RECOVERY_TIMEOUT_MS }.to_string();
+            if env.has_bug(PlantedFault::EndWaitEarly) { 1 } else { RECOVERY_TIMEOUT_MS }.to_string();
         config.set("ottla.unclean.recovery.timeout.ms", &timeout_ms, ottla_config::Origin::Argument);
     }
     Arc::new(Settings {
@@ -188,15 +190,15 @@ fn settings(env: &Env<'_>) -> Arc<Settings> {
     })
 }
 
-fn codec() -> Codec<Faulty> {
+fn codec() -> Codec<FaultyController> {
     Codec {
         encode: records::encode,
         decode: records::decode,
-        stamp: Fact::batch,
+        stamp: MetadataEntry::batch,
         snapshot: State::snapshot,
         forced_snapshots: State::forced_snapshots,
         empty: State::emptied,
-        place: State::place,
+        set_position: State::set_snapshot_position,
     }
 }
 
@@ -222,7 +224,7 @@ pub(crate) fn voter(id: NodeId) -> Voter {
 }
 
 /// Number of controllers that are voters from the start.
-pub(crate) const FOUNDERS: usize = 3;
+pub(crate) const INITIAL_VOTERS: usize = 3;
 
 /// Returns the Raft options of a controller. Snapshots are frequent and logs are short, so that runs exercise
 /// both often.
@@ -233,11 +235,13 @@ fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options 
     // initial voters.
     let is_new = disk.replacements > 0 && env.variant.changes_directory;
     let fixed = |id: &NodeId| Voter { id: *id, directory_id: Uuid::nil(), endpoints: Vec::new() };
-    let founders = &controllers[..FOUNDERS.min(controllers.len())];
+    let founders = &controllers[..INITIAL_VOTERS.min(controllers.len())];
     let initial_voters = match (dynamic, founders.contains(&node) && !is_new) {
         (false, _) => InitialVoters::Static(controllers.iter().map(fixed).collect()),
         (true, true) => InitialVoters::Dynamic(founders.iter().map(|id| voter(*id)).collect()),
-        (true, false) if env.has(PlantedFault::JoinerFounds) => InitialVoters::Dynamic(vec![voter(node)]),
+        (true, false) if env.has_bug(PlantedFault::JoinerBootstraps) => {
+            InitialVoters::Dynamic(vec![voter(node)])
+        }
         (true, false) => InitialVoters::Join,
     };
     let mut options = Options::new(node, directory_after(env, node, disk.replacements), initial_voters);
@@ -248,10 +252,10 @@ fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options 
     options
 }
 
-fn open(env: &mut Env<'_>, options: Options, disk: ottla_raft::Disk) -> Core<Faulty> {
+fn open(env: &mut Env<'_>, options: Options, disk: ottla_raft::Disk) -> Core<FaultyController> {
     let initial = State::new(settings(env));
     let core = env.with_ctx(|ctx| Core::open(options, codec(), initial, disk, ctx));
-    core.unwrap_or_else(|fault| panic!("the controller failed to start: {fault}"))
+    core.unwrap_or_else(|error| panic!("the controller failed to start: {error}"))
 }
 
 impl Controller {
@@ -265,35 +269,36 @@ impl Controller {
         let dynamic = env.variant.is_dynamic();
         let mut raft_disk = disk.quorum.disk.open();
         let keys = &mut raft_disk.keys;
-        if env.has(PlantedFault::ForgetHardState) {
+        if env.has_bug(PlantedFault::ForgetHardState) {
             // Raft's hard state has the key `h`.
-            keys.write(vec![Change::DeleteRange(b"h".to_vec(), b"i".to_vec())], true)
+            keys.write(vec![KeyChange::DeleteRange(b"h".to_vec(), b"i".to_vec())], true)
                 .expect("writes to memory cannot fail");
         }
-        if env.has(PlantedFault::VoteAlone)
+        if env.has_bug(PlantedFault::VoteAlone)
             && keys.get(b"c").expect("reads from memory cannot fail").is_some()
         {
             // Raft's members have the key `c`. Voters are field 1 of the value.
             let directory = if dynamic { directory(env.node) } else { Uuid::nil() };
             let alone = [vec![8], varint(raft_id(env.node, directory))].concat();
-            keys.write(vec![Change::Put(b"c".to_vec(), alone)], true).expect("writes to memory cannot fail");
+            keys.write(vec![KeyChange::Put(b"c".to_vec(), alone)], true)
+                .expect("writes to memory cannot fail");
         }
-        if env.has(PlantedFault::RaftForgetsToSync) {
+        if env.has_bug(PlantedFault::RaftForgetsToSync) {
             raft_disk.keys = Box::new(Unsynced(raft_disk.keys));
         }
         let options = options(env, controllers, &disk.quorum);
         let directory = options.directory_id;
-        if env.has(PlantedFault::WipedVoterVotes) && disk.quorum.replacements > 0 {
+        if env.has_bug(PlantedFault::WipedVoterVotes) && disk.quorum.replacements > 0 {
             // The first startup creates Raft's state, in which the key `r` marks a member that is rejoining.
             drop(open(env, options.clone(), disk.quorum.disk.open()));
-            let forget = vec![Change::DeleteRange(b"r".to_vec(), b"s".to_vec())];
+            let forget = vec![KeyChange::DeleteRange(b"r".to_vec(), b"s".to_vec())];
             raft_disk.keys.write(forget, true).expect("writes to memory cannot fail");
         }
         let core = open(env, options, raft_disk);
-        disk.quorum.facts.clear();
+        disk.quorum.metadata.clear();
         disk.quorum.premature = 0;
         disk.quorum.follow(core.log());
-        env.note(Note::Facts { from: 0 });
+        env.note(Observation::MetadataCommitted { from: 0 });
         let others = controllers.iter().copied().filter(|id| dynamic && *id != env.node).collect();
         let mut controller = Self {
             core,
@@ -351,13 +356,13 @@ impl Controller {
             self.heard.insert(request.broker_id.0, request.broker_epoch);
             reports.extend(reported(request).into_iter().map(|report| (request.broker_epoch, report)));
         }
-        let token = Token(env.id());
+        let token = RequestToken(env.id());
         self.asked.insert(token, sender);
         env.with_ctx(|ctx| self.core.command(token, command, ctx));
-        let late = machine::take_late_reports();
+        let late = faulty_controller::take_late_reports();
         for (broker_epoch, (tp, epoch)) in reports {
             if !late.contains(&tp) {
-                env.note(Note::Reported { broker_epoch, tp, epoch });
+                env.note(Observation::Reported { broker_epoch, tp, epoch });
             }
         }
     }
@@ -376,27 +381,27 @@ impl Controller {
                 self.core.snapshot_sent(name, true);
             }
             Message::ChangeVoters { id, change } => {
-                let token = Token(env.id());
+                let token = RequestToken(env.id());
                 self.asked.insert(token, (from, id));
                 env.with_ctx(|ctx| self.core.change_voters(token, *change, ctx));
             }
             Message::Command { id, command } => {
                 self.command(env, (from, id), *command);
-                if env.has(PlantedFault::ApplyUncommitted) {
+                if env.has_bug(PlantedFault::ApplyUncommitted) {
                     self.publish_early(env, disk);
                 }
             }
             Message::BrokerGone => {
                 if let Some(epoch) = self.heard.remove(&from) {
-                    let evidence = Evidence::RefusedConnection;
+                    let evidence = BrokerLossEvidence::RefusedConnection;
                     let lost = Command::BrokerLost { id: from, epoch, since: env.now, evidence };
-                    let token = Token(env.id());
+                    let token = RequestToken(env.id());
                     env.with_ctx(|ctx| self.core.command(token, lost, ctx));
                 }
             }
             Message::ListReassignments { id } if self.core.status().is_active => {
                 let image = Arc::new(self.core.committed().image.clone());
-                env.send(from, Message::MetadataIs { id, image });
+                env.send(from, Message::MetadataResponse { id, image });
             }
             Message::FetchLog { id, request } => self.fetch_log(env, (from, id), request),
             Message::FetchSnapshot { id, request } => {
@@ -408,10 +413,10 @@ impl Controller {
         self.process(env, disk);
     }
 
-    /// Tells the core that another controller is alive, like `Event::Seen` of `ottla-raft`.
+    /// Tells the core that another controller is alive, like `Event::PeerAnnounced` of `ottla-raft`.
     fn note_alive(&mut self, id: Addr, directory_id: Uuid, raft_id: Option<u64>) {
         if self.others.contains(&id) {
-            self.core.seen(PeerInfo { id, directory_id, endpoints: voter(id).endpoints }, raft_id);
+            self.core.record_peer(PeerInfo { id, directory_id, endpoints: voter(id).endpoints }, raft_id);
         }
     }
 
@@ -434,17 +439,17 @@ impl Controller {
 
     /// Publishes metadata records before they are committed. This is the injected bug `apply-uncommitted`.
     fn publish_early(&mut self, env: &mut Env<'_>, disk: &mut Disk) {
-        let decided = machine::take_records();
+        let decided = faulty_controller::take_records();
         if decided.is_empty() {
             return;
         }
         let epoch = self.core.status().epoch;
         let count = i64::try_from(decided.len()).expect("few");
-        let mut facts = vec![Fact::batch(epoch, env.wall)];
-        facts.extend(decided);
+        let mut metadata = vec![MetadataEntry::batch(epoch, env.wall)];
+        metadata.extend(decided);
         let base = disk.quorum.end();
-        env.note(Note::Facts { from: disk.quorum.facts.len() });
-        disk.quorum.facts.push(Arc::new(FactBatch { base, next: base + count, epoch, facts }));
+        env.note(Observation::MetadataCommitted { from: disk.quorum.metadata.len() });
+        disk.quorum.metadata.push(Arc::new(MetadataBatch { base, next: base + count, epoch, metadata }));
         disk.quorum.premature += 1;
     }
 
@@ -476,12 +481,12 @@ impl Controller {
                     first_new = Some(first_new.map_or(from, |first| first.min(from)));
                 }
                 Output::Answer(token, answer) => answers.push((token, answer)),
-                Output::Changed(token, result) => changed.push((token, result)),
+                Output::VoterChangeResult(token, result) => changed.push((token, result)),
                 Output::Addresses(_) | Output::Audited(_) => {}
             })
         });
-        if let Err(fault) = settled {
-            panic!("the controller failed: {fault}");
+        if let Err(error) = settled {
+            panic!("the controller failed: {error}");
         }
         for message in messages {
             if let Some(to) = node_of(message.to) {
@@ -492,13 +497,13 @@ impl Controller {
             }
         }
         if let Some(from) = first_new {
-            env.note(Note::Facts { from });
+            env.note(Observation::MetadataCommitted { from });
             self.publish(env);
         }
         let status = self.core.status();
         if status.is_active && status.epoch != self.active_term {
             self.active_term = status.epoch;
-            env.note(Note::Active { term: status.epoch });
+            env.note(Observation::Active { term: status.epoch });
         }
         for (token, result) in changed {
             if let Some((to, id)) = self.asked.remove(&token) {
@@ -523,7 +528,12 @@ impl Controller {
         }
     }
 
-    fn answer(&mut self, env: &mut Env<'_>, token: Token, answer: Result<Box<Answer>, Option<NodeId>>) {
+    fn answer(
+        &mut self,
+        env: &mut Env<'_>,
+        token: RequestToken,
+        answer: Result<Box<CommandResponse>, Option<NodeId>>,
+    ) {
         if let Some((to, id)) = self.asked.remove(&token) {
             env.send(to, Message::Answer { id, answer });
         }

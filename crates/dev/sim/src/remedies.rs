@@ -3,21 +3,21 @@
 
 use std::ops::Range;
 
-use ottla_transactions::{Markers, Producer, Unwritten};
+use ottla_transactions::{Markers, PendingMarkers, Producer};
 use ottla_types::{NodeId, Offset, TopicPartition, TopicPartitionId};
 
 use crate::{
     OPERATOR,
     log::Log,
-    message::{Message, short},
+    message::{Message, short_name},
     nemesis::is_repairable,
-    oracle::Cause,
-    world::{End, World},
+    oracle::LossCause,
+    world::{ExitKind, World},
 };
 
 /// Applies the remedies that the losses of this run call for.
 pub(crate) fn apply(world: &mut World) {
-    forget_deleted_damage(world);
+    forget_deleted_corruption(world);
     // The operator takes one step at a time, and first waits for the brokers that were restarted for a
     // salvage.
     let is_settled = world.known.brokers.iter().all(|id| is_in_service(world, *id));
@@ -30,9 +30,9 @@ pub(crate) fn apply(world: &mut World) {
 
 /// Clears the corruption of records that another replica has already deleted, because retention would soon
 /// delete them from this replica too.
-fn forget_deleted_damage(world: &mut World) {
+fn forget_deleted_corruption(world: &mut World) {
     for (tp, log) in world.nodes.values_mut().flat_map(|node| &mut node.disk.logs) {
-        log.damage = log.damage.split_off(&world.oracle.deleted_before(*tp));
+        log.corruption = log.corruption.split_off(&world.oracle.deleted_before(*tp));
     }
 }
 
@@ -60,7 +60,7 @@ fn abort_hanging_transactions(world: &mut World) {
                     Producer { transactional_id: "".into(), producer_id, producer_epoch: state.epoch() };
                 let partitions = vec![TopicPartition::new(topic.name.clone(), replica.tp.partition)];
                 let markers = Markers { producer, commit: false, partitions, client_version: 0 };
-                let markers = vec![(state.coordinator_epoch(), Unwritten::new((0, 0), markers))];
+                let markers = vec![(state.coordinator_epoch(), PendingMarkers::new((0, 0), markers))];
                 aborts.push((replica.partition.node(), markers));
             }
         }
@@ -75,17 +75,17 @@ fn abort_hanging_transactions(world: &mut World) {
 /// logs salvaged.
 fn salvage_last_copies(world: &mut World) {
     let logs = world.nodes.iter().flat_map(|(id, node)| node.disk.logs.iter().map(move |it| (*id, it)));
-    let corrupt = logs.filter(|(_, (_, log))| !log.damage.is_empty());
-    let hopeless = corrupt
-        .clone()
-        .find(|(id, (tp, log))| log.damage.keys().any(|last| is_hopeless(world, (*id, **tp), log, *last)));
+    let corrupt = logs.filter(|(_, (_, log))| !log.corruption.is_empty());
+    let hopeless = corrupt.clone().find(|(id, (tp, log))| {
+        log.corruption.keys().any(|last| needs_salvage(world, (*id, **tp), log, *last))
+    });
     let Some((_, (&tp, _))) = hopeless else { return };
     for id in corrupt.filter(|(_, (other, _))| **other == tp).map(|(id, _)| id).collect::<Vec<_>>() {
-        world.end(id, End::Stopped);
+        world.end(id, ExitKind::Stopped);
         let log = world.nodes.get_mut(&id).and_then(|node| node.disk.logs.get_mut(&tp));
-        if let Some(offsets) = log.and_then(|log| Some(log.give_up_damage()?..log.end())) {
-            world.trace_line(id, &format!("is salvaged: {} from {}", short(tp), offsets.start));
-            world.oracle.hit(id, vec![(tp, offsets)], Cause::LostFiles);
+        if let Some(offsets) = log.and_then(|log| Some(log.discard_corruption()?..log.end())) {
+            world.trace_line(id, &format!("is salvaged: {} from {}", short_name(tp), offsets.start));
+            world.oracle.record_destroyed(id, vec![(tp, offsets)], LossCause::LostFiles);
         }
         world.restart_after(100_000, id);
     }
@@ -93,14 +93,14 @@ fn salvage_last_copies(world: &mut World) {
 
 /// True if the corrupt batch that ends at `last` has no intact copy, and another fault or the operator's
 /// consent explains why. Without such a reason, the corruption is left in place and the run fails.
-fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, last: Offset) -> bool {
+fn needs_salvage(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, last: Offset) -> bool {
     let oracle = &world.oracle;
-    let damage = log.damage[&last];
+    let corruption = log.corruption[&last];
     // A resync needs a source log that is complete and free of corruption.
-    let needs_refill = !is_repairable(world, tp, log, last);
+    let needs_resync = !is_repairable(world, tp, log, last);
     let is_stuck = |node: &NodeId| {
         let log = world.nodes.get(node).and_then(|it| it.disk.logs.get(&tp));
-        log.is_some_and(|log| log.damage.keys().any(|last| !is_repairable(world, tp, log, *last)))
+        log.is_some_and(|log| log.corruption.keys().any(|last| !is_repairable(world, tp, log, *last)))
     };
     let are_all_stuck = oracle.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| {
         it.isr.iter().all(is_stuck) && it.replicas.iter().any(|other| *other != id && is_stuck(other))
@@ -111,18 +111,20 @@ fn is_hopeless(world: &World, (id, tp): (NodeId, TopicPartitionId), log: &Log, l
         offsets.contains(&last)
             || (oracle.is_offloaded(tp, last) && oracle.tiers.is_excluded(tp, log, last, offsets.start))
     };
-    let has_reason = damage.follows_scrub
-        || (needs_refill && (are_all_stuck || oracle.lacks_files_beside(id, tp)))
+    let has_reason = corruption.follows_scrub
+        || (needs_resync && (are_all_stuck || oracle.lacks_files_beside(id, tp)))
         || oracle.is_destroyed_beside(id, tp, last)
         || log.entry(last).is_some_and(|entry| oracle.is_deleted_late(tp, last, entry))
-        || oracle.removals(tp).iter().skip(damage.removals).any(is_removed);
+        || oracle.removals(tp).iter().skip(corruption.removals).any(is_removed);
     let is_source = |other: &Log| {
-        if needs_refill {
-            return other.damage.is_empty() && other.loss.is_none() && other.entry(last) == log.entry(last);
+        if needs_resync {
+            return other.corruption.is_empty()
+                && other.loss.is_none()
+                && other.entry(last) == log.entry(last);
         }
         let serves = other.loss.is_some()
             || other.end() <= last
-            || (other.entry(last) == log.entry(last) && !other.damage.contains_key(&last));
+            || (other.entry(last) == log.entry(last) && !other.corruption.contains_key(&last));
         // A simulated log remembers its deleted batches, but serves none.
         serves
             && other.start() <= last

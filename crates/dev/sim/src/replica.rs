@@ -9,60 +9,67 @@ mod mirrored;
 use std::collections::VecDeque;
 
 use ottla_replica_core::{
-    Admitted, Effects, Event, FetchPosition, FollowerFetch, Partition, ReplicaLog, Rules, View, WaitingAcks,
+    Admitted, Effects, Event, FetchPosition, FollowerFetch, Partition, PartitionSettings, PartitionView,
+    ReplicaLog, WaitingAcks,
 };
-use ottla_storage_core::{EpochEnd, Origin, ProducerTable, RemoteHead};
+use ottla_storage_core::{EpochEnd, Origin, ProducerTable, RemotePrefix};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
 use crate::{
     PlantedFault,
-    broker::{Client, ShardId, no_records},
-    env::{Env, Note},
-    log::{Batch, Log, Payload, unplaced},
+    broker::{ReplyTo, ShardId, no_records},
+    env::{Env, Observation},
+    log::{Batch, Log, Payload, new_batch_info},
     message::{FetchPartition, FetchedPartition, Reader},
     mirroring::MirrorEvent,
 };
 
 /// A pending acknowledgement, identified by who is waiting for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ticket {
+pub(crate) enum PendingAck {
     /// A client's batch, with its base offset.
-    Produce(Client, Offset),
+    Produce(ReplyTo, Offset),
     /// Records of a coordinator's shard, up to this position of the shard.
     Records(ShardId, u64),
 }
 
 /// A completed acknowledgement with its result.
-pub(crate) type Done = (TopicPartitionId, Ticket, ErrorCode);
+pub(crate) type CompletedAck = (TopicPartitionId, PendingAck, ErrorCode);
 
 /// Longest time that a sync takes, in milliseconds.
 pub(crate) const SYNC_MS: i64 = 20;
 
 /// An fsync in progress.
 #[derive(Debug)]
-struct Sync {
+struct PendingSync {
     due: Millis,
     /// The epoch of the leader that began the sync.
     epoch: LeaderEpoch,
     end: Offset,
-    ticket: Ticket,
+    pending_ack: PendingAck,
 }
 
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub(crate) tp: TopicPartitionId,
     pub(crate) partition: Partition,
-    waiting: WaitingAcks<Ticket>,
-    syncs: Vec<Sync>,
+    waiting: WaitingAcks<PendingAck>,
+    syncs: Vec<PendingSync>,
     /// Completed acknowledgements that the broker has not responded to yet.
-    pub(crate) done: VecDeque<Done>,
+    pub(crate) done: VecDeque<CompletedAck>,
     /// True if the core has proposed an ISR change that has not been sent yet.
     pub(crate) proposes: bool,
     pub(crate) seen_high_watermark: Offset,
 }
 
 impl Replica {
-    pub(crate) fn open(node: NodeId, tp: TopicPartitionId, log: &Log, rules: Rules, unclean: bool) -> Self {
+    pub(crate) fn open(
+        node: NodeId,
+        tp: TopicPartitionId,
+        log: &Log,
+        rules: PartitionSettings,
+        unclean: bool,
+    ) -> Self {
         let partition = Partition::new(
             node,
             rules,
@@ -85,7 +92,7 @@ impl Replica {
         let before = self.partition.leads();
         let has_lost_start = self.partition.loss().is_some_and(|loss| loss.former_start().is_some());
         let mut effects = Effects::default();
-        if matches!(event, Event::StartOver) {
+        if matches!(event, Event::Resync) {
             // A later sync may already have covered these. The real driver completes all pending
             // acknowledgements with one sync, so none of them would still be waiting when the log is cleared.
             self.end_syncs(env, log, |sync, log| sync.end <= log.recovery_point());
@@ -95,16 +102,16 @@ impl Replica {
         if let Some(epoch) = self.partition.leads()
             && before != Some(epoch)
         {
-            if env.has(PlantedFault::ForgetProducers) {
+            if env.has_bug(PlantedFault::ForgetProducers) {
                 let event = Event::Truncated { end: log.end(), producers: Box::default() };
                 self.partition.on(env.now, event, &mut effects);
             }
-            if env.has(PlantedFault::RememberLostBatches)
+            if env.has_bug(PlantedFault::RememberLostBatches)
                 && let Some(producers) = log.producers_before_loss.take()
             {
                 self.partition.on(env.now, Event::Truncated { end: log.end(), producers }, &mut effects);
             }
-            env.note(Note::Led {
+            env.note(Observation::BecameLeader {
                 tp: self.tp,
                 epoch,
                 high_watermark: self.seen_high_watermark,
@@ -112,30 +119,30 @@ impl Replica {
             });
         }
         self.publish(env, log, &effects);
-        if let Some(switch) = self.partition.unmarked_switch() {
-            self.end_copy(env, log, switch.old_ids);
+        if let Some(cutover) = self.partition.unmarked_cutover() {
+            self.end_copy(env, log, cutover.old_producer_id_limit);
         }
     }
 
     /// Tells the oracle which records are about to be removed, and then lets the core change the log.
     fn perform(&mut self, env: &mut Env<'_>, log: &mut Log, effects: &mut Effects) {
-        let cuts = effects.truncate_to.is_some() || effects.start_over_at.is_some();
-        let is_replaced = effects.start_over_at.is_some() || effects.start_from.is_some();
-        if is_replaced && (effects.keeps_files || self.partition.must_refill()) {
-            env.note(Note::StartedOver { tp: self.tp });
-        } else if cuts {
+        let truncates = effects.truncate_to.is_some() || effects.truncate_fully_at.is_some();
+        let is_replaced = effects.truncate_fully_at.is_some() || effects.start_from.is_some();
+        if is_replaced && (effects.keeps_files || self.partition.must_resync()) {
+            env.note(Observation::ResyncStarted { tp: self.tp });
+        } else if truncates {
             let removed = log.entries_from(effects.truncate_to.unwrap_or(0));
-            env.note(Note::Truncated { tp: self.tp, epoch: self.partition.leader_epoch(), removed });
+            env.note(Observation::Truncated { tp: self.tp, epoch: self.partition.leader_epoch(), removed });
         }
         self.partition.perform(log, effects);
-        if cuts || is_replaced {
+        if truncates || is_replaced {
             self.seen_high_watermark = self.seen_high_watermark.min(self.partition.high_watermark());
         }
     }
 
     /// Replaces the log of a pending leader that is behind remote storage, like `Held::continue_after` of
     /// `ottla-replica-manager`.
-    pub(crate) fn continue_after(&mut self, env: &mut Env<'_>, log: &mut Log, head: RemoteHead) {
+    pub(crate) fn continue_after(&mut self, env: &mut Env<'_>, log: &mut Log, head: RemotePrefix) {
         let mut effects = Effects::default();
         self.partition.on(env.now, Event::BehindRemote(Box::new(head)), &mut effects);
         self.perform(env, log, &mut effects);
@@ -144,7 +151,7 @@ impl Replica {
 
     /// Deletes the records before `to`, like `Replica::advance_log_start` of `ottla-replica-manager`.
     pub(crate) fn delete_before(&mut self, env: &mut Env<'_>, log: &mut Log, to: Offset) {
-        env.note(Note::Deletes { tp: self.tp, epoch: self.partition.leader_epoch(), to });
+        env.note(Observation::Deletes { tp: self.tp, epoch: self.partition.leader_epoch(), to });
         self.advance_start(env, log, to);
     }
 
@@ -158,7 +165,7 @@ impl Replica {
 
     fn publish(&mut self, env: &mut Env<'_>, log: &Log, effects: &Effects) {
         self.proposes |= effects.propose_isr.is_some();
-        if !effects.moved {
+        if !effects.view_changed {
             return;
         }
         let to = self.partition.high_watermark();
@@ -166,14 +173,14 @@ impl Replica {
         if to > from {
             let epoch = self.partition.leader_epoch();
             let leads = self.partition.leads().is_some();
-            env.note(Note::HighWatermark { tp: self.tp, epoch, leads, from, to });
+            env.note(Observation::HighWatermark { tp: self.tp, epoch, leads, from, to });
         }
         if effects.resigned {
             let tp = self.tp;
             self.done.extend(self.waiting.take_all().map(|it| (tp, it, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
         }
-        while let Some((end, ticket)) = self.waiting.take_replicated(&self.partition) {
-            self.sync_or_acknowledge(env, log, end, ticket);
+        while let Some((end, pending_ack)) = self.waiting.take_replicated(&self.partition) {
+            self.sync_or_acknowledge(env, log, end, pending_ack);
         }
     }
 
@@ -182,32 +189,37 @@ impl Replica {
     pub(crate) fn retire(&mut self, env: &mut Env<'_>, log: &mut Log) {
         let leader_epoch = self.partition.leader_epoch();
         self.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch });
-        let syncs = std::mem::take(&mut self.syncs).into_iter().map(|sync| sync.ticket);
-        self.done.extend(syncs.map(|ticket| (self.tp, ticket, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
+        let syncs = std::mem::take(&mut self.syncs).into_iter().map(|sync| sync.pending_ack);
+        self.done.extend(syncs.map(|pending_ack| (self.tp, pending_ack, ErrorCode::NOT_LEADER_OR_FOLLOWER)));
     }
 
     /// Acknowledges the replicated records before `end`, after a sync if they need one.
-    fn sync_or_acknowledge(&mut self, env: &mut Env<'_>, log: &Log, end: Offset, ticket: Ticket) {
-        let skips = env.has(PlantedFault::NoSyncWhenAlone)
-            || (env.has(PlantedFault::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
-        let needs_sync = env.variant.always_syncs || (self.partition.is_alone() && !skips);
+    fn sync_or_acknowledge(&mut self, env: &mut Env<'_>, log: &Log, end: Offset, pending_ack: PendingAck) {
+        let skips = env.has_bug(PlantedFault::NoSyncWhenAlone)
+            || (env.has_bug(PlantedFault::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
+        let needs_sync = env.variant.always_syncs || (self.partition.needs_local_sync() && !skips);
         if needs_sync && log.recovery_point() < end {
             let due = env.now.plus(env.rng.between(1, SYNC_MS));
-            self.syncs.push(Sync { due, epoch: self.partition.leader_epoch(), end, ticket });
+            self.syncs.push(PendingSync { due, epoch: self.partition.leader_epoch(), end, pending_ack });
         } else {
-            self.acknowledged(env, (self.partition.leader_epoch(), end), ticket);
+            self.acknowledged(env, (self.partition.leader_epoch(), end), pending_ack);
         }
     }
 
-    fn acknowledged(&mut self, env: &mut Env<'_>, (epoch, end): (LeaderEpoch, Offset), ticket: Ticket) {
-        env.note(Note::Acknowledges { tp: self.tp, epoch, end });
-        self.done.push_back((self.tp, ticket, ErrorCode::NONE));
+    fn acknowledged(
+        &mut self,
+        env: &mut Env<'_>,
+        (epoch, end): (LeaderEpoch, Offset),
+        pending_ack: PendingAck,
+    ) {
+        env.note(Observation::Acknowledges { tp: self.tp, epoch, end });
+        self.done.push_back((self.tp, pending_ack, ErrorCode::NONE));
     }
 
-    fn end_syncs(&mut self, env: &mut Env<'_>, log: &mut Log, is_done: impl Fn(&Sync, &Log) -> bool) {
+    fn end_syncs(&mut self, env: &mut Env<'_>, log: &mut Log, is_done: impl Fn(&PendingSync, &Log) -> bool) {
         for sync in self.syncs.extract_if(.., |sync| is_done(sync, log)).collect::<Vec<_>>() {
             log.sync_to(sync.end);
-            self.acknowledged(env, (sync.epoch, sync.end), sync.ticket);
+            self.acknowledged(env, (sync.epoch, sync.end), sync.pending_ack);
         }
     }
 
@@ -218,19 +230,19 @@ impl Replica {
         env: &mut Env<'_>,
         log: &mut Log,
         mut batch: Batch,
-        (origin, ticket): (Origin, impl FnOnce(Offset) -> Ticket),
+        (origin, pending_ack): (Origin, impl FnOnce(Offset) -> PendingAck),
     ) -> Result<(), ErrorCode> {
         if env.hangs || env.is_full {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let skips = env.has(PlantedFault::SkipSequenceCheck) && origin.is_client();
+        let skips = env.has_bug(PlantedFault::SkipSequenceCheck) && origin.is_client();
         let origin = if skips { Origin::Coordinator } else { origin };
-        let admitted = self.partition.admit(&batch.facts, origin, true).map_err(|refusal| refusal.code())?;
-        let (ticket, end) = match admitted {
+        let admitted = self.partition.admit(&batch.info, origin, true).map_err(|refusal| refusal.code())?;
+        let (pending_ack, end) = match admitted {
             Admitted::Append { base_offset, leader_epoch } => {
-                place(&mut batch, base_offset, leader_epoch);
+                assign_offsets(&mut batch, base_offset, leader_epoch);
                 self.write(env, log, batch, origin);
-                (ticket(base_offset), log.end())
+                (pending_ack(base_offset), log.end())
             }
             Admitted::Duplicate { last_offset, .. }
                 if env.variant.always_syncs && self.partition.is_unconfirmed(last_offset + 1) =>
@@ -239,26 +251,26 @@ impl Replica {
             }
             Admitted::Duplicate { base_offset: offset, last_offset, .. } => {
                 if offset >= log.local_start() {
-                    let stored = log.batch_at(offset).map(|it| it.facts);
-                    env.note(Note::Duplicate { tp: self.tp, offset, sent: batch.facts, stored });
+                    let stored = log.batch_at(offset).map(|it| it.info);
+                    env.note(Observation::Duplicate { tp: self.tp, offset, sent: batch.info, stored });
                 }
-                (ticket(offset), last_offset + 1)
+                (pending_ack(offset), last_offset + 1)
             }
         };
-        if env.has(PlantedFault::AckBeforeReplication) {
-            self.done.push_back((self.tp, ticket, ErrorCode::NONE));
+        if env.has_bug(PlantedFault::AckBeforeReplication) {
+            self.done.push_back((self.tp, pending_ack, ErrorCode::NONE));
         } else if self.partition.high_watermark() < end {
-            self.waiting.add(end, ticket);
+            self.waiting.add(end, pending_ack);
         } else {
-            self.sync_or_acknowledge(env, log, end, ticket);
+            self.sync_or_acknowledge(env, log, end, pending_ack);
         }
         Ok(())
     }
 
     fn write(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch, origin: Origin) {
-        self.note_change(env, MirrorEvent::Written { is_marker: batch.facts.control });
+        self.note_change(env, MirrorEvent::Written { is_marker: batch.info.control });
         let mut effects = Effects::default();
-        self.partition.appended((env.now, env.wall), &batch.facts, origin, batch.end(), &mut effects);
+        self.partition.appended((env.now, env.wall), &batch.info, origin, batch.end(), &mut effects);
         log.append(batch);
         self.publish(env, log, &effects);
     }
@@ -306,20 +318,20 @@ impl Replica {
             return found;
         }
         if let Reader::Follower { broker, broker_epoch } = reader {
-            let broker_epoch = if env.has(PlantedFault::IgnoreBrokerEpochs) { -1 } else { broker_epoch };
+            let broker_epoch = if env.has_bug(PlantedFault::IgnoreBrokerEpochs) { -1 } else { broker_epoch };
             let names_epoch = asked.position.current_leader_epoch >= 0;
             if let Err(error) = self.partition.check_follower(broker, broker_epoch, names_epoch) {
                 return FetchedPartition { error, ..found };
             }
-            let early = env.has(PlantedFault::HighWatermarkEarly);
+            let early = env.has_bug(PlantedFault::HighWatermarkEarly);
             let offset = if early { self.partition.log_end() } else { asked.position.from };
             let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
             self.on(env, log, Event::FollowerFetched(fetch));
-            if View::of(&self.partition).needs_empty_batch(offset)
+            if PartitionView::of(&self.partition).needs_empty_batch(offset)
                 && log.read_stored(offset, log.end(), 1).is_empty()
             {
                 let mut batch = own_batch(env, self.tp, 1, Payload::Values(Vec::new()));
-                place(&mut batch, log.end(), self.partition.leader_epoch());
+                assign_offsets(&mut batch, log.end(), self.partition.leader_epoch());
                 self.write(env, log, batch, Origin::Coordinator);
             }
         }
@@ -329,7 +341,7 @@ impl Replica {
             Ok(batches) => found.batches = batches,
             Err(error) => found.error = error,
         }
-        if reader == Reader::Committed && !env.has(PlantedFault::HideAborted) {
+        if reader == Reader::Committed && !env.has_bug(PlantedFault::HideAborted) {
             found.aborted = self.partition.producers().aborted(asked.position.from, bound).collect();
         }
         found
@@ -338,7 +350,9 @@ impl Replica {
     /// Returns the first offset that a reader may not see.
     pub(crate) fn bound(&self, env: &Env<'_>, reader: Reader) -> Offset {
         match reader {
-            Reader::Committed if !env.has(PlantedFault::ReadUnstable) => self.partition.last_stable_offset(),
+            Reader::Committed if !env.has_bug(PlantedFault::ReadUnstable) => {
+                self.partition.last_stable_offset()
+            }
             Reader::Committed | Reader::Consumer => self.partition.high_watermark(),
             Reader::Follower { .. } => self.partition.log_end(),
         }
@@ -348,11 +362,11 @@ impl Replica {
         if env.hangs {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        if env.has(PlantedFault::IgnoreLeaderEpochs) {
+        if env.has_bug(PlantedFault::IgnoreLeaderEpochs) {
             position.current_leader_epoch = -1;
             position.last_fetched_epoch = -1;
         }
-        View::of(&self.partition).check_fetch(&position, || self.partition.divergence(&position))
+        PartitionView::of(&self.partition).check_fetch(&position, || self.partition.divergence(&position))
     }
 
     /// Appends batches from the leader, like `Replica::append_as_follower` of `ottla-replica-manager`.
@@ -363,21 +377,21 @@ impl Replica {
         (batches, leader_start): (Vec<Batch>, Offset),
     ) {
         for batch in batches {
-            let facts = batch.facts;
+            let metadata = batch.info;
             let leader_epoch = batch.leader_epoch;
             let mut effects = Effects::default();
-            if facts.base_offset < self.partition.log_end() {
-                let is_taken = self.partition.may_start_over(facts.last_offset, leader_start);
-                assert!(is_taken, "node {} refuses the batch {facts:?} of {:?}", env.node, self.tp);
-                effects.start_over_at = Some(facts.base_offset);
+            if metadata.base_offset < self.partition.log_end() {
+                let is_taken = self.partition.may_reset_log(metadata.last_offset, leader_start);
+                assert!(is_taken, "node {} refuses the batch {metadata:?} of {:?}", env.node, self.tp);
+                effects.truncate_fully_at = Some(metadata.base_offset);
                 self.perform(env, log, &mut effects);
             }
             let transaction_end = batch.stored_end();
             let is_removed = batch.is_removed();
             log.append(batch);
-            env.note(Note::Copied { tp: self.tp, base_offset: facts.base_offset, leader_epoch });
+            env.note(Observation::Copied { tp: self.tp, base_offset: metadata.base_offset, leader_epoch });
             if !is_removed {
-                self.partition.replicated(env.wall, &facts, leader_epoch, transaction_end, &mut effects);
+                self.partition.replicated(env.wall, &metadata, leader_epoch, transaction_end, &mut effects);
             }
             self.publish(env, log, &effects);
         }
@@ -386,14 +400,14 @@ impl Replica {
 
 /// Returns a batch of `count` records that the broker itself writes, without a producer id.
 pub(crate) fn own_batch(env: &mut Env<'_>, tp: TopicPartitionId, count: usize, payload: Payload) -> Batch {
-    let facts = unplaced((-1, -1, -1), i32::try_from(count).expect("few"), env.wall);
-    Batch::new(facts, tp, env.id(), payload.into())
+    let metadata = new_batch_info((-1, -1, -1), i32::try_from(count).expect("few"), env.wall);
+    Batch::new(metadata, tp, env.id(), payload.into())
 }
 
 /// Gives a batch its offsets and its leader epoch.
-pub(crate) fn place(batch: &mut Batch, base_offset: Offset, leader_epoch: LeaderEpoch) {
-    batch.facts.last_offset += base_offset - batch.facts.base_offset;
-    batch.facts.base_offset = base_offset;
+pub(crate) fn assign_offsets(batch: &mut Batch, base_offset: Offset, leader_epoch: LeaderEpoch) {
+    batch.info.last_offset += base_offset - batch.info.base_offset;
+    batch.info.base_offset = base_offset;
     batch.leader_epoch = leader_epoch;
 }
 
@@ -403,13 +417,13 @@ impl ReplicaLog for Log {
         Some(self.producers())
     }
 
-    fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
+    fn reset_to(&mut self, partition: &Partition, at: Offset) -> Option<()> {
         self.loss = self.loss.or(partition.loss());
-        self.start_over_at(at);
+        self.reset_to(at);
         Some(())
     }
 
-    fn start_from(&mut self, _: &Partition, head: &RemoteHead) -> Option<()> {
+    fn start_from(&mut self, _: &Partition, head: &RemotePrefix) -> Option<()> {
         self.start_from(head);
         Some(())
     }
@@ -423,7 +437,7 @@ impl ReplicaLog for Log {
         Some(())
     }
 
-    fn set_aside(&mut self, _: &Partition) -> Option<()> {
+    fn move_to_stray(&mut self, _: &Partition) -> Option<()> {
         self.set_aside();
         Some(())
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-pub(crate) use ottla_share_core::delivery::Outcome;
-use ottla_share_core::delivery::{BatchKeys, OfferedBatch, Wanted};
+pub(crate) use ottla_share_core::delivery::AcknowledgeType;
+use ottla_share_core::delivery::{BatchKeys, BatchRequest, OfferedBatch};
 use ottla_storage_core::AbortedBatches;
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
@@ -30,15 +30,15 @@ pub(crate) const LOCK_MS: i32 = 300;
 pub(crate) struct ShareRequest {
     pub(crate) member: Arc<str>,
     pub(crate) tp: TopicPartitionId,
-    pub(crate) action: Action,
+    pub(crate) action: ShareAction,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Action {
+pub(crate) enum ShareAction {
     /// ShareFetch, without a wait. If `is_exact` is false, the leader acquires whole batches.
     Fetch { max_records: i32, is_exact: bool },
     /// ShareAcknowledge, with ascending offsets.
-    Acknowledge(Vec<(Offset, Outcome)>),
+    Acknowledge(Vec<(Offset, AcknowledgeType)>),
     /// The end of the consumer's session.
     Close,
 }
@@ -50,9 +50,9 @@ pub(crate) enum ShareEvent {
     /// The leader has acquired records for a member.
     Delivers { member: Arc<str>, at: Millis, offsets: Vec<Offset> },
     /// The leader has applied acknowledgements. They may not be stored yet.
-    Takes { member: Arc<str>, at: Millis, outcomes: Vec<(Offset, Outcome)> },
+    AppliesAcks { member: Arc<str>, at: Millis, outcomes: Vec<(Offset, AcknowledgeType)> },
     /// The leader has responded to these acknowledgements without an error.
-    Confirms { outcomes: Vec<(Offset, Outcome)> },
+    Confirms { outcomes: Vec<(Offset, AcknowledgeType)> },
     /// The leader has closed a member's session.
     Closes { member: Arc<str> },
     /// The leader has loaded the share state, which has this state epoch.
@@ -92,25 +92,25 @@ pub(crate) fn keys(batch: &Batch) -> Vec<(Offset, Option<u64>)> {
         _ => Vec::new(),
     };
     let keys = values.iter().map(|value| Some(value % 6).filter(|key| *key > 0));
-    (batch.facts.base_offset..).zip(keys).collect()
+    (batch.info.base_offset..).zip(keys).collect()
 }
 
 /// Returns a batch as the core of a share partition sees it.
 pub(crate) fn offered(
     env: &Env<'_>,
     batch: &Batch,
-    wanted: Wanted,
+    wanted: BatchRequest,
     aborted: &AbortedBatches,
 ) -> OfferedBatch {
-    let facts = &batch.facts;
-    let offsets = facts.base_offset..facts.last_offset + 1;
-    let is_aborted = facts.transactional
-        && !facts.control
-        && (aborted.contains(facts.producer_id, &offsets) || env.has(PlantedFault::SkipCommitted));
-    let is_hidden = batch.is_empty() || is_aborted || (facts.control && wanted.hides_marker);
+    let metadata = &batch.info;
+    let offsets = metadata.base_offset..metadata.last_offset + 1;
+    let is_aborted = metadata.transactional
+        && !metadata.control
+        && (aborted.contains(metadata.producer_id, &offsets) || env.has_bug(PlantedFault::SkipCommitted));
+    let is_hidden = batch.is_empty() || is_aborted || (metadata.control && wanted.hides_marker);
     let keys = wanted.keys_of(&offsets).map(|offsets| {
         let mut found = keys(batch);
-        found.retain(|(at, _)| offsets.contains(at) && !env.has(PlantedFault::DropKeys));
+        found.retain(|(at, _)| offsets.contains(at) && !env.has_bug(PlantedFault::DropKeys));
         BatchKeys { hashes: found.into_iter().filter_map(|(at, key)| Some((at, key?))).collect(), offsets }
     });
     OfferedBatch { offsets, is_hidden, keys }

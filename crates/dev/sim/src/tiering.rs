@@ -8,14 +8,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_storage_core::{AbortedTransaction, LeaderEpochs, ProducerTable};
 use ottla_tiered_core::{
-    Record, RemoteSegment, SegmentId,
+    RemoteSegment, SegmentId, SegmentRecord,
     sweep::{Notice, NoticeKind, Notices},
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use crate::{
-    log::{Batch, Entry},
-    message::short,
+    log::{Batch, RecordId},
+    message::short_name,
     rng::Rng,
 };
 
@@ -30,7 +30,7 @@ const LATEST_MS: i64 = 1_500;
 
 /// An uploaded segment.
 #[derive(Debug)]
-pub(crate) struct Object {
+pub(crate) struct SegmentObject {
     pub(crate) segment: RemoteSegment,
     pub(crate) batches: Vec<Batch>,
     /// All batches of the log up to the segment's end. Only the oracle reads them.
@@ -43,18 +43,18 @@ pub(crate) struct Object {
     pub(crate) aborted: Vec<AbortedTransaction>,
 }
 
-impl Object {
-    pub(crate) fn entry(&self, offset: Offset) -> Option<Entry> {
+impl SegmentObject {
+    pub(crate) fn entry(&self, offset: Offset) -> Option<RecordId> {
         self.batches.iter().find_map(|batch| batch.entry(offset))
     }
 }
 
 /// A request that changes remote storage.
 #[derive(Clone, Debug)]
-pub(crate) enum Request {
+pub(crate) enum RemoteRequest {
     /// Appends to `__remote_log_metadata`.
-    Write(Record),
-    Put(Arc<Object>),
+    Write(SegmentRecord),
+    Put(Arc<SegmentObject>),
     Delete(TopicPartitionId, SegmentId),
     /// Writes the deletion marker of a segment.
     Mark(TopicPartitionId, SegmentId),
@@ -62,14 +62,26 @@ pub(crate) enum Request {
     Notice(TopicPartitionId, NoticeKind, LeaderEpoch),
 }
 
-impl Request {
+impl RemoteRequest {
     /// Returns a short description for the trace.
     pub(crate) fn name(&self) -> String {
         match self {
-            Self::Write(Record::Added(RemoteSegment { id, partition, offsets, epochs, broker, .. })) => {
-                format!("{id:?} of {}: {broker} copies {offsets:?}, epochs {epochs:?}", short(*partition))
+            Self::Write(SegmentRecord::Added(RemoteSegment {
+                id,
+                partition,
+                offsets,
+                epochs,
+                broker,
+                ..
+            })) => {
+                format!(
+                    "{id:?} of {}: {broker} copies {offsets:?}, epochs {epochs:?}",
+                    short_name(*partition)
+                )
             }
-            Self::Write(Record::Changed(it)) => format!("{:?}: {} writes {:?}", it.id, it.broker, it.state),
+            Self::Write(SegmentRecord::Changed(it)) => {
+                format!("{:?}: {} writes {:?}", it.id, it.broker, it.state)
+            }
             Self::Put(object) => format!("{:?} is uploaded", object.segment.id),
             Self::Mark(_, id) => format!("{id:?} is marked"),
             Self::Notice(tp, kind, _) => format!("{} is {}", tp.topic, kind.extension()),
@@ -80,7 +92,7 @@ impl Request {
 
 /// The result of a request, as its sender sees it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reply {
+pub(crate) struct RemoteReply {
     /// The true time at which the sender learns the result.
     pub(crate) at: Millis,
     /// True if the request has taken effect. If false, it may still take effect later.
@@ -88,27 +100,27 @@ pub(crate) struct Reply {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteStorage {
     /// The true time.
     pub(crate) now: Millis,
     /// True once all faults are healed.
     pub(crate) is_calm: bool,
     /// The records of `__remote_log_metadata`.
-    pub(crate) records: Vec<Record>,
-    objects: BTreeMap<SegmentId, Arc<Object>>,
+    pub(crate) records: Vec<SegmentRecord>,
+    objects: BTreeMap<SegmentId, Arc<SegmentObject>>,
     /// The time at which the deletion marker of each segment was written.
     pub(crate) markers: BTreeMap<SegmentId, Millis>,
     pub(crate) notices: BTreeMap<TopicId, Notices>,
     /// Requests with the times at which they take effect.
-    pending: Vec<(Millis, Request)>,
+    pending: Vec<(Millis, RemoteRequest)>,
     /// All requests fail before this time.
     down_until: Millis,
 }
 
-impl Remote {
+impl RemoteStorage {
     /// Accepts a request, and decides at random whether and when it takes effect.
-    pub(crate) fn request(&mut self, rng: &mut Rng, request: Request) -> Reply {
-        let timeout = Reply { at: self.now.plus(TIMEOUT_MS), is_ok: false };
+    pub(crate) fn request(&mut self, rng: &mut Rng, request: RemoteRequest) -> RemoteReply {
+        let timeout = RemoteReply { at: self.now.plus(TIMEOUT_MS), is_ok: false };
         let delay = match if self.is_calm { u64::MAX } else { rng.below(200) } {
             0 => {
                 self.down_until = self.now.plus(rng.between(200, 1_500));
@@ -124,31 +136,33 @@ impl Remote {
         }
         let at = self.now.plus(delay);
         self.pending.push((at, request));
-        if delay < TIMEOUT_MS { Reply { at, is_ok: true } } else { timeout }
+        if delay < TIMEOUT_MS { RemoteReply { at, is_ok: true } } else { timeout }
     }
 
     /// Downloads an object. Fails if the object is missing, during an outage, and sometimes at random.
-    pub(crate) fn get(&self, rng: &mut Rng, id: SegmentId) -> Result<Arc<Object>, ErrorCode> {
+    pub(crate) fn get(&self, rng: &mut Rng, id: SegmentId) -> Result<Arc<SegmentObject>, ErrorCode> {
         let fails = self.now < self.down_until || (!self.is_calm && rng.permille(20));
         let object = if fails { None } else { self.objects.get(&id) };
         object.cloned().ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
     }
 
     /// Moves to the true time `now`. Returns the requests that have taken effect, in order.
-    pub(crate) fn advance(&mut self, now: Millis) -> Vec<(Millis, Request)> {
+    pub(crate) fn advance(&mut self, now: Millis) -> Vec<(Millis, RemoteRequest)> {
         self.now = now;
         let mut due: Vec<_> = self.pending.extract_if(.., |(at, _)| *at <= now).collect();
         due.sort_by_key(|(at, _)| *at);
         for (at, request) in &due {
             match request {
-                Request::Write(record) => self.records.push(record.clone()),
-                Request::Put(object) => drop(self.objects.insert(object.segment.id, Arc::clone(object))),
-                Request::Delete(_, id) => {
+                RemoteRequest::Write(record) => self.records.push(record.clone()),
+                RemoteRequest::Put(object) => {
+                    drop(self.objects.insert(object.segment.id, Arc::clone(object)))
+                }
+                RemoteRequest::Delete(_, id) => {
                     self.objects.remove(id);
                     self.markers.remove(id);
                 }
-                Request::Mark(_, id) => drop(self.markers.insert(*id, *at)),
-                Request::Notice(tp, kind, epoch) => {
+                RemoteRequest::Mark(_, id) => drop(self.markers.insert(*id, *at)),
+                RemoteRequest::Notice(tp, kind, epoch) => {
                     let notices = self.notices.entry(tp.topic).or_default();
                     let notice =
                         if *kind == NoticeKind::Deleted { &mut notices.deleted } else { &mut notices.purged };

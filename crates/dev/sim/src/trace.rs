@@ -22,11 +22,11 @@ impl Trace {
         self.keep > 0
     }
 
-    pub(crate) fn count(&mut self, value: u64) {
+    pub(crate) fn add_to_checksum(&mut self, value: u64) {
         self.sum = (self.sum ^ value).wrapping_mul(0x0100_0000_01b3);
     }
 
-    pub(crate) fn sum(&self) -> u64 {
+    pub(crate) fn checksum(&self) -> u64 {
         self.sum
     }
 

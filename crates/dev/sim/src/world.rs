@@ -4,9 +4,9 @@
 //! run one after another on a single thread, so the seed determines the whole run.
 
 mod clocks;
+mod cross_cluster;
 mod delivery;
 mod notes;
-mod outside;
 
 use std::{
     cmp::Reverse,
@@ -18,17 +18,17 @@ use ottla_types::NodeId;
 use crate::{
     PlantedFault,
     broker::Broker,
-    client::{Client, Known},
-    env::{Addr, Env, Note},
+    client::{Client, SimulationState},
+    env::{Addr, Env, Observation},
     message::Message,
     nemesis::Nemesis,
     network::Network,
     node::Node,
-    oracle::{Cause, Disks, Oracle, Violation, unless},
+    oracle::{Disks, LossCause, Oracle, Violation, fail_if_some},
     quorum::Controller,
     rng::Rng,
     skew::Skew,
-    tiering::Remote,
+    tiering::RemoteStorage,
     trace::Trace,
     variant::Variant,
 };
@@ -79,7 +79,7 @@ impl Ord for Scheduled {
 
 /// The way in which a process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum ExitKind {
     /// `kill -9`. The page cache survives.
     Killed,
     /// The disk may lose unsynced data.
@@ -105,12 +105,12 @@ pub(crate) struct World {
     /// Messages that leave this cluster, each with its sender and its receiver.
     pub(crate) outbox: Vec<(Addr, Addr, Box<Message>)>,
     /// The latest events that nodes and clients have reported, for the checks that compare two clusters.
-    pub(crate) observed: Vec<(Addr, Note)>,
-    remote: Remote,
+    pub(crate) observed: Vec<(Addr, Observation)>,
+    remote: RemoteStorage,
     clocks: clocks::Clocks,
     pub(crate) nemesis: Nemesis,
     pub(crate) oracle: Oracle,
-    pub(crate) known: Known,
+    pub(crate) known: SimulationState,
     pub(crate) trace: Trace,
     pub(crate) steps: u64,
     pub(crate) variant: Variant,
@@ -134,11 +134,11 @@ impl World {
             network,
             outbox: Vec::new(),
             observed: Vec::new(),
-            remote: Remote::default(),
+            remote: RemoteStorage::default(),
             clocks: clocks::Clocks::new(variant.steps_clock.then_some(seed)),
             nemesis,
             oracle: Oracle::new(variant),
-            known: Known::default(),
+            known: SimulationState::default(),
             trace: Trace::new(trace),
             steps: 0,
             variant,
@@ -170,7 +170,7 @@ impl World {
     /// Checks that the cluster has recovered, and that all clients have finished their work.
     pub(crate) fn check_recovered(&self) -> Result<(), Violation> {
         self.oracle.check_recovered(Skew::TRUE.local(self.now), &self.disks())?;
-        unless("clients-finish", self.clients.values().find_map(|entry| entry.client.unfinished()))
+        fail_if_some("clients-finish", self.clients.values().find_map(|entry| entry.client.unfinished()))
     }
 
     fn after(&mut self, us: u64, event: Event) {
@@ -210,7 +210,7 @@ impl World {
         let Some(Reverse(Scheduled { at, event, .. })) = self.queue.pop() else { return Ok(()) };
         self.now = self.now.max(at);
         self.steps += 1;
-        self.trace.count(self.now);
+        self.trace.add_to_checksum(self.now);
         self.advance_remote()?;
         match event {
             Event::Deliver { sent, message, .. } if delivery::is_too_late(&message, sent, at) => Ok(()),
@@ -344,7 +344,7 @@ impl World {
     }
 
     /// Terminates the process of a node.
-    pub(crate) fn end(&mut self, id: NodeId, how: End) {
+    pub(crate) fn end(&mut self, id: NodeId, how: ExitKind) {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.up) else { return };
         let epoch = node.broker.as_ref().map_or(-1, |broker| broker.epoch);
         node.up = false;
@@ -353,18 +353,18 @@ impl World {
         node.controller = None;
         self.clocks.end(id);
         match how {
-            End::Killed => {}
-            End::Stopped => node.disk.close(epoch),
-            End::PowerCut => {
+            ExitKind::Killed => {}
+            ExitKind::Stopped => node.disk.close(epoch),
+            ExitKind::PowerCut => {
                 if self.fault == Some(PlantedFault::LoseSyncedBatch) {
                     node.disk.logs.values_mut().for_each(crate::log::Log::unsync_last);
                 }
                 let hit = node.disk.power_cut(&mut self.rng);
-                self.oracle.hit(id, hit, Cause::Crash);
+                self.oracle.record_destroyed(id, hit, LossCause::Crash);
             }
-            End::SyncFailed => {
+            ExitKind::SyncFailed => {
                 let hit = node.disk.fail_syncs(&mut self.rng);
-                self.oracle.hit(id, hit, Cause::Crash);
+                self.oracle.record_destroyed(id, hit, LossCause::Crash);
             }
         }
         self.trace_line(id, &format!("ends: {how:?}"));
@@ -413,11 +413,11 @@ impl World {
     }
 
     fn end_faults(&mut self) {
-        self.network.calm();
+        self.network.heal_all();
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         for id in ids {
             if self.nodes[&id].disk.failed_dir.is_some() {
-                self.end(id, End::Killed);
+                self.end(id, ExitKind::Killed);
             }
             self.nodes.get_mut(&id).expect("the id is from this map").paused_until = 0;
             self.restart_after(1_000, id);
@@ -432,5 +432,5 @@ impl World {
 
 enum Actor<'a> {
     Node(&'a mut Node),
-    Client(&'a mut Client, &'a Known),
+    Client(&'a mut Client, &'a SimulationState),
 }

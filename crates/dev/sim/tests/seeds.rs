@@ -21,7 +21,7 @@ fn rare_events(reports: &[Report]) -> Vec<(&'static str, usize, usize)> {
         ("committed", sum(|it| it.committed), 12_500),
         ("recoveries", sum(|it| it.recoveries), 25),
         ("repairs", sum(|it| it.repairs), 10),
-        ("starts_over", sum(|it| it.starts_over), 2),
+        ("starts_over", sum(|it| it.resyncs), 2),
         ("compacted", sum(|it| it.compacted), 200),
         ("handovers", sum(|it| it.handovers), 75),
         ("upgrades", sum(|it| it.upgrades), 2),
@@ -84,11 +84,11 @@ fn repeats_a_run_when_the_seed_is_equal() {
 }
 
 #[test]
-fn keeps_all_promises_when_mirrors_switch_and_fail_back() {
-    let switch =
+fn keeps_all_promises_when_mirrors_cut_over_and_fail_back() {
+    let cutover =
         |seed| run(seed, &Options { mirrors: true, steps: size::sized(2_000, 6_000), ..Options::default() });
     let seeds: Vec<u64> = (0..size::sized(1, 6)).collect();
-    for result in parallel::map(&seeds, switch) {
+    for result in parallel::map(&seeds, cutover) {
         let counts = result.unwrap_or_else(|failure| panic!("{failure}")).mirrors;
         assert!(counts.batches > 0 && counts.planned + counts.emergencies > 0, "{counts:?}");
     }

@@ -3,7 +3,7 @@
 use std::{fmt::Write as _, path::Path};
 
 use anyhow::{Context, Result, bail};
-use ottla_config::{DefaultValue, Key, Scope, Status, Update, table};
+use ottla_config::{DefaultValue, Key, Scope, Status, UpdateMode, table};
 
 /// Writes the page. With `check`, only compares it.
 ///
@@ -93,7 +93,7 @@ pub fn render() -> String {
 
 /// Returns the settings that the page lists. Kafka's internal settings are left out.
 fn listed(scope: Scope) -> impl Iterator<Item = &'static Key> {
-    table::of(scope).filter(|key| !key.internal || key.is_own())
+    table::of(scope).filter(|key| !key.internal || key.is_missing_in_kafka())
 }
 
 fn row(page: &mut String, key: &Key) {
@@ -104,15 +104,15 @@ fn row(page: &mut String, key: &Key) {
         DefaultValue::Value(text) => format!("`{text}`"),
     };
     let change = match key.update {
-        Update::ReadOnly => "at start",
-        Update::PerBroker => "broker",
-        Update::ClusterWide => "cluster",
-        Update::Dynamic => "any time",
+        UpdateMode::ReadOnly => "at start",
+        UpdateMode::PerBroker => "broker",
+        UpdateMode::ClusterWide => "cluster",
+        UpdateMode::Dynamic => "any time",
     };
     let effect = match key.status {
         Status::Implemented => "yes",
-        Status::Needless => "needless",
-        Status::Refused => "refused",
+        Status::NoEffect => "needless",
+        Status::Unsupported => "refused",
     };
     let name = key.name;
     let kind = key.kind.name().to_lowercase();

@@ -85,7 +85,7 @@ const MAX_LINES: usize = 800;
 const LONG_FILES: &[&str] = &[];
 
 /// Fails the test if `wrong` is not empty, printing the rule and all its violations.
-fn verdict(rule: &str, wrong: &[String]) {
+fn assert_no_violations(rule: &str, wrong: &[String]) {
     let mut text = String::new();
     for line in wrong {
         writeln!(text, "  {line}").expect("a string takes all");
@@ -126,7 +126,7 @@ fn impure_edges(crates: &[Crate]) -> Vec<String> {
 }
 
 /// Returns a made-up crate for testing the checks themselves.
-fn planted(subject: &str, name: &str, uses: &[&str]) -> Crate {
+fn fake_crate(subject: &str, name: &str, uses: &[&str]) -> Crate {
     let dependency = |used| Dependency { name: format!("ottla-{used}"), dev: false };
     Crate {
         name: name.to_owned(),
@@ -147,7 +147,7 @@ fn lists_match_the_workspace() {
 
 #[test]
 fn subjects_depend_on_earlier_subjects_only() {
-    verdict(
+    assert_no_violations(
         "A crate may not use a later subject. Move the code down, or invert the dependency:",
         &upward_edges(&crates()),
     );
@@ -156,24 +156,27 @@ fn subjects_depend_on_earlier_subjects_only() {
 #[test]
 fn finds_edge_when_a_crate_uses_a_later_subject() {
     let crates = [
-        planted("storage", "storage-core", &[]),
-        planted("storage", "storage", &["storage-core", "replica-core"]),
-        planted("replica", "replica-core", &["storage-core"]),
+        fake_crate("storage", "storage-core", &[]),
+        fake_crate("storage", "storage", &["storage-core", "replica-core"]),
+        fake_crate("replica", "replica-core", &["storage-core"]),
     ];
     assert_eq!(upward_edges(&crates), ["storage (storage) uses replica-core (replica)"]);
 }
 
 #[test]
 fn pure_crates_depend_on_pure_crates_only() {
-    verdict("A pure crate may use only pure crates. Move the code into a driver:", &impure_edges(&crates()));
+    assert_no_violations(
+        "A pure crate may use only pure crates. Move the code into a driver:",
+        &impure_edges(&crates()),
+    );
 }
 
 #[test]
 fn finds_edge_when_a_pure_crate_uses_a_driver() {
     let crates = [
-        planted("storage", "storage-core", &[]),
-        planted("storage", "storage", &["storage-core"]),
-        planted("replica", "replica-core", &["storage-core", "storage"]),
+        fake_crate("storage", "storage-core", &[]),
+        fake_crate("storage", "storage", &["storage-core"]),
+        fake_crate("replica", "replica-core", &["storage-core", "storage"]),
     ];
     assert_eq!(impure_edges(&crates), ["replica-core uses storage"]);
 }
@@ -188,7 +191,7 @@ fn pure_crates_use_nothing_impure() {
             }
         }
     }
-    verdict(
+    assert_no_violations(
         "A pure crate does no I/O and has no runtime. Return an effect, and let a driver do the I/O:",
         &wrong,
     );
@@ -204,7 +207,10 @@ fn pure_sources_do_no_io() {
             }
         }
     }
-    verdict("A pure crate does not touch files, sockets or threads. Let the caller do it:", &wrong);
+    assert_no_violations(
+        "A pure crate does not touch files, sockets or threads. Let the caller do it:",
+        &wrong,
+    );
 }
 
 /// Files that may spawn tasks directly, because those tasks only sleep until they are aborted. Such tasks
@@ -235,7 +241,10 @@ fn background_work_uses_the_service_crate() {
             }
         }
     }
-    verdict("Use Task, Thread or spawn_job of ottla-service, and catch no panic (ADR 0036):", &wrong);
+    assert_no_violations(
+        "Use Task, Thread or spawn_job of ottla-service, and catch no panic (ADR 0036):",
+        &wrong,
+    );
 }
 
 #[test]
@@ -250,7 +259,7 @@ fn every_file_begins_with_documentation() {
         .filter(|s| headless(s))
         .map(|s| format!("{} has no documentation", s.path.display()))
         .collect();
-    verdict("Every file begins with a //! comment that says what it is for:", &wrong);
+    assert_no_violations("Every file begins with a //! comment that says what it is for:", &wrong);
 }
 
 #[test]
@@ -268,7 +277,7 @@ fn no_file_is_too_long() {
     for gone in LONG_FILES.iter().filter(|path| !house::root().join(path).exists()) {
         wrong.push(format!("{gone} does not exist: remove it from LONG_FILES"));
     }
-    verdict(&format!("A source file has at most {MAX_LINES} lines before its tests:"), &wrong);
+    assert_no_violations(&format!("A source file has at most {MAX_LINES} lines before its tests:"), &wrong);
 }
 
 #[test]
@@ -291,7 +300,7 @@ fn sources_have_no_unfinished_marks() {
             }
         }
     }
-    verdict("Finish the code, or describe the rest in an issue:", &wrong);
+    assert_no_violations("Finish the code, or describe the rest in an issue:", &wrong);
 }
 
 /// Each handler below `router/src/api` needs a line in a table. The compiler checks the reverse.
@@ -319,5 +328,5 @@ fn every_handler_is_in_the_table() {
         }
     }
     assert!(found, "no `impl Handler for` below crates/router/src/api, where this test looks for them");
-    verdict("An API needs its handler and a line in a table of crates/router/src:", &wrong);
+    assert_no_violations("An API needs its handler and a line in a table of crates/router/src:", &wrong);
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_codec::persisted::metadata::AccessControlEntryRecord;
-use ottla_mirror_state::{Acl, Change};
+use ottla_mirror_state::{Acl, MirrorChange};
 use uuid::Uuid;
 
 /// Maximum number of ACLs in one change. Longer lists are split.
@@ -19,7 +19,7 @@ pub fn changes(
     wanted: &BTreeSet<Acl>,
     local: &BTreeMap<Uuid, AccessControlEntryRecord>,
     tag: u64,
-) -> Vec<Change> {
+) -> Vec<MirrorChange> {
     let present: BTreeSet<Acl> = local.values().map(Acl::from).collect();
     let mut added: Vec<Acl> = wanted.difference(&present).cloned().collect();
     added.sort_by_key(|acl| acl.permission != Acl::DENY);
@@ -27,8 +27,8 @@ pub fn changes(
     let mut removed: Vec<_> = own.filter(|(_, record)| !wanted.contains(&Acl::from(*record))).collect();
     removed.sort_by_key(|(_, record)| record.permission_type == Acl::DENY);
     let removed: Vec<u64> = removed.into_iter().map(|(id, _)| id.as_u64_pair().1).collect();
-    let added = added.chunks(MAX_CHANGED).map(|acls| Change::AddAcls(acls.to_vec()));
-    added.chain(removed.chunks(MAX_CHANGED).map(|ids| Change::RemoveAcls(ids.to_vec()))).collect()
+    let added = added.chunks(MAX_CHANGED).map(|acls| MirrorChange::AddAcls(acls.to_vec()));
+    added.chain(removed.chunks(MAX_CHANGED).map(|ids| MirrorChange::RemoveAcls(ids.to_vec()))).collect()
 }
 
 #[cfg(test)]
@@ -47,6 +47,6 @@ mod tests {
         let [allow, deny, same] =
             [record("b", 3), record("c", Acl::DENY), record("same", 3)].map(|it| Acl::from(&it));
         let found = changes(&[allow.clone(), deny.clone(), same].into(), &local.into(), 7);
-        assert!(found == [Change::AddAcls(vec![deny, allow]), Change::RemoveAcls(vec![2, 1])]);
+        assert!(found == [MirrorChange::AddAcls(vec![deny, allow]), MirrorChange::RemoveAcls(vec![2, 1])]);
     }
 }

@@ -8,11 +8,11 @@
 use bytes::Bytes;
 use ottla_mirror_state::{Consent, MAX_SOURCE_EPOCH};
 use ottla_records::{Batch, BatchHeader, Codec, batches_lenient};
-use ottla_replica_core::CopiedLog;
+use ottla_replica_core::MirroredLog;
 use ottla_storage_core::EpochEnd;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{Problem, Progress};
+use crate::{MirrorProblem, Progress};
 
 /// Position of the magic byte, which is the same in all batch formats.
 const MAGIC_AT: usize = 16;
@@ -20,7 +20,7 @@ const MAGIC_AT: usize = 16;
 const MAX_OFFSET: Offset = Offset::MAX / 2;
 
 /// Reads the header of the first local batch that ends at an offset or later.
-type BatchAt<'a> = dyn Fn(Offset) -> Result<Option<BatchHeader>, Problem> + 'a;
+type BatchAt<'a> = dyn Fn(Offset) -> Result<Option<BatchHeader>, MirrorProblem> + 'a;
 
 /// The source's log, as ListOffsets and OffsetForLeaderEpoch report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,14 +37,14 @@ pub struct SourceLog {
 /// Returns the epoch for another OffsetForLeaderEpoch request, if the source has responded to the request for
 /// `asked` with an epoch that the local log lacks. In that case, the logs may diverge before the end of that
 /// epoch (KIP-279).
-pub fn next_epoch_to_ask(local: &CopiedLog, asked: LeaderEpoch, answer: EpochEnd) -> Option<LeaderEpoch> {
+pub fn next_epoch_to_ask(local: &MirroredLog, asked: LeaderEpoch, answer: EpochEnd) -> Option<LeaderEpoch> {
     let ours = local.epochs.end_of(answer.epoch, local.end).epoch;
     (0..answer.epoch.min(asked)).contains(&ours).then_some(ours)
 }
 
 /// The local metadata and settings that a cursor relies on. If they change, a new cursor is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct CursorParams {
     /// Epoch of this cluster's leader.
     pub leader_epoch: LeaderEpoch,
     /// The leader epoch in which the topic became a mirror topic, if it was writable in this cluster before.
@@ -59,7 +59,7 @@ pub struct Terms {
     pub consent: Option<Consent>,
 }
 
-impl Terms {
+impl CursorParams {
     fn may_skip(&self, end: Offset) -> bool {
         matches!(self.consent, Some(Consent::Skip(to)) if end <= to)
     }
@@ -67,20 +67,20 @@ impl Terms {
 
 /// The changes to apply to the local log after one fetch response.
 #[derive(Debug, Default)]
-pub struct Accepted {
+pub struct AcceptedBatches {
     /// First replace the log by an empty one at this offset.
     pub start: Option<Offset>,
     /// Then append these.
     pub batches: Vec<Batch>,
     /// The reason why the remaining batches were rejected. It invalidates the cursor.
-    pub problem: Option<Problem>,
+    pub problem: Option<MirrorProblem>,
 }
 
 /// The fetch position of one mirrored partition in its source, with the state that validates the next
 /// batches.
 #[derive(Clone, Debug)]
 pub struct Cursor {
-    terms: Terms,
+    terms: CursorParams,
     /// End of the local log.
     log_end: Offset,
     /// End of the local log at the time when the logs were compared.
@@ -93,7 +93,7 @@ pub struct Cursor {
     /// The last common batch, until it has been fetched again from the source and compared.
     to_compare: Option<BatchHeader>,
     /// The divergence to report if that batch turns out to be equal in both logs.
-    divergence: Option<Problem>,
+    divergence: Option<MirrorProblem>,
     /// True if the log has nothing to keep, so that it may be reset to start at any offset.
     may_restart: bool,
     /// True if the empty log still lists a leader epoch of this cluster, which only such a reset removes.
@@ -107,26 +107,26 @@ impl Cursor {
     /// # Errors
     /// The reason why the source's log is not a continuation of the local one.
     pub fn align(
-        terms: Terms,
-        local: &CopiedLog,
+        terms: CursorParams,
+        local: &MirroredLog,
         source: &SourceLog,
         batch_at: &BatchAt<'_>,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, MirrorProblem> {
         if local.needs_epoch {
-            return Err(Problem::NeedsEpoch(terms.leader_epoch));
+            return Err(MirrorProblem::NeedsEpoch(terms.leader_epoch));
         }
         if ![0, source.start, source.end, MAX_OFFSET].is_sorted() {
-            return Err(Problem::Waiting("the source has reported invalid offsets".to_owned()));
+            return Err(MirrorProblem::Waiting("the source has reported invalid offsets".to_owned()));
         }
         let fork = fork(local, source)?;
         check_comparable(&terms, local, source, fork)?;
         let last_epoch = local.last_epoch();
         let divergence =
-            (fork < local.end).then_some(Problem::Diverged { fork, end: local.end, epoch: last_epoch });
+            (fork < local.end).then_some(MirrorProblem::Diverged { fork, end: local.end, epoch: last_epoch });
         let last = if fork > local.start { batch_at(fork - 1)? } else { None };
         let to_compare = last.filter(|last| (source.start..fork).contains(&last.last_offset()));
         if last.is_some_and(|last| last.base_offset < fork && fork < last.next_offset()) {
-            return Err(Problem::Differs(fork));
+            return Err(MirrorProblem::Differs(fork));
         }
         if let (Some(divergence), None) = (&divergence, to_compare) {
             return Err(divergence.clone());
@@ -142,7 +142,7 @@ impl Cursor {
             source_end: source.end,
             to_compare,
             divergence,
-            may_restart: may_restart(&terms, local, source)? || has_own_epoch,
+            may_restart: may_reset_log(&terms, local, source)? || has_own_epoch,
             has_own_epoch,
         })
     }
@@ -151,10 +151,10 @@ impl Cursor {
     /// guarantees. Only later partitions may lack one.
     ///
     /// # Errors
-    /// [`Problem::Damaged`].
-    pub fn check_first(&self, records: &Bytes) -> Result<(), Problem> {
-        let cut_off = || Problem::Damaged(self.fetch_offset(), "it is truncated".to_owned());
-        batches_lenient(records.clone()).next().map(drop).ok_or_else(cut_off)
+    /// [`MirrorProblem::Corrupt`].
+    pub fn check_first(&self, records: &Bytes) -> Result<(), MirrorProblem> {
+        let truncated = || MirrorProblem::Corrupt(self.fetch_offset(), "it is truncated".to_owned());
+        batches_lenient(records.clone()).next().map(drop).ok_or_else(truncated)
     }
 
     /// Returns the offset for the next fetch.
@@ -175,7 +175,7 @@ impl Cursor {
         source_end: Offset,
         progress: &mut Progress,
         now: Millis,
-    ) -> Accepted {
+    ) -> AcceptedBatches {
         self.source_end = source_end.clamp(0, MAX_OFFSET);
         progress.last_timestamp = self.last_timestamp;
         if self.may_restart {
@@ -187,7 +187,7 @@ impl Cursor {
             progress.complete_at().map(|(_, time)| time).max(progress.blank_at).max(self.terms.complete_at);
         let is_late = self.terms.tombstone_ms.is_some_and(|ms| since.is_none_or(|at| now.since(at) > ms));
         let wanted = self.next;
-        let mut accepted = Accepted::default();
+        let mut accepted = AcceptedBatches::default();
         accepted.problem = self.read(records, is_late, &mut accepted.batches).err();
         let first = accepted.batches.first().map(|batch| batch.header.base_offset);
         // An empty response below the source's end offset may only mean that its read from remote storage is
@@ -209,7 +209,7 @@ impl Cursor {
     pub fn confirm(&self, progress: &mut Progress, now: Millis) {
         // Do not clear a failure too early, because the batch that caused it may arrive only with the next
         // response.
-        let may_fail_again = progress.problem.as_ref().is_some_and(Problem::is_failure)
+        let may_fail_again = progress.problem.as_ref().is_some_and(MirrorProblem::is_failure)
             && self.log_end == self.first_end
             && self.log_end < self.source_end;
         if self.to_compare.is_none() && !may_fail_again {
@@ -218,13 +218,19 @@ impl Cursor {
         }
     }
 
-    fn read(&mut self, records: &Bytes, is_late: bool, batches: &mut Vec<Batch>) -> Result<(), Problem> {
+    fn read(
+        &mut self,
+        records: &Bytes,
+        is_late: bool,
+        batches: &mut Vec<Batch>,
+    ) -> Result<(), MirrorProblem> {
         if records.get(MAGIC_AT).is_some_and(|magic| *magic < 2) {
-            return Err(Problem::OldFormat(self.fetch_offset()));
+            return Err(MirrorProblem::OldFormat(self.fetch_offset()));
         }
         for batch in batches_lenient(records.clone()) {
             let checked = batch.and_then(|it| it.verify_crc().and_then(|()| it.compression()).map(|_| it));
-            let batch = checked.map_err(|error| Problem::Damaged(self.fetch_offset(), error.to_string()))?;
+            let batch =
+                checked.map_err(|error| MirrorProblem::Corrupt(self.fetch_offset(), error.to_string()))?;
             let header = &batch.header;
             if let Some(last) = self.to_compare.take()
                 && self.compare(&last, header)?
@@ -234,14 +240,14 @@ impl Cursor {
             if let Err(reason) = self.check_order(header, self.may_restart && batches.is_empty()) {
                 // The CRC covers neither offset nor epoch, so the previous batch may be the corrupt one.
                 let suspect = batches.pop().map_or(self.next, |previous| previous.header.base_offset);
-                return Err(Problem::Damaged(suspect, reason.to_owned()));
+                return Err(MirrorProblem::Corrupt(suspect, reason.to_owned()));
             }
             let has_gap = header.base_offset > self.next || header.records_count <= header.last_offset_delta;
             if is_late && has_gap && !self.terms.may_skip(self.next + 1) {
-                return Err(Problem::Compacted { offset: self.next, source_end: self.source_end });
+                return Err(MirrorProblem::Compacted { offset: self.next, source_end: self.source_end });
             }
             if header.partition_leader_epoch >= self.terms.leader_epoch {
-                return Err(Problem::NeedsEpoch(header.partition_leader_epoch));
+                return Err(MirrorProblem::NeedsEpoch(header.partition_leader_epoch));
             }
             self.next = header.next_offset();
             self.last_epoch = header.partition_leader_epoch;
@@ -252,7 +258,7 @@ impl Cursor {
     }
 
     /// True if the source has sent the last common batch. False if compaction has removed it.
-    fn compare(&mut self, ours: &BatchHeader, theirs: &BatchHeader) -> Result<bool, Problem> {
+    fn compare(&mut self, ours: &BatchHeader, theirs: &BatchHeader) -> Result<bool, MirrorProblem> {
         let is_compacted = self.terms.tombstone_ms.is_some();
         let place = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
         // Compaction removes records or sets a delete horizon. A backup also removes the producer id.
@@ -261,7 +267,7 @@ impl Cursor {
         let is_same = place(ours) == place(theirs) && (ours.crc == theirs.crc || is_rewritten);
         let is_removed = is_compacted && theirs.base_offset > ours.last_offset();
         if !is_same && !is_removed {
-            return Err(Problem::Differs(ours.next_offset()));
+            return Err(MirrorProblem::Differs(ours.next_offset()));
         }
         self.divergence.take().map_or(Ok(is_same), Err)
     }
@@ -292,16 +298,16 @@ impl Cursor {
 }
 
 /// Returns the offset up to which both logs have the same leader epochs (KIP-279).
-fn fork(local: &CopiedLog, source: &SourceLog) -> Result<Offset, Problem> {
+fn fork(local: &MirroredLog, source: &SourceLog) -> Result<Offset, MirrorProblem> {
     let theirs = source.epoch_end;
     let ours = local.epochs.end_of(theirs.epoch, local.end);
     if ours == EpochEnd::UNKNOWN || theirs.end_offset < 0 {
-        return if source.end < local.end { Err(Problem::Differs(local.end)) } else { Ok(local.end) };
+        return if source.end < local.end { Err(MirrorProblem::Differs(local.end)) } else { Ok(local.end) };
     }
     match ours.end_offset.min(theirs.end_offset) {
-        fork if fork < local.start => Err(Problem::Differs(local.start)),
+        fork if fork < local.start => Err(MirrorProblem::Differs(local.start)),
         fork if source.end < fork => {
-            Err(Problem::Waiting("the source's high watermark is behind the mirrored log".to_owned()))
+            Err(MirrorProblem::Waiting("the source's high watermark is behind the mirrored log".to_owned()))
         }
         fork => Ok(fork),
     }
@@ -312,31 +318,40 @@ fn fork(local: &CopiedLog, source: &SourceLog) -> Result<Offset, Problem> {
 /// A log forgets the epochs of its deleted records, so if `fork` is not after the source's log start offset,
 /// the logs may have diverged anywhere before it.
 fn check_comparable(
-    terms: &Terms,
-    local: &CopiedLog,
+    terms: &CursorParams,
+    local: &MirroredLog,
     source: &SourceLog,
     fork: Offset,
-) -> Result<(), Problem> {
+) -> Result<(), MirrorProblem> {
     let epoch = local.last_epoch();
     let may_be_own = terms.start_epoch.is_some_and(|start| epoch <= start) && local.start < fork;
     let is_hidden = fork.max(source.epoch_end.end_offset) <= source.start;
     if terms.follows_deletions && may_be_own && is_hidden && !terms.may_skip(local.end) {
-        return Err(Problem::Uncompared { fork: local.start, end: local.end, epoch, start: source.start });
+        return Err(MirrorProblem::Uncompared {
+            fork: local.start,
+            end: local.end,
+            epoch,
+            start: source.start,
+        });
     }
     Ok(())
 }
 
 /// True if the local log may be replaced by an empty one that begins at the source's log start offset.
-fn may_restart(terms: &Terms, local: &CopiedLog, source: &SourceLog) -> Result<bool, Problem> {
+fn may_reset_log(
+    terms: &CursorParams,
+    local: &MirroredLog,
+    source: &SourceLog,
+) -> Result<bool, MirrorProblem> {
     let is_blank = local.start == local.end && local.epochs.latest().is_none();
     if is_blank || source.start <= local.end {
         Ok(is_blank)
     } else if local.has_open_transactions && !terms.follows_deletions {
-        Err(Problem::LostOutcome(local.end))
+        Err(MirrorProblem::LostOutcome(local.end))
     } else if terms.may_skip(local.end + 1) {
         Ok(terms.follows_deletions)
     } else {
-        Err(Problem::Expired { end: local.end, start: source.start })
+        Err(MirrorProblem::Expired { end: local.end, start: source.start })
     }
 }
 

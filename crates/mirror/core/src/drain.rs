@@ -40,7 +40,7 @@ impl SourceLeaders {
 
 /// The responses of one round, in the order in which their queries are sent.
 #[derive(Clone, Debug, Default)]
-pub struct Round {
+pub struct DrainRound {
     /// The response to `CopyTopics`.
     pub topics: Status,
     /// The merged responses to `CopyOffsets`.
@@ -49,7 +49,7 @@ pub struct Round {
     pub logs: Status,
 }
 
-impl Round {
+impl DrainRound {
     fn check(&self) -> Result<(), String> {
         // Report failed partitions first, because their messages include a remedy, and the notes may only be
         // their consequences.
@@ -111,10 +111,10 @@ impl Drain {
     ///
     /// # Errors
     /// The first reason why the cutover must wait.
-    pub fn judge(&mut self, round: &Round, began: Millis, ended: Millis) -> Result<(), String> {
+    pub fn evaluate(&mut self, round: &DrainRound, began: Millis, ended: Millis) -> Result<(), String> {
         let before = self.quiet.take();
         round.check()?;
-        let copies = round.logs.partitions().filter(|(_, state, ..)| state.is_copy());
+        let copies = round.logs.partitions().filter(|(_, state, ..)| state.follows_source());
         let ends: Vec<Offset> = copies.filter_map(|(.., partition)| Some(partition?.offset)).collect();
         let groups = round.offsets.groups.clone();
         let since = before.filter(|it| it.0 == ends && it.1 == groups).map_or(ended, |it| it.2);
@@ -131,10 +131,10 @@ impl Drain {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Note, Problem, TopicStatus};
+    use crate::{MirrorProblem, Note, TopicStatus};
 
-    fn ready() -> Round {
-        let mut round = Round::default();
+    fn ready() -> DrainRound {
+        let mut round = DrainRound::default();
         let partitions = vec![Some(PartitionStatus { is_complete: true, ..PartitionStatus::default() })];
         round.logs.topics.insert("t".into(), TopicStatus { state: "MIRRORING".into(), partitions });
         let group =
@@ -143,34 +143,34 @@ mod tests {
         round
     }
 
-    fn partition(round: &mut Round) -> &mut PartitionStatus {
+    fn partition(round: &mut DrainRound) -> &mut PartitionStatus {
         round.logs.topics.get_mut("t").and_then(|it| it.partitions[0].as_mut()).expect("reported")
     }
 
-    fn switches(first: &Round, second: &Round, pause_ms: i64) -> bool {
+    fn cuts_over(first: &DrainRound, second: &DrainRound, pause_ms: i64) -> bool {
         let mut drain = Drain::default();
-        assert!(drain.judge(first, Millis(0), Millis(5000)).is_err());
-        drain.judge(second, Millis(5000 + pause_ms), Millis(9000)).is_ok()
+        assert!(drain.evaluate(first, Millis(0), Millis(5000)).is_err());
+        drain.evaluate(second, Millis(5000 + pause_ms), Millis(9000)).is_ok()
     }
 
     #[test]
-    fn switches_only_when_the_source_has_rested() {
-        assert!(switches(&ready(), &ready(), QUIET_MS) && !switches(&ready(), &ready(), QUIET_MS - 1));
-        let changes: [fn(&mut Round); 2] =
+    fn cuts_over_only_when_the_source_has_been_quiet() {
+        assert!(cuts_over(&ready(), &ready(), QUIET_MS) && !cuts_over(&ready(), &ready(), QUIET_MS - 1));
+        let changes: [fn(&mut DrainRound); 2] =
             [|it| partition(it).offset += 1, |it| it.offsets.groups[0].offset_sum += 1];
         for change in changes {
             let mut later = ready();
             change(&mut later);
-            assert!(!switches(&ready(), &later, QUIET_MS));
+            assert!(!cuts_over(&ready(), &later, QUIET_MS));
         }
     }
 
     #[test]
     fn waits_when_anything_is_missing() {
-        let obstacles: [fn(&mut Round); 8] = [
+        let obstacles: [fn(&mut DrainRound); 8] = [
             |it| partition(it).is_complete = false,
             |it| partition(it).has_open_transactions = true,
-            |it| partition(it).problem = Some(Problem::Recreated),
+            |it| partition(it).problem = Some(MirrorProblem::Recreated),
             |it| it.offsets.groups[0].state = GroupState::Active,
             |it| it.offsets.groups[0].state = GroupState::Behind,
             |it| it.offsets.group_partitions.extend([(0, false)]),
@@ -180,7 +180,7 @@ mod tests {
         for (number, obstacle) in obstacles.into_iter().enumerate() {
             let mut round = ready();
             obstacle(&mut round);
-            assert!(!switches(&round, &round, QUIET_MS), "obstacle {number}");
+            assert!(!cuts_over(&round, &round, QUIET_MS), "obstacle {number}");
         }
     }
 }

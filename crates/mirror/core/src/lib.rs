@@ -9,22 +9,22 @@
 //! | `progress` | the lag of a partition |
 //! | `topics`, `acls` | the topics, configs and ACLs that are copied from the source |
 //! | `drain` | the conditions for a planned cutover |
-//! | `switch` | the topics that become writable in a cutover |
+//! | `cutover` | the topics that become writable in a cutover |
 
 pub mod acls;
 mod cursor;
+pub mod cutover;
+mod display;
 pub mod drain;
 mod problem;
 mod progress;
 mod query;
-mod shown;
 mod status;
-pub mod switch;
 pub mod topics;
 
-pub use cursor::{Accepted, Cursor, SourceLog, Terms, next_epoch_to_ask};
-pub use problem::Problem;
+pub use cursor::{AcceptedBatches, Cursor, CursorParams, SourceLog, next_epoch_to_ask};
+pub use display::PartitionRow;
+pub use problem::MirrorProblem;
 pub use progress::Progress;
 pub use query::{Action, Query};
-pub use shown::Row;
 pub use status::{GroupState, GroupStatus, Note, PartitionStatus, Status, TopicStatus};

@@ -13,7 +13,7 @@ const COPY_ANEW: &str = "Keep the local records with --stop, or delete the topic
 /// The reason why a partition is not being mirrored. The message includes the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[expect(missing_docs, reason = "the message of each variant shows the meaning of its fields")]
-pub enum Problem {
+pub enum MirrorProblem {
     #[error("the leader waits for the source, to compare both logs")]
     Unchecked,
     #[error("a transaction of this cluster is open. Mirroring begins after its commit, abort or timeout")]
@@ -79,7 +79,7 @@ pub enum Problem {
     )]
     LostOutcome(Offset),
     #[error("the source's batch at offset {0} is corrupt: {1}. Let another replica lead it at the source")]
-    Damaged(Offset, String),
+    Corrupt(Offset, String),
     #[error(
         "the source's batch at offset {0} has a format older than Kafka 0.11. Delete such records at the \
          source, or use MirrorMaker for this topic"
@@ -87,7 +87,7 @@ pub enum Problem {
     OldFormat(Offset),
 }
 
-impl Problem {
+impl MirrorProblem {
     /// Returns the problem for the error code of a partition at the source.
     pub fn of_code(code: ErrorCode) -> Self {
         match code {
@@ -116,7 +116,7 @@ impl Problem {
         match *self {
             Self::Recreated | Self::Differs(_) => Some(0),
             Self::Settled(fork) | Self::SettledUncompared { fork, .. } => Some(fork),
-            _ => Some(self.cut()?.start),
+            _ => Some(self.truncatable_range()?.start),
         }
     }
 
@@ -143,9 +143,9 @@ impl Problem {
         }
     }
 
-    /// Returns the problem that remains if the records of [`cut`](Self::cut) cannot be removed.
+    /// Returns the problem that remains if the records of [`truncatable_range`](Self::truncatable_range) cannot be removed.
     #[must_use]
-    pub fn settled(self) -> Self {
+    pub fn into_untruncatable(self) -> Self {
         match self {
             Self::Diverged { fork, .. } => Self::Settled(fork),
             Self::Uncompared { fork, end, start, .. } if start < end => Self::Settled(fork),
@@ -155,7 +155,7 @@ impl Problem {
     }
 
     /// Returns the offsets at the end of the local log whose removal would end this problem.
-    pub fn cut(&self) -> Option<Range<Offset>> {
+    pub fn truncatable_range(&self) -> Option<Range<Offset>> {
         match *self {
             Self::Diverged { fork, end, .. } | Self::Uncompared { fork, end, .. } => Some(fork..end),
             _ => None,
@@ -164,6 +164,6 @@ impl Problem {
 
     /// Returns the offset to which the leader may truncate, if `consent` covers this problem.
     pub fn truncation(&self, consent: Option<Consent>) -> Option<Offset> {
-        (self.consent_to_truncate() == consent).then_some(self.cut()?.start)
+        (self.consent_to_truncate() == consent).then_some(self.truncatable_range()?.start)
     }
 }

@@ -2,7 +2,7 @@
 
 use ottla_types::{Millis, Offset};
 
-use crate::{PartitionStatus, Problem};
+use crate::{MirrorProblem, PartitionStatus};
 
 /// Age in milliseconds after which the source's end offset is stale, and the lag is reported as unknown.
 const FRESH_MS: i64 = 15_000;
@@ -11,7 +11,7 @@ const FRESH_MS: i64 = 15_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// `None` while batches are copied.
-    pub problem: Option<Problem>,
+    pub problem: Option<MirrorProblem>,
     /// See [`PartitionStatus::fork`].
     fork: Option<Offset>,
     /// The source's high watermark, and the time at which it was seen.
@@ -31,7 +31,7 @@ pub struct Progress {
 
 impl Default for Progress {
     fn default() -> Self {
-        let problem = Some(Problem::Unchecked);
+        let problem = Some(MirrorProblem::Unchecked);
         Self {
             problem,
             fork: None,
@@ -47,14 +47,14 @@ impl Default for Progress {
 
 impl Progress {
     /// Records why mirroring has stalled. Returns the previous problem.
-    pub fn stalled(&mut self, problem: Problem) -> Option<Problem> {
+    pub fn stalled(&mut self, problem: MirrorProblem) -> Option<MirrorProblem> {
         self.fork = problem.fork().or(self.fork);
-        self.is_outdated |= matches!(problem, Problem::Waiting(_));
+        self.is_outdated |= matches!(problem, MirrorProblem::Waiting(_));
         self.problem.replace(problem)
     }
 
     /// Records the source's high watermark.
-    pub fn saw(&mut self, source_end: Offset, now: Millis) {
+    pub fn record_source_end(&mut self, source_end: Offset, now: Millis) {
         self.source_end = Some((source_end, now));
         self.is_outdated = false;
     }
@@ -63,7 +63,7 @@ impl Progress {
     pub(crate) fn reached(&mut self, end: Offset, source_end: Offset, now: Millis) {
         self.problem = None;
         self.fork = None;
-        self.saw(source_end, now);
+        self.record_source_end(source_end, now);
         if end >= source_end {
             self.goal = self.source_end;
         }

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_mirror_state::Change;
+use ottla_mirror_state::MirrorChange;
 use ottla_types::{LeaderEpoch, MirrorState, Offset, ProducerId};
 use serde::{Deserialize, Serialize};
 
-use crate::Problem;
+use crate::MirrorProblem;
 
 /// The report of one broker, or the merged reports of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ impl TopicStatus {
         self.partitions.iter().map(|partition| partition.as_ref().map_or(0, |it| it.offset)).collect()
     }
 
-    /// Returns [`TopicCopy::complete_at`](ottla_mirror_state::TopicCopy::complete_at), if all leaders want it
+    /// Returns [`MirrorTopicSpec::complete_at`](ottla_mirror_state::MirrorTopicSpec::complete_at), if all leaders want it
     /// stored.
     pub fn complete_at(&self) -> Option<Vec<(Offset, i64)>> {
         self.partitions.iter().map(|partition| partition.as_ref()?.complete_at).collect()
@@ -88,15 +88,15 @@ pub struct PartitionStatus {
     /// Milliseconds since the partition was last caught up. `None` if that is unknown.
     pub lag_ms: Option<i64>,
     /// The reason why the partition is not being mirrored, if it should be.
-    pub problem: Option<Problem>,
-    /// The last [`Problem::fork`], unless the logs have been found equal since. It is kept during an outage
+    pub problem: Option<MirrorProblem>,
+    /// The last [`MirrorProblem::fork`], unless the logs have been found equal since. It is kept during an outage
     /// of the source.
     pub fork: Option<Offset>,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,
     /// True if the query's action has found nothing missing, and the log is replicated and synced.
     pub is_complete: bool,
-    /// See [`CopiedLog::is_sealed`](ottla_replica_core::CopiedLog::is_sealed).
+    /// See [`MirroredLog::is_sealed`](ottla_replica_core::MirroredLog::is_sealed).
     pub is_sealed: bool,
     /// [`Progress::complete_at`](crate::Progress::complete_at) in milliseconds, if it should be stored.
     pub complete_at: Option<(Offset, i64)>,
@@ -216,12 +216,12 @@ impl Status {
     }
 
     /// Returns the change that begins the planned cutover of these topics at their reported end offsets.
-    pub fn stop_at_ends(&self, names: Vec<String>) -> Change {
+    pub fn stop_at_ends(&self, names: Vec<String>) -> MirrorChange {
         let topics = names.into_iter().filter_map(|name| {
             let ends = self.topics.get(&name)?.ends();
             Some((name, ends))
         });
-        Change::StopAt(topics.collect())
+        MirrorChange::StopAt(topics.collect())
     }
 
     /// Returns the report of one partition.
@@ -252,6 +252,6 @@ mod tests {
         let copy = PartitionStatus { offset: 10, last_epoch: 3, ..PartitionStatus::default() };
         let clamped = [(10, 3), (11, 3), (9, 4)].map(|(offset, epoch)| copy.clamp(offset, epoch));
         assert_eq!(clamped, [Some((10, 3)), Some((10, -1)), Some((9, -1))]);
-        assert_eq!(PartitionStatus { problem: Some(Problem::Recreated), ..copy }.clamp(1, 0), None);
+        assert_eq!(PartitionStatus { problem: Some(MirrorProblem::Recreated), ..copy }.clamp(1, 0), None);
     }
 }

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{Scope, stored, table};
+use ottla_config::{Scope, outdated, table};
 use ottla_metadata::ConfigValues;
-use ottla_mirror_state::{Settings, TopicCopy, Values};
+use ottla_mirror_state::{MirrorTopicSpec, Settings, Values};
 use ottla_types::{LeaderEpoch, NodeId, TopicId};
 
 /// Configs that are copied even if the topic only inherits them from the source's brokers, because a
@@ -47,7 +47,7 @@ impl CopiedConfigs {
         let mut configs = Self::default();
         for &(key, text, is_own) in entries {
             if settings.selects_config(key) && (is_own || ALWAYS.contains(&key)) {
-                match table::find(Scope::Topic, key).and_then(|known| stored::topic_value(known, text)) {
+                match table::find(Scope::Topic, key).and_then(|known| outdated::topic_value(known, text)) {
                     Some(value) => drop(configs.values.insert(key.to_owned(), value.to_string())),
                     None => configs.skipped.push(key.to_owned()),
                 }
@@ -83,8 +83,8 @@ impl SourceTopic {
     }
 
     /// Returns the request that updates the mirror topic for this source topic.
-    pub fn update(&self, name: &str, configs: Vec<(String, Option<String>)>) -> TopicCopy {
-        TopicCopy {
+    pub fn update(&self, name: &str, configs: Vec<(String, Option<String>)>) -> MirrorTopicSpec {
+        MirrorTopicSpec {
             name: name.to_owned(),
             source_id: self.id.to_string(),
             partitions: self.partition_count(),
@@ -97,13 +97,13 @@ impl SourceTopic {
     }
 
     /// Returns the request that creates the mirror topic for this source topic.
-    pub fn creation(&self, name: &str, settings: &Settings, configs: &CopiedConfigs) -> TopicCopy {
+    pub fn creation(&self, name: &str, settings: &Settings, configs: &CopiedConfigs) -> MirrorTopicSpec {
         let mut changes = configs.changes(settings, &ConfigValues::new());
         let is_compacted = configs.values.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
         if settings.is_tiered && !is_compacted {
             changes.push(("remote.storage.enable".to_owned(), Some("true".to_owned())));
         }
-        TopicCopy { replicas: Some(settings.replication_factor), ..self.update(name, changes) }
+        MirrorTopicSpec { replicas: Some(settings.replication_factor), ..self.update(name, changes) }
     }
 }
 

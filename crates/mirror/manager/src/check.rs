@@ -3,20 +3,20 @@
 
 use futures::future::join_all;
 use ottla_client::{FetchOptions, Position};
-use ottla_mirror_core::{Note, Problem, Status, TopicStatus};
+use ottla_mirror_core::{MirrorProblem, Note, Status, TopicStatus};
 use ottla_mirror_state::Values;
 use ottla_types::{ErrorCode, TopicPartition};
 
 use crate::{
-    MirrorParts,
-    source::{Source, SourceView},
+    MirrorContext,
+    source::{Source, SourceMetadata},
 };
 
 /// Maximum number of topics in one Fetch that tests the permission to read. Longer lists are split.
 const MAX_TRIED: usize = 200;
 
 /// Returns the source's cluster id, the selected topics, and a note for each obstacle.
-pub(crate) async fn check(name: &str, values: &Values, parts: &MirrorParts) -> Result<Status, String> {
+pub(crate) async fn check(name: &str, values: &Values, parts: &MirrorContext) -> Result<Status, String> {
     let source = Source::open(name, values, parts)?;
     let view = source.view(None).await?;
     let mut status = Status { cluster_id: view.cluster_id.clone(), ..Status::default() };
@@ -53,7 +53,7 @@ pub(crate) async fn check(name: &str, values: &Values, parts: &MirrorParts) -> R
 
 /// Returns a note for each topic that the user may not read. Any broker checks the permission, even if it has
 /// no replica of the topic.
-async fn unreadable(view: &SourceView, names: &[&str]) -> Result<Vec<Note>, String> {
+async fn unreadable(view: &SourceMetadata, names: &[&str]) -> Result<Vec<Note>, String> {
     let broker = view.brokers.first().ok_or("the source reports no running broker")?;
     let beyond = names.iter().map(|name| Position::new(TopicPartition::new(*name, 0), i64::MAX)).collect();
     let fetched = view.source.client.fetch(broker.id, beyond, FetchOptions::default()).await;
@@ -61,10 +61,10 @@ async fn unreadable(view: &SourceView, names: &[&str]) -> Result<Vec<Note>, Stri
     let denied = fetched
         .iter()
         .filter(|(_, data)| ErrorCode(data.error_code) == ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    Ok(denied.map(|(at, _)| Note::of_topic(&at.topic, &Problem::Denied.to_string())).collect())
+    Ok(denied.map(|(at, _)| Note::of_topic(&at.topic, &MirrorProblem::Denied.to_string())).collect())
 }
 
-impl MirrorParts {
+impl MirrorContext {
     /// Checks that this cluster has an authorizer if there are any ACLs to copy, because they would otherwise
     /// have no effect.
     pub(crate) fn check_authorizer(&self, acls: usize) -> Result<(), String> {

@@ -16,10 +16,12 @@ use std::{
 
 use ottla_client::Address;
 use ottla_codec::messages::{FetchResponse, fetch_response::PartitionData};
-use ottla_config::MemoryPart;
-use ottla_mirror_core::{Cursor, Problem, Terms};
+use ottla_config::MemoryPool;
+use ottla_mirror_core::{Cursor, CursorParams, MirrorProblem};
 use ottla_net::{blocking::block_in_place_if, peer::Peer};
-use ottla_replica_core::fetcher::{Core, Limits, Position, SessionRequest, Step, Verdict};
+use ottla_replica_core::fetcher::{
+    FetchLimits, FetcherCore, LogPosition, ResponseAction, SessionRequest, Step,
+};
 use ottla_replica_manager::{FrameRef, LogEnd};
 use ottla_types::{
     Backoff, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId, millis,
@@ -29,9 +31,9 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use self::message::Names;
+use self::message::TopicIdMap;
 use crate::{
-    link::{Led, Link},
+    link::{LedPartition, MirrorLink},
     source::Source,
 };
 
@@ -40,7 +42,7 @@ const RETRY: Backoff = Backoff::from_millis(50, 3_000);
 /// Milliseconds between two progress updates for the partitions without new data.
 const UPKEEP_MS: i64 = 1_000;
 /// Maximum fetch wait in milliseconds while a partition is waiting for its followers to catch up.
-const HELD_WAIT_MS: i64 = 100;
+const FOLLOWER_WAIT_MS: i64 = 100;
 /// Pause in milliseconds after a response without records, because a misbehaving source may respond without
 /// waiting.
 const IDLE_MS: i32 = 10;
@@ -52,8 +54,8 @@ const LONG_RESPONSE: usize = 1 << 20;
 /// A partition to copy.
 #[derive(Clone)]
 pub(crate) struct Job {
-    pub(crate) led: Arc<Led>,
-    pub(crate) terms: Terms,
+    pub(crate) led: Arc<LedPartition>,
+    pub(crate) terms: CursorParams,
     pub(crate) source_id: TopicId,
     /// Epoch of the source's leader. It is sent with each fetch, so that every election at the source causes
     /// an error and thus a new cursor.
@@ -66,9 +68,9 @@ impl PartialEq for Job {
     fn eq(&self, other: &Self) -> bool {
         // `complete_at` is ignored, because this leader has itself reported the later time, which needs no
         // new cursor.
-        let terms = |job: &Self| Terms { complete_at: None, ..job.terms };
-        let facts = |job: &Self| (Arc::as_ptr(&job.led), terms(job), job.source_id, job.source_epoch);
-        facts(self) == facts(other)
+        let terms = |job: &Self| CursorParams { complete_at: None, ..job.terms };
+        let identity = |job: &Self| (Arc::as_ptr(&job.led), terms(job), job.source_id, job.source_epoch);
+        identity(self) == identity(other)
     }
 }
 
@@ -82,7 +84,7 @@ pub(crate) struct Jobs {
     pub(crate) of_leader: usize,
 }
 
-struct Entry {
+struct PartitionState {
     job: Job,
     cursor: Option<Cursor>,
     source_start: Offset,
@@ -90,39 +92,44 @@ struct Entry {
 }
 
 pub(crate) struct Fetcher {
-    link: Arc<Link>,
+    link: Arc<MirrorLink>,
     source: Arc<Source>,
     leader: NodeId,
     peer: Peer,
-    core: Core,
-    entries: HashMap<TopicPartitionId, Entry>,
-    names: Names,
+    core: FetcherCore,
+    entries: HashMap<TopicPartitionId, PartitionState>,
+    names: TopicIdMap,
     /// The partitions without a cursor, each with the time at which its logs are compared next.
     unaligned: HashMap<TopicPartitionId, Millis>,
     /// The partitions that are not fetched until their followers have caught up.
-    held: HashSet<TopicPartitionId>,
+    awaiting_followers: HashSet<TopicPartitionId>,
     /// The partitions whose leader epoch must be raised above the given one.
     low_epochs: Vec<(String, i32, LeaderEpoch)>,
     next_upkeep: Millis,
 }
 
-fn position(cursor: &Cursor) -> Position {
+fn position(cursor: &Cursor) -> LogPosition {
     let log_end = cursor.fetch_offset();
-    Position { log_start: -1, log_end, last_epoch: -1, must_refill: false }
+    LogPosition { log_start: -1, log_end, last_epoch: -1, must_resync: false }
 }
 
 impl Fetcher {
-    pub(crate) fn new(link: Arc<Link>, source: Arc<Source>, leader: NodeId, (host, port): &Address) -> Self {
+    pub(crate) fn new(
+        link: Arc<MirrorLink>,
+        source: Arc<Source>,
+        leader: NodeId,
+        (host, port): &Address,
+    ) -> Self {
         Self {
             peer: source.fetchers.separate(None, host, *port),
             link,
             source,
             leader,
-            core: Core::new(UPKEEP_MS),
+            core: FetcherCore::new(UPKEEP_MS),
             entries: HashMap::new(),
-            names: Names::default(),
+            names: TopicIdMap::default(),
             unaligned: HashMap::new(),
-            held: HashSet::new(),
+            awaiting_followers: HashSet::new(),
             low_epochs: Vec::new(),
             next_upkeep: Millis(0),
         }
@@ -141,16 +148,16 @@ impl Fetcher {
             Box::pin(self.raise_epochs()).await;
             let has_new = Box::pin(self.align_due()).await;
             let now = self.now();
-            self.held
+            self.awaiting_followers
                 .retain(|key| self.entries.get(key).is_some_and(|it| it.job.led.replica.awaits_followers()));
             let mut until = self
                 .unaligned
                 .values()
                 .copied()
                 .fold(now.plus(self.source.settings.wait_ms.into()), Millis::min);
-            if !self.held.is_empty() {
-                self.core.throttle(now, |key| self.held.contains(key));
-                until = until.min(now.plus(HELD_WAIT_MS));
+            if !self.awaiting_followers.is_empty() {
+                self.core.throttle(now, |key| self.awaiting_followers.contains(key));
+                until = until.min(now.plus(FOLLOWER_WAIT_MS));
             }
             let wait_ms = until.since(now).max(0) as i32;
             match self.core.next(now) {
@@ -158,7 +165,7 @@ impl Fetcher {
                     Box::pin(self.fetch(&request, if has_new { 0 } else { wait_ms })).await
                 }
                 _ => {
-                    let wait = millis(HELD_WAIT_MS.min(wait_ms.into()));
+                    let wait = millis(FOLLOWER_WAIT_MS.min(wait_ms.into()));
                     if let Ok(Err(_)) = timeout(wait, jobs.clone().changed()).await {
                         return;
                     }
@@ -171,15 +178,15 @@ impl Fetcher {
     fn take_over(&mut self, jobs: Jobs) {
         let now = self.now();
         let mut former = std::mem::take(&mut self.entries);
-        self.names = Names::of(&jobs.partitions);
+        self.names = TopicIdMap::of(&jobs.partitions);
         for job in jobs.partitions {
             let key = job.led.replica.id();
             let entry = former.remove(&key).filter(|old| old.job == job).unwrap_or_else(|| {
-                job.led.progress.lock().problem.get_or_insert(Problem::Unchecked);
+                job.led.progress.lock().problem.get_or_insert(MirrorProblem::Unchecked);
                 job.led.aborted.lock().clear();
                 self.core.remove(&key);
                 self.unaligned.insert(key, now);
-                Entry { job, cursor: None, source_start: 0, backoff: RETRY }
+                PartitionState { job, cursor: None, source_start: 0, backoff: RETRY }
             });
             self.entries.insert(key, entry);
         }
@@ -191,8 +198,8 @@ impl Fetcher {
         // them.
         self.core.interrupted(now);
         let settings = &self.source.settings;
-        let memory = self.link.parts.replicas.config().memory.of(MemoryPart::Followers);
-        self.core.set_limits(Limits {
+        let memory = self.link.parts.replicas.config().memory.of(MemoryPool::Followers);
+        self.core.set_limits(FetchLimits {
             partition_bytes: settings.partition_bytes,
             may_raise: true,
             response_bytes: settings.response_bytes.div_ceil(jobs.of_leader.max(1)),
@@ -203,15 +210,17 @@ impl Fetcher {
 
     async fn fetch(&mut self, request: &SessionRequest, wait_ms: i32) {
         let names = &self.names;
-        let asked = self.peer.ask(names.versions(), |version| names.request(version, request, wait_ms)).await;
+        let asked =
+            self.peer.request(names.versions(), |version| names.request(version, request, wait_ms)).await;
         let now = self.now();
         let response = match asked {
             Ok((_, it)) if self.core.answered(now, ErrorCode(it.error_code), it.session_id) => it,
-            Ok((_, it)) => return self.fail_all(&Problem::of_code(ErrorCode(it.error_code))),
+            Ok((_, it)) => return self.fail_all(&MirrorProblem::of_code(ErrorCode(it.error_code))),
             Err(error) => {
-                self.core.unanswered(now);
+                self.core.request_failed(now);
                 let (host, port) = self.peer.address();
-                return self.fail_all(&Problem::Waiting(format!("cannot fetch from {host}:{port}: {error}")));
+                return self
+                    .fail_all(&MirrorProblem::Waiting(format!("cannot fetch from {host}:{port}: {error}")));
             }
         };
         let throttle_ms = response.throttle_time_ms.clamp(0, MAX_THROTTLE_MS);
@@ -261,28 +270,28 @@ impl Fetcher {
         data: PartitionData,
         is_first: bool,
         frame: &FrameRef,
-    ) -> Result<(), Problem> {
-        let is_asked = self.core.check(&key, ErrorCode::NONE, self.now()) != Verdict::Ignore;
-        let (true, Some(Entry { job, cursor: Some(cursor), source_start, backoff, .. })) =
+    ) -> Result<(), MirrorProblem> {
+        let is_asked = self.core.check(&key, ErrorCode::NONE, self.now()) != ResponseAction::Ignore;
+        let (true, Some(PartitionState { job, cursor: Some(cursor), source_start, backoff, .. })) =
             (is_asked, self.entries.get_mut(&key))
         else {
             return Ok(());
         };
         if data.error_code != 0 {
-            return Err(Problem::of_code(ErrorCode(data.error_code)));
+            return Err(MirrorProblem::of_code(ErrorCode(data.error_code)));
         }
-        let Led { replica, progress, .. } = &*job.led;
+        let LedPartition { replica, progress, .. } = &*job.led;
         let wall = self.link.parts.clock.wall();
         let seen = LogEnd { leader_epoch: job.terms.leader_epoch, offset: cursor.log_end() };
         let records = data.records.unwrap_or_default();
         let accepted = cursor.accept(&records, data.high_watermark, &mut progress.lock(), wall);
         if accepted.start.is_some() || !accepted.batches.is_empty() {
-            let appended = replica.append_copied(seen, accepted.start, &accepted.batches, frame);
-            appended.map_err(|error| Problem::Waiting(error.to_string()))?;
+            let appended = replica.append_mirrored(seen, accepted.start, &accepted.batches, frame);
+            appended.map_err(|error| MirrorProblem::Waiting(error.to_string()))?;
             self.link.copied_bytes.add(accepted.batches.iter().map(|batch| batch.bytes.len() as u64).sum());
             backoff.reset();
             if replica.awaits_followers() {
-                self.held.insert(key);
+                self.awaiting_followers.insert(key);
             }
         }
         accepted.problem.map_or(Ok(()), Err)?;
@@ -303,9 +312,9 @@ impl Fetcher {
     /// that the source has deleted.
     fn upkeep(&self) {
         let wall = self.link.parts.clock.wall();
-        for (key, Entry { job, cursor, source_start, .. }) in &self.entries {
-            let (Some(cursor), false) = (cursor, self.held.contains(key)) else { continue };
-            let Led { replica, progress, .. } = &*job.led;
+        for (key, PartitionState { job, cursor, source_start, .. }) in &self.entries {
+            let (Some(cursor), false) = (cursor, self.awaiting_followers.contains(key)) else { continue };
+            let LedPartition { replica, progress, .. } = &*job.led;
             cursor.confirm(&mut progress.lock(), wall);
             let is_same_log = progress.lock().problem.is_none();
             if is_same_log && job.terms.follows_deletions && replica.view().log_start < *source_start {
@@ -315,7 +324,7 @@ impl Fetcher {
     }
 
     /// Drops all cursors, because the source may have restarted with different logs.
-    fn fail_all(&mut self, problem: &Problem) {
+    fn fail_all(&mut self, problem: &MirrorProblem) {
         let aligned = self.entries.iter().filter(|(_, entry)| entry.cursor.is_some());
         for key in aligned.map(|(key, _)| *key).collect::<Vec<_>>() {
             self.fail(key, problem.clone());

@@ -4,24 +4,24 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
 use ottla_codec::messages::offset_fetch_response::OffsetFetchResponseTopic;
-use ottla_config::Creator;
+use ottla_config::StateCreator;
 use ottla_coordinator_manager::{
-    Pending,
+    PendingResponse,
     groups::{
-        CommitPartition, CommitTopic, CopyOffsets, ListGroups, LowerOffsets, NO_GENERATION, OffsetCommit,
-        OffsetCommitAnswer,
+        CapMirroredOffsets, CommitMirroredOffsets, CommitPartition, CommitTopic, ListGroups, NO_GENERATION,
+        OffsetCommit, OffsetCommitResult,
     },
 };
 use ottla_mirror_core::{Action, GroupState, GroupStatus, Note, Status};
 use ottla_mirror_state::stored::MirroredTopic;
-use ottla_replica_manager::Ticket;
+use ottla_replica_manager::PendingAck;
 use ottla_types::{ErrorCode, MirrorState, OFFSETS_TOPIC, Offset, TopicPartition, millis};
 use tokio::time::sleep;
 
 use crate::{
-    link::Link,
-    source::{Source, SourceGroup, SourceView},
-    switch::SECURE_TIMEOUT,
+    cutover::DURABILITY_TIMEOUT,
+    link::MirrorLink,
+    source::{Source, SourceGroup, SourceMetadata},
 };
 
 /// Maximum number of groups with concurrent requests.
@@ -30,27 +30,27 @@ const AT_ONCE: usize = 64;
 const MAX_RENEWAL_MS: i64 = 600_000;
 
 /// The offsets of a group at the source.
-struct Fetched {
+struct SourceGroupOffsets {
     id: Arc<str>,
     has_members: bool,
     topics: Vec<OffsetFetchResponseTopic>,
 }
 
-async fn fetch(source: &Source, group: &SourceGroup, is_exact: bool) -> Result<Fetched, Note> {
+async fn fetch(source: &Source, group: &SourceGroup, is_exact: bool) -> Result<SourceGroupOffsets, Note> {
     let failed = |error| Note::error(format!("cannot read group {:?} at the source: {error}", group.id));
     // Check for members before fetching the offsets. A member commits before it leaves, so in this order the
     // offsets of a group without members are final.
     let has_members = Box::pin(source.has_members(group)).await.map_err(failed)?;
     let topics = Box::pin(source.offsets(group, is_exact)).await.map_err(failed)?;
-    Ok(Fetched { id: group.id.as_str().into(), has_members, topics })
+    Ok(SourceGroupOffsets { id: group.id.as_str().into(), has_members, topics })
 }
 
-impl Link {
+impl MirrorLink {
     pub(crate) async fn follow_groups(self: Arc<Self>) {
         loop {
             let interval = millis(self.connected().await.source.settings.offsets_ms);
             if self.is_stopped() {
-                self.keep(&self.groups_report, &Status::default());
+                self.store_report(&self.groups_report, &Status::default());
             } else {
                 Box::pin(self.copy_offsets(false)).await;
             }
@@ -63,9 +63,10 @@ impl Link {
     pub(crate) async fn keep_offsets(self: Arc<Self>) {
         loop {
             let retention_ms = i64::from(self.parts.replicas.config().offsets.retention_minutes) * 60_000;
-            sleep(millis((retention_ms / CopyOffsets::RENEWALS_PER_RETENTION).min(MAX_RENEWAL_MS))).await;
+            sleep(millis((retention_ms / CommitMirroredOffsets::RENEWALS_PER_RETENTION).min(MAX_RENEWAL_MS)))
+                .await;
             let has_errors = !self.groups_report.lock().notes.is_empty();
-            let logs = self.with_others(self.logs(), Action::Describe).await;
+            let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
             let interrupted = logs.partitions().filter(|(_, state, _, status)| match state {
                 MirrorState::Mirroring => has_errors || status.is_none_or(|it| it.problem.is_some()),
                 _ => state.is_read_only(),
@@ -81,13 +82,13 @@ impl Link {
     /// Copies the offsets of this broker's groups, and returns the groups' states. `is_exact` is true for a
     /// planned cutover.
     pub(crate) async fn copy_offsets(&self, is_exact: bool) -> Status {
-        let _turn = self.groups_turn.lock().await;
-        let mut report = self.heading();
+        let _turn = self.groups_lock.lock().await;
+        let mut report = self.empty_report();
         match if is_exact { self.refresh().await } else { Ok(self.connected().await) } {
             Ok(view) => Box::pin(self.copy_groups(&view, is_exact, &mut report)).await,
             Err(text) => drop(report.notes.insert(Note::error(text))),
         }
-        self.keep(&self.groups_report, &report);
+        self.store_report(&self.groups_report, &report);
         if is_exact {
             self.sync_offsets(&mut report).await;
         }
@@ -101,8 +102,9 @@ impl Link {
         let done = report.group_partitions.iter_mut().filter(|(_, is_done)| **is_done);
         let syncs = done.map(|(index, is_done)| async move {
             let replica = self.parts.replicas.by_name(&TopicPartition::new(OFFSETS_TOPIC, *index));
-            let ticket = replica.map(|replica| replica.sync_ticket());
-            *is_done = Ticket::wait_all(ticket.as_slice(), SECURE_TIMEOUT).await[..] == [ErrorCode::NONE];
+            let pending_ack = replica.map(|replica| replica.request_sync());
+            *is_done = PendingAck::wait_all(pending_ack.as_slice(), DURABILITY_TIMEOUT).await[..]
+                == [ErrorCode::NONE];
         });
         join_all(syncs).await;
     }
@@ -114,7 +116,7 @@ impl Link {
         partitions.map(|(index, it)| (index, it.leader == self.parts.replicas.node())).collect()
     }
 
-    async fn copy_groups(&self, view: &SourceView, is_exact: bool, report: &mut Status) {
+    async fn copy_groups(&self, view: &SourceMetadata, is_exact: bool, report: &mut Status) {
         let mut groups = self.list_groups(view, report).await;
         report.group_partitions = self.group_partitions();
         if report.group_partitions.is_empty() && !groups.is_empty() {
@@ -132,7 +134,7 @@ impl Link {
         if fetched.is_empty() {
             return;
         }
-        let logs = self.with_others(self.logs(), Action::Describe).await;
+        let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
         for groups in fetched.chunks(AT_ONCE) {
             for (mut status, pending) in self.submit(groups, &logs) {
                 match is_local(pending.outcome().await) {
@@ -153,7 +155,7 @@ impl Link {
         }
     }
 
-    async fn list_groups(&self, view: &SourceView, report: &mut Status) -> Vec<SourceGroup> {
+    async fn list_groups(&self, view: &SourceMetadata, report: &mut Status) -> Vec<SourceGroup> {
         // If a partition of `__consumer_offsets` has no leader, no broker lists its groups.
         if view.topics.get(OFFSETS_TOPIC).is_some_and(|it| it.leaders.values().any(|(leader, _)| *leader < 0))
         {
@@ -162,7 +164,7 @@ impl Link {
         let mut all = Vec::new();
         for listed in join_all(view.brokers.iter().map(|broker| view.source.groups(broker.id))).await {
             let (groups, shared) = listed.unwrap_or_else(|text| {
-                self.doubt.notify_one();
+                self.refresh_requested.notify_one();
                 report.notes.insert(Note::error(text));
                 Default::default()
             });
@@ -175,7 +177,11 @@ impl Link {
     }
 
     /// Submits the offsets to the coordinators, for all topics that are still being mirrored.
-    fn submit(&self, groups: &[Fetched], logs: &Status) -> Vec<(GroupStatus, Pending<OffsetCommitAnswer>)> {
+    fn submit(
+        &self,
+        groups: &[SourceGroupOffsets],
+        logs: &Status,
+    ) -> Vec<(GroupStatus, PendingResponse<OffsetCommitResult>)> {
         let _committing = ottla_net::blocking::lock(&self.committing);
         let image = self.parts.image.get();
         let mut submitted = Vec::new();
@@ -202,9 +208,12 @@ impl Link {
                 // A topic that the mirror has created cannot have commits from before it was mirrored,
                 // regardless of timestamps.
                 let since_ms = if topic.start_epoch.is_some() { topic.since.0 } else { i64::MIN };
-                let creator = Creator::Mirror(&self.name);
-                let pending =
-                    self.parts.groups.submit_for(Some(&creator), &group.id, CopyOffsets { commit, since_ms });
+                let creator = StateCreator::Mirror(&self.name);
+                let pending = self.parts.groups.submit_for(
+                    Some(&creator),
+                    &group.id,
+                    CommitMirroredOffsets { commit, since_ms },
+                );
                 submitted.push((status, pending));
             }
         }
@@ -214,7 +223,7 @@ impl Link {
     /// Lowers committed offsets to at most these end offsets. The report has the states that the topics had
     /// before this step.
     pub(crate) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
-        let mut report = self.logs();
+        let mut report = self.partition_report();
         // Wait for any concurrent `submit` that has seen an earlier topic state, so that its offsets reach
         // the coordinator before they are lowered.
         drop(ottla_net::blocking::lock(&self.committing));
@@ -239,7 +248,7 @@ impl Link {
         let Ok(listed) = listed.outcome().await else { return (partition, false) };
         let lowered = listed.into_iter().map(|group| {
             groups
-                .submit_to(partition, LowerOffsets { group_id: group.group_id, ends: ends.clone() })
+                .submit_to(partition, CapMirroredOffsets { group_id: group.group_id, ends: ends.clone() })
                 .outcome()
         });
         (partition, join_all(lowered).await.iter().all(|outcome| *outcome == Ok(ErrorCode::NONE)))
@@ -248,7 +257,7 @@ impl Link {
 
 /// Returns the state of a group in a topic, and its offsets, capped at what has been mirrored.
 fn clamp(
-    group: &Fetched,
+    group: &SourceGroupOffsets,
     offsets: &OffsetFetchResponseTopic,
     logs: &Status,
 ) -> (GroupStatus, Vec<CommitPartition>) {
@@ -280,7 +289,7 @@ fn clamp(
 }
 
 /// True if the coordinator has kept an offset because it belongs to clients of this cluster.
-fn is_local(outcome: Result<OffsetCommitAnswer, ErrorCode>) -> Result<bool, ErrorCode> {
+fn is_local(outcome: Result<OffsetCommitResult, ErrorCode>) -> Result<bool, ErrorCode> {
     let answer = outcome?;
     answer.topics.into_iter().flatten().chain([answer.error]).try_fold(false, |is_local, code| match code {
         ErrorCode::NONE => Ok(is_local),

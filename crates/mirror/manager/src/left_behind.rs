@@ -3,21 +3,21 @@
 
 use std::sync::Arc;
 
-use ottla_client::Spec;
+use ottla_client::OffsetSpec;
 use ottla_mirror_core::{Note, Status};
 use ottla_mirror_state::stored::MirroredTopic;
 use ottla_types::{FirstFew, MirrorState, NodeId, TopicPartition, millis};
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::{link::Link, source::SourceView};
+use crate::{link::MirrorLink, source::SourceMetadata};
 
 /// Maximum time in milliseconds between two polls of the source's end offsets for paused and stopped topics.
 const WATCH_MS: i64 = 5_000;
 const MISSING: &str = "the source has records in a partition that was never copied, or deleted here. Move \
                        its producers to this cluster. If you need none of these records, add it to topics.exclude";
 
-impl Link {
+impl MirrorLink {
     /// Polls the source's end offsets of the partitions without a fetcher. If they grow after a cutover, a
     /// producer still writes to the source.
     pub(crate) async fn watch_ends(self: Arc<Self>) {
@@ -31,7 +31,7 @@ impl Link {
             }
             if !self.source_ends(&view, |state| state != MirrorState::Mirroring).await.is_empty() {
                 let mut grown = FirstFew::default();
-                for (topic, state, index, status) in self.logs().partitions() {
+                for (topic, state, index, status) in self.partition_report().partitions() {
                     if state == MirrorState::Stopped && status.is_some_and(|it| it.lag > Some(0)) {
                         grown.push(format_args!("{topic}-{index}"));
                     }
@@ -50,11 +50,11 @@ impl Link {
     }
 
     /// Reports the topics that have records in source partitions which will never be mirrored.
-    async fn watch_missing(&self, view: &SourceView) {
+    async fn watch_missing(&self, view: &SourceMetadata) {
         let mut report = Status::default();
-        let missing = if self.is_first_broker() { self.missing_partitions(view) } else { Vec::new() };
-        let starts = view.source.client.offsets_at(missing.clone(), Spec::EARLIEST).await;
-        for (at, end) in view.source.client.offsets_at(missing, Spec::LATEST).await {
+        let missing = if self.is_coordinating_broker() { self.missing_partitions(view) } else { Vec::new() };
+        let starts = view.source.client.offsets_at(missing.clone(), OffsetSpec::EARLIEST).await;
+        for (at, end) in view.source.client.offsets_at(missing, OffsetSpec::LATEST).await {
             let note = Note::of_topic(&at.topic, MISSING);
             let has_records = match (starts.get(&at), end) {
                 (Some(Ok(start)), Ok(end)) => *start < end,
@@ -63,11 +63,11 @@ impl Link {
             };
             report.notes.extend(has_records.then_some(note));
         }
-        self.keep(&self.missing_report, &report);
+        self.store_report(&self.missing_report, &report);
     }
 
     /// Returns the source partitions that will never be mirrored, with their leaders.
-    fn missing_partitions(&self, view: &SourceView) -> Vec<(TopicPartition, NodeId)> {
+    fn missing_partitions(&self, view: &SourceMetadata) -> Vec<(TopicPartition, NodeId)> {
         let is_stopped = self.is_stopped();
         let mut missing = Vec::new();
         for (name, theirs) in &view.topics {

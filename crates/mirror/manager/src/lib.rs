@@ -11,10 +11,11 @@
 //! | `routes`, `fetcher` | copy batches | the leader of each partition |
 //! | `groups` | copies offsets | the coordinator of each group |
 //! | `topics` | copies topics, configs and ACLs | the running broker with the lowest id |
-//! | `switch` | makes topics writable (cutover) | the same, with the help of leaders and coordinators |
+//! | `cutover` | makes topics writable (cutover) | the same, with the help of leaders and coordinators |
 //! | `left_behind` | reports records that only the source has | the same, and the leader of each partition |
 
 mod check;
+mod cutover;
 mod fetcher;
 mod groups;
 mod left_behind;
@@ -24,8 +25,7 @@ mod mirrors;
 pub mod requests;
 mod routes;
 mod source;
-mod switch;
 mod topics;
 
-pub use link::MirrorParts;
+pub use link::MirrorContext;
 pub use mirrors::Mirrors;

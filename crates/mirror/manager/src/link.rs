@@ -12,9 +12,9 @@ use ottla_coordinator_manager::Coordinators;
 use ottla_membership::{broker_client, controller::ActiveController};
 use ottla_metadata::ImageCell;
 use ottla_metrics::Counter;
-use ottla_mirror_core::{Action, Note, PartitionStatus, Problem, Progress, Status, TopicStatus};
+use ottla_mirror_core::{Action, MirrorProblem, Note, PartitionStatus, Progress, Status, TopicStatus};
 use ottla_mirror_state::{
-    Change,
+    MirrorChange,
     stored::{Mirror, MirroredTopic},
 };
 use ottla_replica_manager::{Replica, ReplicaManager};
@@ -30,7 +30,7 @@ use tracing::{info, warn};
 
 use crate::{
     requests,
-    source::{Source, SourceView},
+    source::{Source, SourceMetadata},
 };
 
 /// Backoff between two requests for the source's metadata. It grows while the metadata stays the same.
@@ -42,7 +42,7 @@ const STEPS_PER_RETENTION: i64 = 8;
 const MIN_STEP_MS: i64 = 5_000;
 
 /// The components of a broker that mirrors use.
-pub struct MirrorParts {
+pub struct MirrorContext {
     /// Id of this cluster.
     pub cluster_id: Arc<str>,
     /// The metadata that this broker has applied.
@@ -64,14 +64,14 @@ pub struct MirrorParts {
 }
 
 /// A mirrored partition that this broker leads.
-pub(crate) struct Led {
+pub(crate) struct LedPartition {
     pub(crate) replica: Arc<Replica>,
     pub(crate) progress: Mutex<Progress>,
     /// The transactions that the cutover has aborted.
     pub(crate) aborted: Mutex<Vec<(Offset, ProducerId)>>,
 }
 
-impl Led {
+impl LedPartition {
     /// Returns the stored [`complete_at`](MirroredTopic::complete_at) for the present log.
     pub(crate) fn complete_at(&self, topic: &MirroredTopic) -> Option<Millis> {
         topic.complete_at(self.replica.name().partition, self.replica.view().log_end)
@@ -84,7 +84,7 @@ impl Led {
     }
 
     /// Stores a problem, and logs each new kind of failure.
-    pub(crate) fn report(&self, problem: Problem) {
+    pub(crate) fn report(&self, problem: MirrorProblem) {
         let before = self.progress.lock().stalled(problem.clone());
         let kind = std::mem::discriminant;
         if problem.is_failure() && before.as_ref().map(kind) != Some(kind(&problem)) {
@@ -94,17 +94,17 @@ impl Led {
 }
 
 /// One mirror on this broker. A change of its settings replaces the link.
-pub(crate) struct Link {
+pub(crate) struct MirrorLink {
     pub(crate) name: String,
     pub(crate) mirror: Mirror,
-    pub(crate) parts: Arc<MirrorParts>,
+    pub(crate) parts: Arc<MirrorContext>,
     /// Empty while the settings cannot be used, as with a missing key store.
     source: OnceLock<Arc<Source>>,
     /// The source's last metadata, or the reason why there is none. `None` before the first attempt.
-    pub(crate) view: watch::Sender<Option<Result<Arc<SourceView>, String>>>,
+    pub(crate) view: watch::Sender<Option<Result<Arc<SourceMetadata>, String>>>,
     /// Triggers an early refresh of the source's metadata.
-    pub(crate) doubt: Notify,
-    pub(crate) led: Mutex<HashMap<TopicPartitionId, Arc<Led>>>,
+    pub(crate) refresh_requested: Notify,
+    pub(crate) led: Mutex<HashMap<TopicPartitionId, Arc<LedPartition>>>,
     /// The result of the last run that copied topics.
     pub(crate) topics_report: Mutex<Status>,
     /// The result of the last run that copied offsets.
@@ -112,9 +112,9 @@ pub(crate) struct Link {
     /// The result of the last check of the partitions that only the source has.
     pub(crate) missing_report: Mutex<Status>,
     /// Serializes the runs that copy topics, so that an older run cannot undo a newer one.
-    pub(crate) topics_turn: tokio::sync::Mutex<()>,
+    pub(crate) topics_lock: tokio::sync::Mutex<()>,
     /// Does the same for offsets.
-    pub(crate) groups_turn: tokio::sync::Mutex<()>,
+    pub(crate) groups_lock: tokio::sync::Mutex<()>,
     /// Held from the check of a topic's state until its offsets are submitted to the coordinator.
     pub(crate) committing: Mutex<()>,
     pub(crate) copied_bytes: Counter,
@@ -123,8 +123,8 @@ pub(crate) struct Link {
     brokers: Client,
 }
 
-impl Link {
-    pub(crate) fn new(name: String, mirror: Mirror, parts: Arc<MirrorParts>) -> Self {
+impl MirrorLink {
+    pub(crate) fn new(name: String, mirror: Mirror, parts: Arc<MirrorContext>) -> Self {
         let config = parts.replicas.config();
         Self {
             brokers: broker_client(parts.replicas.clone(), parts.peers.clone(), &config.listeners.to_brokers),
@@ -133,13 +133,13 @@ impl Link {
             parts,
             source: OnceLock::new(),
             view: watch::Sender::new(None),
-            doubt: Notify::new(),
+            refresh_requested: Notify::new(),
             led: Mutex::default(),
             topics_report: Mutex::default(),
             groups_report: Mutex::default(),
             missing_report: Mutex::default(),
-            topics_turn: tokio::sync::Mutex::default(),
-            groups_turn: tokio::sync::Mutex::default(),
+            topics_lock: tokio::sync::Mutex::default(),
+            groups_lock: tokio::sync::Mutex::default(),
             committing: Mutex::default(),
             copied_bytes: Counter::default(),
             throttled_until: Mutex::default(),
@@ -159,19 +159,19 @@ impl Link {
             sleep(pause.next_wait()).await;
             if let Some(view) = &before {
                 let interval_ms = view.source.settings.topics_ms;
-                let _ = timeout(millis(interval_ms), self.doubt.notified()).await;
+                let _ = timeout(millis(interval_ms), self.refresh_requested.notified()).await;
                 let now = self.parts.clock.ticks();
                 if now.since(turn_began) >= interval_ms {
                     turn_began = now;
-                    view.pass_turn();
+                    view.rotate_metadata_broker();
                 }
             }
         }
     }
 
     /// Asks the source for its metadata, and publishes the result.
-    pub(crate) async fn refresh(&self) -> Result<Arc<SourceView>, String> {
-        let result = Box::pin(self.look()).await;
+    pub(crate) async fn refresh(&self) -> Result<Arc<SourceMetadata>, String> {
+        let result = Box::pin(self.fetch_source_metadata()).await;
         match (self.view.send_replace(Some(result.clone())), &result) {
             (Some(Err(_)), Ok(_)) => info!("The mirror {} reaches its source again", self.name),
             (None | Some(Ok(_)), Err(error)) => warn!("The mirror {} copies nothing: {error}", self.name),
@@ -180,7 +180,7 @@ impl Link {
         result
     }
 
-    async fn look(&self) -> Result<Arc<SourceView>, String> {
+    async fn fetch_source_metadata(&self) -> Result<Arc<SourceMetadata>, String> {
         let source = match self.source.get() {
             Some(source) => source,
             None => {
@@ -192,7 +192,7 @@ impl Link {
     }
 
     /// Waits until the source is reachable, and returns its latest metadata.
-    pub(crate) async fn connected(&self) -> Arc<SourceView> {
+    pub(crate) async fn connected(&self) -> Arc<SourceMetadata> {
         let mut views = self.view.subscribe();
         loop {
             let view = views.borrow_and_update().clone();
@@ -213,18 +213,18 @@ impl Link {
 
     /// True if this is the active broker with the lowest id, which does the work that is needed only once per
     /// cluster. It is harmless if two brokers briefly do it at the same time.
-    pub(crate) fn is_first_broker(&self) -> bool {
+    pub(crate) fn is_coordinating_broker(&self) -> bool {
         let first = self.parts.image.get().brokers.values().find(|it| it.is_active()).map(|it| it.id);
         first == Some(self.parts.replicas.node()) && self.parts.replicas.has_session()
     }
 
     /// Returns the partitions of a topic that this broker leads.
-    pub(crate) fn led_in(&self, topic: &MirroredTopic) -> Vec<Arc<Led>> {
+    pub(crate) fn led_in(&self, topic: &MirroredTopic) -> Vec<Arc<LedPartition>> {
         let Some(hosted) = self.parts.replicas.topic_by_id(topic.topic.id) else { return Vec::new() };
         let mut known = self.led.lock();
         let led = hosted.replicas().filter(|replica| replica.view().is_leader).map(|replica| {
             let new = || {
-                Arc::new(Led {
+                Arc::new(LedPartition {
                     replica: replica.clone(),
                     progress: Mutex::default(),
                     aborted: Mutex::default(),
@@ -240,7 +240,7 @@ impl Link {
     }
 
     /// Returns an empty report that only identifies the mirror.
-    pub(crate) fn heading(&self) -> Status {
+    pub(crate) fn empty_report(&self) -> Status {
         Status {
             name: self.name.clone(),
             servers: self.mirror.values.get("bootstrap.servers").cloned().unwrap_or_default(),
@@ -250,8 +250,8 @@ impl Link {
     }
 
     /// Returns a report with the topics, and with the partitions that this broker leads.
-    pub(crate) fn logs(&self) -> Status {
-        let mut status = self.heading();
+    pub(crate) fn partition_report(&self) -> Status {
+        let mut status = self.empty_report();
         for topic in self.topics() {
             let mut partitions = vec![None; topic.topic.partitions.len()];
             for led in self.led_in(&topic) {
@@ -265,7 +265,7 @@ impl Link {
         status
     }
 
-    fn partition_status(&self, topic: &MirroredTopic, led: &Led) -> Option<PartitionStatus> {
+    fn partition_status(&self, topic: &MirroredTopic, led: &LedPartition) -> Option<PartitionStatus> {
         let view = led.replica.view();
         let log = led.replica.copied_log()?;
         let is_own = |epoch| topic.own_epoch.is_some_and(|own| epoch >= own);
@@ -278,10 +278,10 @@ impl Link {
             *progress = Progress::default();
         }
         let problem = match topic.state {
-            MirrorState::Starting if log.has_open_transactions => Some(Problem::OwnTransaction),
-            MirrorState::Starting => Some(Problem::Starting),
+            MirrorState::Starting if log.has_open_transactions => Some(MirrorProblem::OwnTransaction),
+            MirrorState::Starting => Some(MirrorProblem::Starting),
             MirrorState::Mirroring => {
-                progress.problem.clone().or(view.is_stale.then_some(Problem::Unchecked))
+                progress.problem.clone().or(view.has_stale_high_watermark.then_some(MirrorProblem::Unchecked))
             }
             _ => None,
         };
@@ -312,12 +312,12 @@ impl Link {
             let error = self.view.borrow().clone().and_then(Result::err);
             status.notes.extend(error.map(Note::error));
         }
-        status.merge(self.logs());
+        status.merge(self.partition_report());
         status
     }
 
     /// Sends `action` to the other running brokers, and merges their responses into this broker's `status`.
-    pub(crate) async fn with_others(&self, mut status: Status, action: Action) -> Status {
+    pub(crate) async fn merge_other_brokers(&self, mut status: Status, action: Action) -> Status {
         let mut others: Vec<NodeId> =
             self.parts.image.get().alive_brokers().map(|broker| broker.id).collect();
         others.retain(|id| *id != self.parts.replicas.node());
@@ -331,7 +331,7 @@ impl Link {
     }
 
     /// Sends a change to the controller, and waits until this broker's metadata has it.
-    pub(crate) async fn alter(&self, change: Change) -> Result<(), String> {
+    pub(crate) async fn alter(&self, change: MirrorChange) -> Result<(), String> {
         let response = Box::pin(self.parts.controller.send(requests::alteration(&self.name, change))).await;
         let checked =
             response.map_err(|code| Error::from_code(code, None)).and_then(|it| requests::check(&it));
@@ -339,7 +339,7 @@ impl Link {
     }
 
     /// Replaces a stored report, and logs its new notes.
-    pub(crate) fn keep(&self, place: &Mutex<Status>, report: &Status) {
+    pub(crate) fn store_report(&self, place: &Mutex<Status>, report: &Status) {
         let before = std::mem::replace(&mut *place.lock(), report.clone());
         for note in report.notes.difference(&before.notes) {
             warn!("The mirror {} is incomplete: {}", self.name, note.text);

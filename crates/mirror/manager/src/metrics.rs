@@ -1,13 +1,13 @@
 //! The metrics of mirrors. Each broker reports the partitions that it leads.
 
-use ottla_metrics::{Labels, Source, Text};
-use ottla_mirror_core::{PartitionStatus, Problem, Status};
+use ottla_metrics::{Labels, MetricsSource, MetricsWriter};
+use ottla_mirror_core::{MirrorProblem, PartitionStatus, Status};
 use ottla_types::MirrorState;
 
 use crate::Mirrors;
 
 /// A metric with one value for each topic.
-struct OfTopic {
+struct TopicMetric {
     name: &'static str,
     help: &'static str,
     is_shown: fn(MirrorState) -> bool,
@@ -15,35 +15,35 @@ struct OfTopic {
     add: fn(f64, &PartitionStatus) -> Option<f64>,
 }
 
-const OF_TOPICS: [OfTopic; 4] = [
-    OfTopic {
+const OF_TOPICS: [TopicMetric; 4] = [
+    TopicMetric {
         name: "ottla_mirror_lag_records",
         help: "Offsets that are not mirrored yet; NaN if that is unknown",
-        is_shown: MirrorState::precedes_switch,
+        is_shown: MirrorState::precedes_cutover,
         add: |sum, it| Some(sum + it.lag? as f64),
     },
-    OfTopic {
+    TopicMetric {
         name: "ottla_mirror_lag_seconds",
         help: "Time since the mirror topic was last caught up; NaN if that is unknown",
-        is_shown: MirrorState::precedes_switch,
+        is_shown: MirrorState::precedes_cutover,
         add: |most, it| Some(most.max(it.lag_ms? as f64 / 1000.0)),
     },
-    OfTopic {
+    TopicMetric {
         name: "ottla_mirror_failed_partitions",
         help: "Partitions that are not copied until an operator acts",
-        is_shown: MirrorState::precedes_switch,
-        add: |sum, it| Some(sum + f64::from(it.problem.as_ref().is_some_and(Problem::is_failure))),
+        is_shown: MirrorState::precedes_cutover,
+        add: |sum, it| Some(sum + f64::from(it.problem.as_ref().is_some_and(MirrorProblem::is_failure))),
     },
-    OfTopic {
+    TopicMetric {
         name: "ottla_mirror_left_behind_records",
         help: "Offsets that only the source has after the cutover; NaN if that is unknown",
-        is_shown: |state| !state.precedes_switch(),
+        is_shown: |state| !state.precedes_cutover(),
         add: |sum, it| Some(sum + it.lag? as f64),
     },
 ];
 
-impl Source for Mirrors {
-    fn write(&self, text: &mut Text) {
+impl MetricsSource for Mirrors {
+    fn write(&self, text: &mut MetricsWriter) {
         let links = self.links();
         if links.is_empty() {
             return;

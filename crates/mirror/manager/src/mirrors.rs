@@ -11,7 +11,7 @@ use ottla_service::Task;
 use parking_lot::Mutex;
 use tracing::{error, info};
 
-use crate::{MirrorParts, check::check, link::Link};
+use crate::{MirrorContext, check::check, link::MirrorLink};
 
 /// Timeout for the action of a query. It is short enough that the sender gets an error before its own timeout
 /// expires.
@@ -19,13 +19,13 @@ const ACTION_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Runs a link for each mirror in the metadata.
 pub struct Mirrors {
-    parts: Arc<MirrorParts>,
-    links: Mutex<BTreeMap<String, Arc<Link>>>,
+    parts: Arc<MirrorContext>,
+    links: Mutex<BTreeMap<String, Arc<MirrorLink>>>,
 }
 
 impl Mirrors {
     /// Starts to watch the metadata. Stopping the returned task stops all links.
-    pub fn start(parts: MirrorParts) -> (Arc<Self>, Task) {
+    pub fn start(parts: MirrorContext) -> (Arc<Self>, Task) {
         let mirrors = Arc::new(Self { parts: Arc::new(parts), links: Mutex::default() });
         let task = Task::start("mirrors", mirrors.clone().follow());
         (mirrors, task)
@@ -59,14 +59,14 @@ impl Mirrors {
         for (name, mirror) in stored {
             links.entry(name.clone()).or_insert_with(|| {
                 info!("The mirror {name} connects to cluster {}", mirror.cluster_id.escape_debug());
-                let link = Arc::new(Link::new(name.clone(), mirror, self.parts.clone()));
+                let link = Arc::new(MirrorLink::new(name.clone(), mirror, self.parts.clone()));
                 tasks.insert(name, start_tasks(&link));
                 link
             });
         }
     }
 
-    pub(crate) fn links(&self) -> Vec<Arc<Link>> {
+    pub(crate) fn links(&self) -> Vec<Arc<MirrorLink>> {
         self.links.lock().values().cloned().collect()
     }
 
@@ -95,14 +95,14 @@ impl Mirrors {
 }
 
 /// Each job has its own task, so that an unreachable source cannot delay a cutover.
-fn start_tasks(link: &Arc<Link>) -> [Task; 7] {
+fn start_tasks(link: &Arc<MirrorLink>) -> [Task; 7] {
     [
         Task::start("mirror-source", link.clone().watch_source().boxed()),
         Task::start("mirror-routes", link.clone().route().boxed()),
         Task::start("mirror-topics", link.clone().follow_topics().boxed()),
         Task::start("mirror-groups", link.clone().follow_groups().boxed()),
         Task::start("mirror-offsets", link.clone().keep_offsets().boxed()),
-        Task::start("mirror-cutover", link.clone().finish_switches().boxed()),
+        Task::start("mirror-cutover", link.clone().finish_cutovers().boxed()),
         Task::start("mirror-ends", link.clone().watch_ends().boxed()),
     ]
 }

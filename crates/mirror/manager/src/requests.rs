@@ -2,17 +2,17 @@
 //! `kafka-cluster-mirrors`.
 
 use futures::future::{BoxFuture, join_all};
-use ottla_client::{Client, Error, To};
+use ottla_client::{Client, Destination, Error};
 use ottla_codec::messages::{OttlaAlterMirrorRequest, OttlaAlterMirrorResponse, OttlaMirrorRequest};
 use ottla_mirror_core::{Action, Query, Status};
-use ottla_mirror_state::{Alteration, Change, from_json, to_json};
+use ottla_mirror_state::{AlterMirrorRequest, MirrorChange, from_json, to_json};
 use ottla_types::{ErrorCode, NodeId};
 
 /// Maximum number of partitions in one request. Callers split longer lists.
 pub const MAX_PARTITIONS: usize = 5_000;
 
 /// The reports of one broker, or the reason why there are none.
-pub type Answer = (NodeId, Result<Vec<Status>, Error>);
+pub type BrokerReports = (NodeId, Result<Vec<Status>, Error>);
 
 /// Sends a query to these brokers concurrently, without retries.
 pub fn ask<'a>(
@@ -20,7 +20,7 @@ pub fn ask<'a>(
     brokers: &[NodeId],
     mirror: &str,
     action: Action,
-) -> BoxFuture<'a, Vec<Answer>> {
+) -> BoxFuture<'a, Vec<BrokerReports>> {
     let json = to_json(&Query { mirror: mirror.to_owned(), action });
     let request = OttlaMirrorRequest::default().with_json(json.into());
     let answers = brokers.iter().map(|&id| {
@@ -31,7 +31,7 @@ pub fn ask<'a>(
 }
 
 async fn ask_one(client: &Client, id: NodeId, request: OttlaMirrorRequest) -> Result<Vec<Status>, Error> {
-    let (_, response) = client.once_in(0..=0, To::Node(id), |_| request).await?;
+    let (_, response) = client.once_in_versions(0..=0, Destination::Node(id), |_| request).await?;
     Error::check(response.error_code, str::from_utf8(&response.report).ok())?;
     from_json(&response.report).map_err(|text| Error::from_code(ErrorCode::INVALID_REQUEST, Some(&text)))
 }
@@ -40,14 +40,14 @@ async fn ask_one(client: &Client, id: NodeId, request: OttlaMirrorRequest) -> Re
 ///
 /// # Errors
 /// The controller's refusal, or the reason why it has not answered.
-pub async fn alter(client: &Client, mirror: &str, change: Change) -> Result<(), Error> {
+pub async fn alter(client: &Client, mirror: &str, change: MirrorChange) -> Result<(), Error> {
     let request = alteration(mirror, change);
     let answer = |_, response| check(&response).map_err(Error::retriable_if_temporary);
-    client.call("the controller", To::Any, |_| request.clone(), answer).await
+    client.call("the controller", Destination::Any, |_| request.clone(), answer).await
 }
 
-pub(crate) fn alteration(mirror: &str, change: Change) -> OttlaAlterMirrorRequest {
-    let json = to_json(&Alteration { mirror: mirror.to_owned(), change });
+pub(crate) fn alteration(mirror: &str, change: MirrorChange) -> OttlaAlterMirrorRequest {
+    let json = to_json(&AlterMirrorRequest { mirror: mirror.to_owned(), change });
     OttlaAlterMirrorRequest::default().with_json(json.into())
 }
 

@@ -10,7 +10,7 @@ use std::{
 
 use futures::FutureExt;
 use ottla_client::Address;
-use ottla_mirror_core::{Problem, Terms};
+use ottla_mirror_core::{CursorParams, MirrorProblem};
 use ottla_mirror_state::stored::MirroredTopic;
 use ottla_service::Task;
 use ottla_types::{MirrorState, NodeId};
@@ -18,8 +18,8 @@ use tokio::{sync::watch, time::sleep};
 
 use crate::{
     fetcher::{Fetcher, Job, Jobs},
-    link::{Led, Link},
-    source::SourceView,
+    link::{LedPartition, MirrorLink},
+    source::SourceMetadata,
 };
 
 /// Time between two checks for new local leaders. Polling is needed, because a pending leader begins to serve
@@ -34,7 +34,7 @@ struct Route {
     number: u64,
 }
 
-impl Link {
+impl MirrorLink {
     pub(crate) async fn route(self: Arc<Self>) {
         let mut fetchers: HashMap<Route, (watch::Sender<Jobs>, Task)> = HashMap::new();
         let mut images = self.parts.image.watch();
@@ -77,20 +77,20 @@ impl Link {
     /// local topic, and failures are not reported then.
     fn plan(
         &self,
-        view: &Result<Arc<SourceView>, String>,
+        view: &Result<Arc<SourceMetadata>, String>,
         is_fresh: bool,
-    ) -> HashMap<Route, (Arc<SourceView>, Vec<Job>)> {
+    ) -> HashMap<Route, (Arc<SourceMetadata>, Vec<Job>)> {
         self.led.lock().retain(|_, led| led.replica.view().is_leader);
         let mut planned = HashMap::<_, (_, Vec<_>)>::new();
         for topic in self.topics().iter().filter(|topic| topic.state == MirrorState::Mirroring) {
             for led in self.led_in(topic) {
-                let view = view.as_ref().map_err(|text| Problem::Waiting(text.clone()));
+                let view = view.as_ref().map_err(|text| MirrorProblem::Waiting(text.clone()));
                 match view.and_then(|view| Ok((view, job(view, topic, &led)?))) {
                     Ok((view, (route, job))) => {
                         planned.entry(route).or_insert_with(|| (view.clone(), Vec::new())).1.push(job)
                     }
                     Err(problem) => {
-                        self.doubt.notify_one();
+                        self.refresh_requested.notify_one();
                         if is_fresh || !problem.is_failure() {
                             led.report(problem);
                         }
@@ -102,18 +102,22 @@ impl Link {
     }
 }
 
-fn job(view: &SourceView, topic: &MirroredTopic, led: &Arc<Led>) -> Result<(Route, Job), Problem> {
+fn job(
+    view: &SourceMetadata,
+    topic: &MirroredTopic,
+    led: &Arc<LedPartition>,
+) -> Result<(Route, Job), MirrorProblem> {
     let index = led.replica.name().partition;
-    let theirs = view.topics.get(&*topic.topic.name).ok_or(Problem::Missing)?;
-    if topic.is_other(theirs.id) {
-        return Err(Problem::Recreated);
+    let theirs = view.topics.get(&*topic.topic.name).ok_or(MirrorProblem::Missing)?;
+    if topic.is_different_source_topic(theirs.id) {
+        return Err(MirrorProblem::Recreated);
     }
-    let &(leader, source_epoch) = theirs.leaders.get(&index).ok_or(Problem::Missing)?;
+    let &(leader, source_epoch) = theirs.leaders.get(&index).ok_or(MirrorProblem::Missing)?;
     let broker = view.brokers.iter().find(|broker| broker.id == leader);
-    let broker =
-        broker.ok_or_else(|| Problem::Waiting("the partition has no leader at the source".to_owned()))?;
+    let broker = broker
+        .ok_or_else(|| MirrorProblem::Waiting("the partition has no leader at the source".to_owned()))?;
     let configs = led.replica.settings();
-    let terms = Terms {
+    let terms = CursorParams {
         leader_epoch: led.replica.view().leader_epoch,
         start_epoch: topic.start_epoch,
         tombstone_ms: configs.cleanup_compact.then_some(configs.delete_retention_ms),

@@ -8,13 +8,13 @@ use std::{
 
 use futures::future::try_join_all;
 use ottla_client::{
-    Client, ClientOptions, ConfigScope, Error, Node, PeerOptions, Resource, To, text, topic_name,
+    Client, ClientOptions, ConfigScope, Destination, Error, Node, PeerOptions, Resource, text, topic_name,
 };
 use ottla_codec::messages::{
     DescribeGroupsRequest, ListGroupsRequest, MetadataRequest, MetadataResponse, OffsetFetchRequest,
     metadata_request::MetadataRequestTopic, offset_fetch_response::OffsetFetchResponseTopic,
 };
-use ottla_config::{ConfigSource, MemoryPart};
+use ottla_config::{ConfigSource, MemoryPool};
 use ottla_mirror_core::{
     drain::SourceLeaders,
     topics::{CopiedConfigs, SourceTopic},
@@ -22,18 +22,18 @@ use ottla_mirror_core::{
 use ottla_mirror_state::{Acl, Settings, Values};
 use ottla_net::{
     Tls,
-    peer::{Connections, Login, PeerSecurity},
+    peer::{Connections, PeerSecurity, SaslAuthenticator},
 };
 use ottla_sasl_providers::SystemCredentials;
 use ottla_service::block_in_place;
 use ottla_types::{ErrorCode, NodeId, TopicId, is_topic_name};
 use parking_lot::Mutex;
 
-use crate::MirrorParts;
+use crate::MirrorContext;
 
 /// Timeout for a request that makes no progress, and for all attempts of a call together.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for a Metadata request to the broker whose [`Turn`] it is. After it, any broker is used.
+/// Timeout for a Metadata request to the broker whose [`MetadataBroker`] it is. After it, any broker is used.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a connection without any packet. It is generous, because a network link between regions stalls
 /// for longer than one within a cluster.
@@ -52,32 +52,32 @@ pub(crate) struct Source {
     /// Creates dedicated connections for the fetchers, because their requests block while they wait for
     /// records.
     pub(crate) fetchers: Connections<NodeId>,
-    turn: Mutex<Turn>,
+    turn: Mutex<MetadataBroker>,
 }
 
-/// The source broker that currently receives the Metadata requests. See [`SourceView::pass_turn`].
+/// The source broker that currently receives the Metadata requests. See [`SourceMetadata::rotate_metadata_broker`].
 #[derive(Clone, Copy, Default)]
-struct Turn {
+struct MetadataBroker {
     broker: Option<NodeId>,
     /// False if any broker is used instead, because this one has failed or has always been the only one.
     is_usable: bool,
 }
 
 /// The metadata of a source.
-pub(crate) struct SourceView {
+pub(crate) struct SourceMetadata {
     pub(crate) source: Arc<Source>,
     pub(crate) cluster_id: String,
     pub(crate) brokers: Vec<Node>,
     pub(crate) topics: BTreeMap<String, SourceTopic>,
 }
 
-impl PartialEq for SourceView {
+impl PartialEq for SourceMetadata {
     fn eq(&self, other: &Self) -> bool {
         self.brokers == other.brokers && self.topics == other.topics
     }
 }
 
-impl SourceView {
+impl SourceMetadata {
     /// Checks that all brokers in this view report the same set of brokers, and the same leaders for these
     /// topics.
     pub(crate) async fn confirm(&self, topics: &BTreeSet<Arc<str>>) -> Result<(), String> {
@@ -93,7 +93,11 @@ impl SourceView {
         let request = MetadataRequest::default()
             .with_topics(Some(asked.collect()))
             .with_allow_auto_topic_creation(false);
-        let answer = self.source.client.once_in(4..=RELIABLE_EPOCHS, To::Node(broker), |_| request).await;
+        let answer = self
+            .source
+            .client
+            .once_in_versions(4..=RELIABLE_EPOCHS, Destination::Node(broker), |_| request)
+            .await;
         let (version, response) =
             answer.map_err(|error| format!("cannot reach the source's broker {broker}: {error}"))?;
         self.leaders(topics).confirm(&self.source.read(version, response).leaders(topics))
@@ -112,7 +116,7 @@ impl SourceView {
     /// The rotation protects against stale metadata. A broker that is isolated from its controller still
     /// lists the other brokers, but they no longer list it, so the rotation moves away from it and does not
     /// return.
-    pub(crate) fn pass_turn(&self) {
+    pub(crate) fn rotate_metadata_broker(&self) {
         let mut turn = self.source.turn.lock();
         let later = self.brokers.iter().find(|broker| Some(broker.id) > turn.broker);
         turn.broker = later.or(self.brokers.first()).map(|broker| broker.id);
@@ -130,22 +134,26 @@ pub(crate) struct SourceGroup {
 
 impl Source {
     /// Validates the settings and reads their key stores. No connection is made before the first request.
-    pub(crate) fn open(name: &str, values: &Values, parts: &MirrorParts) -> Result<Arc<Self>, String> {
+    pub(crate) fn open(name: &str, values: &Values, parts: &MirrorContext) -> Result<Arc<Self>, String> {
         let settings = block_in_place(|| Settings::parse(values))?;
         let tls = settings.tls.clone().map(|tls| block_in_place(|| Tls::new("mirror", tls, false)));
         let tls = tls.transpose().map_err(|error| error.problem().to_string())?;
-        let login = settings.login.clone().map(|login| {
-            Login::new(Arc::new(login), SystemCredentials::new(parts.clock.clone()), (parts.random)())
+        let auth = settings.auth.clone().map(|auth| {
+            SaslAuthenticator::new(
+                Arc::new(auth),
+                SystemCredentials::new(parts.clock.clone()),
+                (parts.random)(),
+            )
         });
         let peers = PeerOptions {
             client_id: format!("ottla-mirror-{name}").into(),
             request_timeout: TIMEOUT,
             network_timeout: NETWORK_TIMEOUT,
-            security: Arc::new(PeerSecurity::new(tls, login)),
+            security: Arc::new(PeerSecurity::new(tls, auth)),
             is_optional: true,
             ..PeerOptions::default()
         };
-        let memory = parts.replicas.config().memory.of(MemoryPart::Followers);
+        let memory = parts.replicas.config().memory.of(MemoryPool::Followers);
         let fetchers = Connections::new(peers.clone(), memory.min(4 * settings.response_bytes));
         let bootstrap = settings.servers.clone();
         let options = ClientOptions { bootstrap, controllers: false, peers, timeout: TIMEOUT, notice: None };
@@ -153,7 +161,7 @@ impl Source {
     }
 
     /// Requests the source's metadata. Fails if the cluster id differs from `expected`.
-    pub(crate) async fn view(self: &Arc<Self>, expected: Option<&str>) -> Result<SourceView, String> {
+    pub(crate) async fn view(self: &Arc<Self>, expected: Option<&str>) -> Result<SourceMetadata, String> {
         let view = self.metadata().await.map_err(|error| format!("cannot reach the source: {error}"))?;
         if let Some(expected) = expected.filter(|id| **id != view.cluster_id) {
             self.turn.lock().is_usable = false;
@@ -166,11 +174,11 @@ impl Source {
         Ok(view)
     }
 
-    async fn metadata(self: &Arc<Self>) -> Result<SourceView, Error> {
+    async fn metadata(self: &Arc<Self>) -> Result<SourceMetadata, Error> {
         let request = |_| MetadataRequest::default().with_topics(None);
         let turn = *self.turn.lock();
-        if let Turn { broker: Some(broker), is_usable: true } = turn {
-            match self.client.once("Metadata", To::Node(broker), TURN_TIMEOUT, request).await {
+        if let MetadataBroker { broker: Some(broker), is_usable: true } = turn {
+            match self.client.once("Metadata", Destination::Node(broker), TURN_TIMEOUT, request).await {
                 Ok((version, response)) if !response.brokers.is_empty() => {
                     return Ok(self.read(version, response));
                 }
@@ -178,11 +186,11 @@ impl Source {
             }
         }
         self.client
-            .call("Metadata", To::Any, request, |version, response| Ok(self.read(version, response)))
+            .call("Metadata", Destination::Any, request, |version, response| Ok(self.read(version, response)))
             .await
     }
 
-    fn read(self: &Arc<Self>, version: i16, response: MetadataResponse) -> SourceView {
+    fn read(self: &Arc<Self>, version: i16, response: MetadataResponse) -> SourceMetadata {
         let brokers = response.brokers.iter().map(|broker| {
             let address = (broker.host.as_str().into(), u16::try_from(broker.port).unwrap_or(0));
             Node { id: broker.node_id.0, address, rack: None, fenced: false }
@@ -201,7 +209,7 @@ impl Source {
                 Some((name, SourceTopic { id: TopicId(topic.topic_id), leaders: leaders.collect() }))
             });
         let cluster_id = response.cluster_id.as_deref().unwrap_or_default().escape_debug().to_string();
-        SourceView { source: self.clone(), cluster_id, brokers, topics: topics.collect() }
+        SourceMetadata { source: self.clone(), cluster_id, brokers, topics: topics.collect() }
     }
 
     /// Returns the configs to copy for each topic, in their order.
@@ -260,7 +268,9 @@ impl Source {
         coordinator: NodeId,
     ) -> Result<(Vec<SourceGroup>, Vec<String>), String> {
         let failed = |error| format!("cannot list the groups of the source's broker {coordinator}: {error}");
-        let listed = self.client.once_in(0..=5, To::Node(coordinator), |_| ListGroupsRequest::default());
+        let listed = self
+            .client
+            .once_in_versions(0..=5, Destination::Node(coordinator), |_| ListGroupsRequest::default());
         let (_, mut response) = listed.await.map_err(failed)?;
         Error::check(response.error_code, None).map_err(failed)?;
         response.groups.retain(|group| self.settings.selects_group(&group.group_id));
@@ -285,7 +295,8 @@ impl Source {
             let request = OffsetFetchRequest::default().with_group_id(text(&group.id).into());
             request.with_topics(None).with_require_stable(is_exact && version >= 7)
         };
-        let (_, response) = self.client.once_in(2..=7, To::Node(group.coordinator), request).await?;
+        let (_, response) =
+            self.client.once_in_versions(2..=7, Destination::Node(group.coordinator), request).await?;
         Error::check(response.error_code, None).map(|()| response.topics)
     }
 
@@ -295,7 +306,8 @@ impl Source {
             return Ok(!["Empty", "Dead"].contains(&group.state.as_str()));
         }
         let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(&group.id).into()]);
-        let (_, response) = self.client.once_in(0..=5, To::Node(group.coordinator), request).await?;
+        let (_, response) =
+            self.client.once_in_versions(0..=5, Destination::Node(group.coordinator), request).await?;
         response.groups.iter().try_for_each(|group| Error::check(group.error_code, None))?;
         Ok(response.groups.iter().any(|group| !group.members.is_empty()))
     }

@@ -5,27 +5,27 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use ottla_config::mirror::TopicMirror;
 use ottla_metadata::Image;
-use ottla_mirror_core::{Action, Note, Problem, Status, acls, topics::CopiedConfigs};
-use ottla_mirror_state::{Change, TopicCopy, stored::MirroredTopic};
+use ottla_mirror_core::{Action, MirrorProblem, Note, Status, acls, topics::CopiedConfigs};
+use ottla_mirror_state::{MirrorChange, MirrorTopicSpec, stored::MirroredTopic};
 use ottla_types::{MirrorState, millis};
 use tokio::time::sleep;
 
-use crate::{link::Link, source::SourceView};
+use crate::{link::MirrorLink, source::SourceMetadata};
 
 /// Maximum number of concurrent topic changes that are sent to the controller.
 const AT_ONCE: usize = 32;
 /// Time between two checks whether this broker must take over the copying of topics.
 const STANDBY: Duration = Duration::from_secs(1);
 
-impl Link {
+impl MirrorLink {
     pub(crate) async fn follow_topics(self: Arc<Self>) {
         loop {
             let interval = millis(self.connected().await.source.settings.topics_ms);
-            if self.is_first_broker() && !self.is_stopped() {
+            if self.is_coordinating_broker() && !self.is_stopped() {
                 Box::pin(self.copy_topics()).await;
                 sleep(interval).await;
             } else {
-                self.keep(&self.topics_report, &Status::default());
+                self.store_report(&self.topics_report, &Status::default());
                 sleep(STANDBY).await;
             }
         }
@@ -34,13 +34,13 @@ impl Link {
     /// Copies topics, configs and ACLs once. Returns the resulting topics, and a note for everything that was
     /// left out.
     pub(crate) async fn copy_topics(&self) -> Status {
-        let _turn = self.topics_turn.lock().await;
-        let mut report = self.heading();
+        let _turn = self.topics_lock.lock().await;
+        let mut report = self.empty_report();
         if let Err(text) = Box::pin(self.try_copy_topics(&mut report)).await {
             report.notes.insert(Note::error(text));
         }
-        self.keep(&self.topics_report, &report);
-        report.merge(self.logs());
+        self.store_report(&self.topics_report, &report);
+        report.merge(self.partition_report());
         report
     }
 
@@ -57,7 +57,7 @@ impl Link {
             .notes
             .extend(acl_error.map(|text| Note::error(format!("{text}. New topics are skipped until then"))));
         let configs = view.source.configs(&names).await?;
-        let logs = self.with_others(self.logs(), Action::Describe).await;
+        let logs = self.merge_other_brokers(self.partition_report(), Action::Describe).await;
         let image = self.parts.image.get();
         let mut changes = Vec::new();
         for (name, configs) in names.into_iter().zip(configs) {
@@ -77,7 +77,7 @@ impl Link {
     }
 
     /// Returns the source's topics that are already mirrored, or that are to be created now.
-    fn select<'a>(&self, view: &'a SourceView, report: &mut Status) -> Vec<&'a str> {
+    fn select<'a>(&self, view: &'a SourceMetadata, report: &mut Status) -> Vec<&'a str> {
         let image = self.parts.image.get();
         let mut names = Vec::new();
         for (name, theirs) in &view.topics {
@@ -88,7 +88,9 @@ impl Link {
             }
             match MirroredTopic::find(&image, &self.name, name) {
                 Some(copy) if copy.state == MirrorState::Starting => names.push(name.as_str()),
-                Some(copy) if copy.state == MirrorState::Mirroring && !copy.is_other(theirs.id) => {
+                Some(copy)
+                    if copy.state == MirrorState::Mirroring && !copy.is_different_source_topic(theirs.id) =>
+                {
                     names.push(name.as_str())
                 }
                 None if is_selected && image.topic(name).is_none() => names.push(name.as_str()),
@@ -118,11 +120,11 @@ impl Link {
     fn plan_topic(
         &self,
         image: &Image,
-        view: &SourceView,
+        view: &SourceMetadata,
         logs: &Status,
         (name, configs): (&str, CopiedConfigs),
         report: &mut Status,
-    ) -> Option<TopicCopy> {
+    ) -> Option<MirrorTopicSpec> {
         if !configs.skipped.is_empty() {
             let text = format!("this cluster does not accept {}", configs.skipped.join(", ").escape_debug());
             report.notes.insert(Note { is_error: false, ..Note::of_topic(name, &text) });
@@ -136,7 +138,7 @@ impl Link {
         let leaders = logs.topics.get(name)?;
         if copy.state == MirrorState::Starting {
             let epoch = leaders.lowest(|it| it.is_sealed.then_some(it.leader_epoch))?;
-            return Some(TopicCopy { sealed_epoch: Some(epoch), ..update });
+            return Some(MirrorTopicSpec { sealed_epoch: Some(epoch), ..update });
         }
         let has_grown = update.partitions > copy.topic.partition_count();
         let has_changed = has_grown || !update.configs.is_empty();
@@ -144,10 +146,11 @@ impl Link {
         // records that exist only in a failed partition.
         if leaders.all(|it| it.problem.is_none()) {
             let complete_at = leaders.complete_at();
-            return (has_changed || complete_at.is_some()).then_some(TopicCopy { complete_at, ..update });
+            return (has_changed || complete_at.is_some())
+                .then_some(MirrorTopicSpec { complete_at, ..update });
         }
-        if has_grown && leaders.all(|it| it.problem.as_ref().is_none_or(Problem::concerns_records)) {
-            return Some(TopicCopy { configs: Vec::new(), ..update });
+        if has_grown && leaders.all(|it| it.problem.as_ref().is_none_or(MirrorProblem::concerns_records)) {
+            return Some(MirrorTopicSpec { configs: Vec::new(), ..update });
         }
         if has_changed {
             let text = "its configs and partitions follow the source once all partitions are MIRRORING";
@@ -156,12 +159,12 @@ impl Link {
         None
     }
 
-    async fn copy_topic(&self, change: TopicCopy) -> Option<Note> {
+    async fn copy_topic(&self, change: MirrorTopicSpec) -> Option<Note> {
         let name = change.name.clone();
-        self.alter(Change::CopyTopic(change)).await.err().map(|text| Note::of_topic(&name, &text))
+        self.alter(MirrorChange::CopyTopic(change)).await.err().map(|text| Note::of_topic(&name, &text))
     }
 
-    async fn copy_acls(&self, view: &SourceView) -> Result<(), String> {
+    async fn copy_acls(&self, view: &SourceMetadata) -> Result<(), String> {
         let Some(wanted) = view.source.acls().await? else { return Ok(()) };
         self.parts.check_authorizer(wanted.len())?;
         for change in acls::changes(&wanted, &self.parts.image.get().security.acls, self.mirror.acl_tag) {

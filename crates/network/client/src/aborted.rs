@@ -5,13 +5,13 @@ use ottla_records::{Batch, BatchError};
 
 /// The aborted transactions of a fetch response, and which of them are open at the current batch.
 #[derive(Debug)]
-pub(crate) struct Aborted {
+pub(crate) struct AbortedTransactions {
     /// First offset and producer id of the transactions not yet reached, in descending order.
     later: Vec<(i64, i64)>,
     open: Vec<i64>,
 }
 
-impl Aborted {
+impl AbortedTransactions {
     /// Creates the filter from a partition's list of aborted transactions in a fetch response.
     pub(crate) fn new(transactions: &[AbortedTransaction]) -> Self {
         let mut later: Vec<_> =
@@ -24,7 +24,7 @@ impl Aborted {
     ///
     /// # Errors
     /// The batch is malformed.
-    pub(crate) fn hides(&mut self, batch: &Batch) -> Result<bool, BatchError> {
+    pub(crate) fn is_aborted(&mut self, batch: &Batch) -> Result<bool, BatchError> {
         let producer = batch.header.producer_id;
         while let Some((_, id)) = self.later.pop_if(|(first, _)| *first <= batch.header.last_offset()) {
             self.open.push(id);
@@ -63,7 +63,7 @@ mod tests {
         let transaction = |first, id: i64| {
             AbortedTransaction::default().with_first_offset(first).with_producer_id(id.into())
         };
-        let mut aborted = Aborted::new(&[transaction(6, 7), transaction(1, 7)]);
+        let mut aborted = AbortedTransactions::new(&[transaction(6, 7), transaction(1, 7)]);
         let log = [
             (batch(0, 7, None), false),
             (batch(1, 7, None), true),
@@ -75,7 +75,7 @@ mod tests {
         ];
         for (batch, is_hidden) in log {
             let offset = batch.header.base_offset;
-            assert_eq!(aborted.hides(&batch).expect("a valid batch"), is_hidden, "offset {offset}");
+            assert_eq!(aborted.is_aborted(&batch).expect("a valid batch"), is_hidden, "offset {offset}");
         }
     }
 }

@@ -11,13 +11,15 @@ mod topics;
 mod transactions;
 
 pub use configs::{Config, ConfigChange, ConfigScope, Resource};
-pub use groups::{Committed, Group, GroupListing, Member, assigned};
-pub use offsets::{Offsets, Spec};
-pub use replicas::{Election, Outcomes, Reassignment, Refuse};
-pub use share::{Progress, ShareGroup};
+pub use groups::{CommittedOffset, Group, GroupListing, Member, assigned};
+pub use offsets::{OffsetSpec, Offsets};
+pub use replicas::{Election, PartitionResults, Reassignment, ReassignmentCheck};
+pub use share::{ShareGroup, SharePartitionProgress};
 pub use streams::StreamsGroup;
 pub use topics::{Partition, Topic, new_topic};
-pub use transactions::{Abort, OpenTransaction, TransactionFilter, is_overdue, transaction_partitions};
+pub use transactions::{
+    AbortTransactionSpec, OpenTransaction, TransactionFilter, is_overdue, transaction_partitions,
+};
 
 use std::collections::BTreeMap;
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::{
-    Error, Failure, Node,
+    CallError, Error, Node,
     retries::{NOTICE_AFTER, Retries, waiting},
 };
 
@@ -67,8 +67,8 @@ pub struct Client {
     /// True once a slow request has been reported. Only the first is reported, because many can be waiting at
     /// once.
     was_slow: AtomicBool,
-    /// Round-robin counter that selects the node for [`To::Any`]. It advances when that node is unreachable.
-    turn: AtomicUsize,
+    /// Round-robin counter that selects the node for [`Destination::Any`]. It advances when that node is unreachable.
+    round_robin: AtomicUsize,
     /// Nodes of the cluster, as far as they are known.
     pub(crate) nodes: Mutex<Vec<Node>>,
     /// Timeout of a call with all its attempts (`default.api.timeout.ms`).
@@ -80,7 +80,7 @@ pub struct Client {
 
 /// The destination of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum To<'a> {
+pub enum Destination<'a> {
     /// Any node. Brokers forward the requests that only the active controller can serve.
     Any,
     /// The active controller, if the client is connected to controllers. Otherwise any broker.
@@ -93,7 +93,7 @@ pub enum To<'a> {
     Node(NodeId),
 }
 
-impl To<'_> {
+impl Destination<'_> {
     /// Returns the id of the destination, if the caller has chosen a specific node.
     fn id(self) -> Option<NodeId> {
         match self {
@@ -132,7 +132,7 @@ impl Client {
             addresses,
             failed: AtomicUsize::new(0),
             was_slow: AtomicBool::new(false),
-            turn: AtomicUsize::new(0),
+            round_robin: AtomicUsize::new(0),
             nodes: Mutex::default(),
         }
     }
@@ -144,10 +144,10 @@ impl Client {
     /// # Errors
     /// The error of `answer`, or the reason why there is no response. Retriable errors are only returned
     /// after [`ClientOptions::timeout`].
-    pub async fn call<R: Request<Response: ErrorCodes>, T, E: Failure>(
+    pub async fn call<R: Request<Response: ErrorCodes>, T, E: CallError>(
         &self,
         name: &str,
-        to: To<'_>,
+        to: Destination<'_>,
         request: impl Fn(i16) -> R + Sync,
         mut answer: impl FnMut(i16, R::Response) -> Result<T, E>,
     ) -> Result<T, E> {
@@ -167,7 +167,7 @@ impl Client {
     fn attempt<'a>(
         &'a self,
         retries: &'a mut Retries<'_>,
-        to: To<'a>,
+        to: Destination<'a>,
         request: AnyRequest<'a>,
     ) -> BoxFuture<'a, Result<Option<Response>, Error>> {
         Box::pin(async move {
@@ -183,7 +183,7 @@ impl Client {
     ///
     /// # Errors
     /// The error of the last attempt.
-    pub async fn retry<T, E: Failure>(
+    pub async fn retry<T, E: CallError>(
         &self,
         mut attempt: impl AsyncFnMut(Duration) -> Result<T, E>,
     ) -> Result<T, E> {
@@ -204,7 +204,7 @@ impl Client {
     pub async fn once<R: Request<Response: ErrorCodes>>(
         &self,
         name: &str,
-        to: To<'_>,
+        to: Destination<'_>,
         left: Duration,
         request: impl FnOnce(i16) -> R + Send,
     ) -> Result<(i16, R::Response), Error> {
@@ -216,10 +216,10 @@ impl Client {
     ///
     /// # Errors
     /// Those of `once`.
-    pub async fn once_in<R: Request<Response: ErrorCodes>>(
+    pub async fn once_in_versions<R: Request<Response: ErrorCodes>>(
         &self,
         versions: RangeInclusive<i16>,
-        to: To<'_>,
+        to: Destination<'_>,
         request: impl FnOnce(i16) -> R + Send,
     ) -> Result<(i16, R::Response), Error> {
         let name = api::by_key(R::KEY).map_or("the request", |api| api.name);
@@ -229,14 +229,14 @@ impl Client {
     }
 
     /// Sends a request in a fixed version, and retries until it succeeds or fails with a non-retriable error.
-    pub(crate) async fn call_in<R: Request<Response: ErrorCodes> + Clone + Send + Sync>(
+    pub(crate) async fn call_in_version<R: Request<Response: ErrorCodes> + Clone + Send + Sync>(
         &self,
         version: i16,
-        to: To<'_>,
+        to: Destination<'_>,
         request: R,
     ) -> Result<R::Response, Error> {
         Box::pin(self.retry(async |_| {
-            let (_, answer) = self.once_in(version..=version, to, |_| request.clone()).await?;
+            let (_, answer) = self.once_in_versions(version..=version, to, |_| request.clone()).await?;
             let mut error = 0;
             answer.error_codes(version, &mut |code| error = if error == 0 { code } else { error });
             Error::check(error, None).map(|()| answer)
@@ -257,13 +257,13 @@ impl Client {
         &'a self,
         versions: RangeInclusive<i16>,
         name: &'a str,
-        to: To<'a>,
+        to: Destination<'a>,
         left: Duration,
         request: AnyRequest<'a>,
     ) -> BoxFuture<'a, Result<Response, Error>> {
         Box::pin(async move {
             let key = request.key;
-            let turn = self.turn.load(Ordering::Relaxed);
+            let turn = self.round_robin.load(Ordering::Relaxed);
             let peer = self.peer(to).await?;
             let peer = peer.ok_or_else(|| Error::UnknownNode { call: name.to_owned(), id: to.id() })?;
             let mut asked = peer.exchange(left.min(self.request_timeout), versions, request);
@@ -279,10 +279,10 @@ impl Client {
                 answer.map_err(|error| self.unanswered(name, &peer, error)).inspect_err(|error| {
                     // Move on to the next node even if this one was addressed by id, because a self-fenced
                     // broker refuses records and its metadata is stale.
-                    let has_turn = matches!(to, To::Any | To::Controller)
+                    let has_turn = matches!(to, Destination::Any | Destination::Controller)
                         || self.any_peer().is_some_and(|any| any.address() == peer.address());
                     if matches!(error, Error::Unreachable { .. }) && has_turn {
-                        self.turn.fetch_max(turn + 1, Ordering::Relaxed);
+                        self.round_robin.fetch_max(turn + 1, Ordering::Relaxed);
                     }
                 })?;
             Ok((peer.clone(), response))
@@ -305,8 +305,8 @@ impl Client {
         let (host, port) = peer.address();
         let address = format!("{host}:{port}");
         match error {
-            PeerError::Connect(fault) if fault.kind() == io::ErrorKind::InvalidData => {
-                Error::Handshake { address, reason: fault.to_string() }
+            PeerError::Connect(cause) if cause.kind() == io::ErrorKind::InvalidData => {
+                Error::Handshake { address, reason: cause.to_string() }
             }
             PeerError::Connect(_)
             | PeerError::WrongNode(_)
@@ -323,7 +323,7 @@ impl Client {
                 Error::Unsupported { address, api: api::by_key(api).map_or("the request", |api| api.name) }
             }
             PeerError::TooLong(bytes, head) => Error::TooLong { bytes, head },
-            PeerError::Refused(reason) => Error::Login { address, reason },
+            PeerError::AuthenticationFailed(reason) => Error::Authentication { address, reason },
             PeerError::Corrupt(_) | PeerError::Encode(_) => {
                 Error::Malformed { address, reason: error.to_string() }
             }
@@ -332,7 +332,7 @@ impl Client {
 
     /// Closes the connection to a node, so that the next request does not queue behind the responses to
     /// earlier ones.
-    pub async fn disconnect(&self, to: To<'_>) {
+    pub async fn disconnect(&self, to: Destination<'_>) {
         if let Ok(Some(peer)) = self.peer(to).await {
             peer.close();
         }
@@ -341,7 +341,7 @@ impl Client {
     /// Returns the connection to a node. `None` if its address is unknown.
     ///
     /// The future is boxed, because finding an address needs further requests.
-    pub fn peer<'a>(&'a self, to: To<'a>) -> BoxFuture<'a, Result<Option<Peer>, Error>> {
+    pub fn peer<'a>(&'a self, to: Destination<'a>) -> BoxFuture<'a, Result<Option<Peer>, Error>> {
         self.find_peer(to).boxed()
     }
 
@@ -356,21 +356,23 @@ impl Client {
         let nodes = self.nodes.lock();
         let known = nodes.iter().filter(|node| !node.fenced).map(|node| &node.address);
         let addresses = self.bootstrap.iter().chain(known.filter(|known| !self.bootstrap.contains(known)));
-        let index = self.turn.load(Ordering::Relaxed).checked_rem(addresses.clone().count())?;
+        let index = self.round_robin.load(Ordering::Relaxed).checked_rem(addresses.clone().count())?;
         let (id, (host, port)) = (1..).zip(addresses).nth(index)?;
         Some(self.connections.at(-id, host, *port))
     }
 
-    async fn find_peer(&self, to: To<'_>) -> Result<Option<Peer>, Error> {
+    async fn find_peer(&self, to: Destination<'_>) -> Result<Option<Peer>, Error> {
         let id = match to {
-            To::Controller | To::Broker(_) if self.controllers => self.cluster().await?.controller,
-            To::Any | To::Controller => return Ok(self.any_peer()),
-            To::Group(group) => {
+            Destination::Controller | Destination::Broker(_) if self.controllers => {
+                self.cluster().await?.controller
+            }
+            Destination::Any | Destination::Controller => return Ok(self.any_peer()),
+            Destination::Group(group) => {
                 let Node { id, address: (host, port), .. } = self.coordinator(group).await?;
                 // Kafka's clients have a separate connection for the coordinator, too.
                 return Ok(Some(self.connections.to(NodeId::MIN, PeerId::Broker(id), &host, port)));
             }
-            To::Broker(id) | To::Node(id) => id,
+            Destination::Broker(id) | Destination::Node(id) => id,
         };
         let expected = if self.controllers { PeerId::Controller(id) } else { PeerId::Broker(id) };
         if let Some(addresses) = &self.addresses {

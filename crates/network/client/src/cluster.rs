@@ -10,7 +10,7 @@ use ottla_codec::messages::{
 use ottla_net::peer::Address;
 use ottla_types::{ErrorCode, METADATA_TOPIC, NodeId};
 
-use crate::{Client, Error, To, topic_name};
+use crate::{Client, Destination, Error, topic_name};
 
 /// A node that the cluster advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Client {
     /// The cluster's error.
     pub async fn cluster(&self) -> Result<Cluster, Error> {
         let request = |version| self.describe_cluster(version, false);
-        self.call("describeCluster", To::Any, request, |_, answer| self.learn(answer)).await
+        self.call("describeCluster", Destination::Any, request, |_, answer| self.learn(answer)).await
     }
 
     /// Like [`cluster`](Self::cluster), but includes fenced brokers.
@@ -64,19 +64,19 @@ impl Client {
     /// The cluster's error.
     pub async fn cluster_with_fenced(&self) -> Result<Cluster, Error> {
         let request = |version| self.describe_cluster(version, true);
-        self.call("describeCluster", To::Any, request, |_, answer| self.learn(answer)).await
+        self.call("describeCluster", Destination::Any, request, |_, answer| self.learn(answer)).await
     }
 
     /// Like [`cluster`](Self::cluster), but tries each bootstrap server only once.
     ///
     /// # Errors
     /// No server has answered, or the cluster's error.
-    pub async fn cluster_at_once(&self) -> Result<Cluster, Error> {
+    pub async fn cluster_without_retries(&self) -> Result<Cluster, Error> {
         let request = |version| self.describe_cluster(version, false);
         let mut left = self.bootstrap.len();
         loop {
             left = left.saturating_sub(1);
-            match self.once("describeCluster", To::Any, self.request_timeout, request).await {
+            match self.once("describeCluster", Destination::Any, self.request_timeout, request).await {
                 Err(_) if left > 0 => {}
                 answer => return self.learn(answer?.1),
             }
@@ -100,7 +100,7 @@ impl Client {
                 DescribeQuorumRequest::default()
                     .with_topics(vec![topic.with_partitions(vec![PartitionData::default()])])
             };
-            self.call("describeMetadataQuorum", To::Controller, request, |_, mut answer| {
+            self.call("describeMetadataQuorum", Destination::Controller, request, |_, mut answer| {
                 Error::check(answer.error_code, answer.error_message.as_deref())?;
                 let missing =
                     || Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, Some("The quorum has no leader."));
@@ -120,7 +120,7 @@ impl Client {
     /// The broker is not registered, or another error of the cluster.
     pub async fn unregister_broker(&self, id: NodeId) -> Result<(), Error> {
         let request = |_| UnregisterBrokerRequest::default().with_broker_id(id.into());
-        self.call("unregisterBroker", To::Controller, request, |_, answer| {
+        self.call("unregisterBroker", Destination::Controller, request, |_, answer| {
             Error::check(answer.error_code, answer.error_message.as_deref())
         })
         .await

@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    Client, Error, Failure as _, FetchOptions, FetchedRecord, Position, Spec, fetch::FetchResult,
+    CallError as _, Client, Error, FetchOptions, FetchedRecord, OffsetSpec, Position, fetch::FetchResult,
     read_records,
 };
 
@@ -22,16 +22,16 @@ const PAUSE: Duration = Duration::from_millis(100);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of one request, for [`Consumer::consume`].
-pub struct Fetched(NodeId, FetchResult);
+pub struct LeaderFetchResult(NodeId, FetchResult);
 
 /// Tracks the position in each partition and sends the fetches, with at most one in flight per leader.
 pub struct Consumer<'a> {
     client: &'a Client,
     options: FetchOptions,
-    reset: Option<Spec>,
+    reset: Option<OffsetSpec>,
     positions: BTreeMap<TopicPartition, i64>,
     leaders: BTreeMap<NodeId, Vec<TopicPartition>>,
-    in_flight: FuturesUnordered<BoxFuture<'a, Fetched>>,
+    in_flight: FuturesUnordered<BoxFuture<'a, LeaderFetchResult>>,
     busy: Vec<NodeId>,
     /// True if a leader has moved or did not answer.
     needs_leaders: bool,
@@ -42,7 +42,7 @@ pub struct Consumer<'a> {
 impl<'a> Consumer<'a> {
     /// Creates a consumer without partitions. `reset` is the policy for missing or out-of-range offsets, like
     /// `auto.offset.reset`.
-    pub fn new(client: &'a Client, options: FetchOptions, reset: Option<Spec>) -> Self {
+    pub fn new(client: &'a Client, options: FetchOptions, reset: Option<OffsetSpec>) -> Self {
         Self {
             client,
             options,
@@ -96,12 +96,12 @@ impl<'a> Consumer<'a> {
 
     /// Sends a fetch to each leader that has none in flight, and returns the next response. This method is
     /// cancel safe.
-    pub async fn fetched(&mut self) -> Fetched {
+    pub async fn fetched(&mut self) -> LeaderFetchResult {
         for (&id, partitions) in &self.leaders {
             if !self.busy.contains(&id) {
                 let from = partitions.iter().map(|at| Position::new(at.clone(), self.positions[at]));
                 let fetch = self.client.fetch(id, from.collect(), self.options);
-                self.in_flight.push(fetch.map(move |result| Fetched(id, result)).boxed());
+                self.in_flight.push(fetch.map(move |result| LeaderFetchResult(id, result)).boxed());
                 self.busy.push(id);
             }
         }
@@ -119,7 +119,7 @@ impl<'a> Consumer<'a> {
     /// A batch is corrupt, or the response has an error that is not retriable.
     pub fn consume(
         &mut self,
-        Fetched(leader, result): Fetched,
+        LeaderFetchResult(leader, result): LeaderFetchResult,
         each: &mut dyn FnMut(&TopicPartition, FetchedRecord<'_>) -> bool,
     ) -> Result<(), Error> {
         self.busy.retain(|busy| *busy != leader);
@@ -130,7 +130,7 @@ impl<'a> Consumer<'a> {
                     let mut offsets = *position..i64::MAX;
                     let batches = data.records.unwrap_or_default();
                     let aborted = data.aborted_transactions.unwrap_or_default();
-                    let hides_aborted = self.options.is_committed;
+                    let hides_aborted = self.options.read_committed;
                     let limit = ottla_records::DEFAULT_RECORD_LIMIT;
                     let read =
                         read_records(batches, &aborted, hides_aborted, limit, &mut offsets, &mut |one| {
@@ -197,7 +197,7 @@ mod tests {
         let client = crate::tests::client(vec![("127.0.0.1".into(), 1)], Duration::ZERO);
         let partitions = vec![TopicPartition::new("t", 0)];
         let no_policy = Err(Error::NoOffset { partitions: partitions.clone() });
-        for (reset, expected) in [(Some(Spec::EARLIEST), Ok(())), (None, no_policy)] {
+        for (reset, expected) in [(Some(OffsetSpec::EARLIEST), Ok(())), (None, no_policy)] {
             let mut consumer = Consumer::new(&client, FetchOptions::default(), reset);
             consumer.needs_leaders = true;
             consumer.out_of_range.clone_from(&partitions);

@@ -18,14 +18,14 @@ use std::{
 };
 
 pub use letter::Origin;
-use offsets::Handled;
+use offsets::HandledOffsets;
 pub use offsets::Selection;
 use ottla_records::RecordView;
 use ottla_types::TopicPartition;
 use progress::Progress;
-pub use read::Access;
-use read::{Reader, Seen};
-pub use send::{Obstacle, Outcome};
+pub use read::ReadContext;
+use read::{Reader, ScannedRecord};
+pub use send::{ResendOutcome, SkipReason};
 
 use crate::{Client, ConfigScope, Error, Resource};
 
@@ -65,7 +65,7 @@ fn cannot(action: String) -> impl FnOnce(Error) -> ResendError {
 
 /// Selects the dead letters to work on.
 #[derive(Clone, Debug, Default)]
-pub struct Choice {
+pub struct DeadLetterFilter {
     /// Id of the share group.
     pub group: String,
     /// The dead letter topic, or `None` for the one in the group's configuration.
@@ -73,7 +73,7 @@ pub struct Choice {
     /// The selected offsets of that topic.
     pub only: Selection,
     /// True to include dead letters that were already resent or discarded.
-    pub again: bool,
+    pub include_handled: bool,
     /// If a dead letter has no copy of its record, true means that the record now at the original offset is
     /// assumed to be the right one.
     pub trusts_offsets: bool,
@@ -83,19 +83,19 @@ pub struct Choice {
 
 /// Counts of the selected dead letters.
 #[derive(Debug, Default)]
-pub struct Count {
+pub struct DeadLetterCounts {
     /// Dead letters for each topic of the group.
     pub by_topic: BTreeMap<Arc<str>, usize>,
     /// Dead letters that name another topic, or are too large to read.
-    pub unfit: usize,
+    pub not_resendable: usize,
     /// False if counting stopped early, so that there may be more dead letters.
     pub is_complete: bool,
 }
 
-impl Count {
+impl DeadLetterCounts {
     /// Returns the number of all dead letters.
     pub fn total(&self) -> usize {
-        self.by_topic.values().sum::<usize>() + self.unfit
+        self.by_topic.values().sum::<usize>() + self.not_resendable
     }
 }
 
@@ -116,15 +116,15 @@ pub struct DeadLetters<'a> {
 
 impl<'a> DeadLetters<'a> {
     /// Looks up the topic, its offsets and the progress. Changes nothing.
-    pub async fn open(access: Access<'a>, choice: Choice) -> Result<Self, ResendError> {
-        let Choice { group, topic, only, again, trusts_offsets, ends } = choice;
+    pub async fn open(access: ReadContext<'a>, choice: DeadLetterFilter) -> Result<Self, ResendError> {
+        let DeadLetterFilter { group, topic, only, include_handled: again, trusts_offsets, ends } = choice;
         let client = access.client;
         let topic = match topic {
             Some(topic) => topic,
             None => configured_topic(client, &group).await?,
         };
         let progress = Progress::read(client, &group, &topic).await?;
-        if let Some(index) = only.partitions().find(|index| *index as usize >= progress.parts.len()) {
+        if let Some(index) = only.partitions().find(|index| *index as usize >= progress.partitions.len()) {
             return Err(ResendError::NoPartition(TopicPartition::new(topic.as_str(), index)));
         }
         let read =
@@ -134,8 +134,9 @@ impl<'a> DeadLetters<'a> {
         }
         let targets = read.into_keys().map(|at| at.topic).filter(|name| **name != *topic).collect();
         let mut chosen = Vec::new();
-        let ends = ends.unwrap_or_else(|| progress.parts.values().map(|part| part.offsets.end).collect());
-        for ((at, part), end) in progress.parts.iter().zip(&ends) {
+        let ends =
+            ends.unwrap_or_else(|| progress.partitions.values().map(|part| part.offsets.end).collect());
+        for ((at, part), end) in progress.partitions.iter().zip(&ends) {
             for wanted in only.within(at.partition, part.offsets.start..part.offsets.end.min(*end)) {
                 let parts = if again { vec![wanted] } else { part.handled.gaps(wanted) };
                 chosen.extend(parts.into_iter().map(|part| (at.clone(), part)));
@@ -169,22 +170,22 @@ impl<'a> DeadLetters<'a> {
         &mut self,
         max_bytes: usize,
         each: &mut dyn FnMut(i32, &RecordView<'_>, &Origin<'_>),
-    ) -> Result<Count, ResendError> {
-        let mut count = Count::default();
+    ) -> Result<DeadLetterCounts, ResendError> {
+        let mut count = DeadLetterCounts::default();
         let mut bytes = 0;
         for (at, mut offsets) in self.chosen.clone() {
             while !offsets.is_empty() && bytes < max_bytes {
-                let mut note = |seen: Seen<'_>| {
+                let mut note = |seen: ScannedRecord<'_>| {
                     if bytes >= max_bytes {
                         return false;
                     }
                     bytes += seen.bytes;
                     match seen.record.map(|record| (record, Origin::of(&record))) {
-                        None => count.unfit += 1,
+                        None => count.not_resendable += 1,
                         Some((record, Some(origin))) if origin.group == self.group => {
                             match self.targets.get(origin.topic) {
                                 Some(topic) => *count.by_topic.entry(topic.clone()).or_default() += 1,
-                                None => count.unfit += 1,
+                                None => count.not_resendable += 1,
                             }
                             each(at.partition, &record, &origin);
                         }
@@ -200,7 +201,7 @@ impl<'a> DeadLetters<'a> {
                 return Ok(count);
             }
         }
-        Ok(Count { is_complete: true, ..count })
+        Ok(DeadLetterCounts { is_complete: true, ..count })
     }
 
     /// Marks the dead letters as handled without resending them. They stay in their topic.
@@ -230,7 +231,7 @@ impl Client {
     /// Returns the number of offsets in `topic` that were neither resent nor discarded for a share group. It
     /// reads no records, so dead letters of other groups in the same topic are counted too.
     pub async fn waiting_dead_letters(&self, group: &str, topic: &str) -> Result<i64, ResendError> {
-        let parts = Progress::read(self, group, topic).await?.parts;
+        let parts = Progress::read(self, group, topic).await?.partitions;
         let gaps = parts.into_values().flat_map(|part| part.handled.gaps(part.offsets));
         Ok(gaps.map(|gap| gap.end - gap.start).sum())
     }

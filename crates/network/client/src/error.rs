@@ -3,7 +3,7 @@
 use ottla_records::BatchError;
 use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 
-use crate::Abort;
+use crate::AbortTransactionSpec;
 
 /// Error codes that every call retries, because the request must go to another node or the node is still
 /// loading.
@@ -51,7 +51,7 @@ const TEMPORARY: &[ErrorCode] = &[
 ];
 
 /// The error type of [`Client::call`](crate::Client::call), which the caller chooses.
-pub trait Failure: From<Error> {
+pub trait CallError: From<Error> {
     /// True if the same request can succeed soon, so that the client sends it again.
     fn is_retriable(&self) -> bool;
 
@@ -88,7 +88,7 @@ pub enum Error {
     Handshake { address: String, reason: String },
     /// SASL authentication failed.
     #[error("authentication with {address} failed ({reason}). Check the mechanism and the credentials")]
-    Login { address: String, reason: String },
+    Authentication { address: String, reason: String },
     /// The node and the client have no common version of an API.
     #[error("the node at {address} does not support {api}")]
     Unsupported { address: String, api: &'static str },
@@ -146,7 +146,7 @@ pub enum Action {
     },
     /// Aborts a transaction on one partition.
     #[error("abort the transaction of producer {} on {}", .0.producer_id, .0.at)]
-    Abort(Abort),
+    Abort(AbortTransactionSpec),
 }
 
 impl Error {
@@ -177,7 +177,7 @@ impl Error {
             Self::TooLong { .. } => ErrorCode::MESSAGE_TOO_LARGE,
             Self::Corrupt { .. } => ErrorCode::CORRUPT_MESSAGE,
             Self::NoOffset { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
-            Self::Login { .. } => ErrorCode::SASL_AUTHENTICATION_FAILED,
+            Self::Authentication { .. } => ErrorCode::SASL_AUTHENTICATION_FAILED,
             Self::Unsupported { .. } => ErrorCode::UNSUPPORTED_VERSION,
             Self::NoConsumerGroup { .. } => ErrorCode::INCONSISTENT_GROUP_PROTOCOL,
             Self::NoTopology { .. } => ErrorCode::STREAMS_INVALID_TOPOLOGY,
@@ -195,7 +195,7 @@ impl Error {
     }
 }
 
-impl Failure for Error {
+impl CallError for Error {
     fn is_retriable(&self) -> bool {
         match self {
             Self::Code { retriable, .. } | Self::Failed { retriable, .. } => *retriable,

@@ -13,7 +13,10 @@ use ottla_net::peer::AnyRequest;
 use ottla_records::{Batch, BatchError, Entry, RecordView, batches_lenient};
 use ottla_types::{NodeId, TopicId, TopicPartition};
 
-use crate::{Client, Error, To, aborted::Aborted, client::TOPIC_ID_VERSION, skipped::too_large, topic_name};
+use crate::{
+    Client, Destination, Error, aborted::AbortedTransactions, client::TOPIC_ID_VERSION, skipped::too_large,
+    topic_name,
+};
 
 /// Timeout of a fetch, unless the client's request timeout is shorter.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -28,7 +31,7 @@ pub struct FetchOptions {
     /// Maximum bytes per partition.
     pub partition_bytes: i32,
     /// True for `read_committed`: the response ends before open transactions, and lists aborted ones.
-    pub is_committed: bool,
+    pub read_committed: bool,
 }
 
 /// The position in a partition at which a fetch begins.
@@ -67,7 +70,8 @@ impl Client {
         let versions = if by_id { TOPIC_ID_VERSION..=TOPIC_ID_VERSION } else { 4..=TOPIC_ID_VERSION - 1 };
         Box::pin(async move {
             let request = AnyRequest::new(|_| request(&from, options, by_id));
-            let response = self.exchange(versions, "fetch", To::Node(leader), TIMEOUT, request).await?;
+            let response =
+                self.exchange(versions, "fetch", Destination::Node(leader), TIMEOUT, request).await?;
             let (_, answer) = self.decode::<FetchRequest>("fetch", response)?;
             Error::check(answer.error_code, None)?;
             let mut found = Vec::new();
@@ -103,7 +107,7 @@ fn request(from: &[Position], options: FetchOptions, by_id: bool) -> FetchReques
         .with_max_wait_ms(options.wait_ms)
         .with_min_bytes(1)
         .with_max_bytes(options.max_bytes)
-        .with_isolation_level(options.is_committed.into())
+        .with_isolation_level(options.read_committed.into())
         .with_topics(topics.collect())
 }
 
@@ -137,9 +141,9 @@ pub fn read_records(
     let mut is_too_large = false;
     let goes_on =
         scan_records(batches, aborted, hides_aborted, record_limit, offsets, &mut |found| match found {
-            Found::Record(one) => each(one),
-            Found::Earlier { .. } => true,
-            Found::TooLarge { .. } => {
+            ScanItem::Record(one) => each(one),
+            ScanItem::Earlier { .. } => true,
+            ScanItem::TooLarge { .. } => {
                 is_too_large = true;
                 false
             }
@@ -149,7 +153,7 @@ pub fn read_records(
 
 /// An item that [`scan_records`] reports. `bytes` is the decompressed size, as far as it is known.
 #[expect(missing_docs, reason = "the fields are those of a record")]
-pub enum Found<'a> {
+pub enum ScanItem<'a> {
     /// A record in the requested range.
     Record(FetchedRecord<'a>),
     /// A record in the requested range that exceeds the limit, or is in a compression block that does.
@@ -169,13 +173,13 @@ pub fn scan_records(
     hides_aborted: bool,
     record_limit: usize,
     offsets: &mut Range<i64>,
-    each: &mut dyn FnMut(Found<'_>) -> bool,
+    each: &mut dyn FnMut(ScanItem<'_>) -> bool,
 ) -> Result<bool, BatchError> {
-    let mut aborted = Aborted::new(aborted);
+    let mut aborted = AbortedTransactions::new(aborted);
     for batch in batches_lenient(batches) {
         let batch = &batch?;
         batch.verify_crc()?;
-        let is_aborted = aborted.hides(batch)?;
+        let is_aborted = aborted.is_aborted(batch)?;
         let is_hidden = batch.header.is_control() || (is_aborted && hides_aborted);
         let goes_on = is_hidden
             || match scan_batch(batch, is_aborted, record_limit, offsets, each) {
@@ -198,17 +202,17 @@ fn scan_batch(
     is_aborted: bool,
     record_limit: usize,
     offsets: &mut Range<i64>,
-    each: &mut dyn FnMut(Found<'_>) -> bool,
+    each: &mut dyn FnMut(ScanItem<'_>) -> bool,
 ) -> Result<bool, BatchError> {
     let mut records = batch.records_up_to(record_limit)?;
     while !offsets.is_empty() {
         let (offset, bytes, found) = match records.skip_large()? {
             Some(Entry { offset, timestamp, size: bytes, .. }) => {
-                (offset, bytes, Found::TooLarge { offset, timestamp, bytes })
+                (offset, bytes, ScanItem::TooLarge { offset, timestamp, bytes })
             }
             None => {
                 let Some(record) = records.try_next()? else { break };
-                (record.offset, record.size(), Found::Record(FetchedRecord { record, batch, is_aborted }))
+                (record.offset, record.size(), ScanItem::Record(FetchedRecord { record, batch, is_aborted }))
             }
         };
         if offset >= offsets.end {
@@ -217,7 +221,7 @@ fn scan_batch(
         // A batch can begin before the wanted offset.
         let is_wanted = offset >= offsets.start;
         offsets.start = offsets.start.max(offset);
-        if !each(if is_wanted { found } else { Found::Earlier { bytes } }) {
+        if !each(if is_wanted { found } else { ScanItem::Earlier { bytes } }) {
             return Ok(false);
         }
         offsets.start += i64::from(is_wanted);
@@ -282,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn fails_when_a_value_is_damaged() {
+    fn fails_when_a_value_is_corrupt() {
         let mut log = log();
         *log.iter_mut().nth_back(2).expect("the last value") ^= 1;
         assert!(read(log, 0..99, -1).is_err());

@@ -1,7 +1,7 @@
 //! A Kafka client that routes each request to the right node, negotiates API versions, and retries.
 //!
 //! [`Client::call`] sends any request. Requests that several callers need have their own methods on
-//! [`Client`], which fail with an [`Error`]. A caller with its own error type implements [`Failure`].
+//! [`Client`], which fail with an [`Error`]. A caller with its own error type implements [`CallError`].
 //!
 //! [`Client::produce`] and [`Client::fetch`] make a single attempt against one leader. [`Producer`] and
 //! [`Consumer`] add state and retries (ADR 0037).
@@ -25,16 +25,16 @@ mod retries;
 mod skipped;
 
 pub use admin::{
-    Abort, Committed, Config, ConfigChange, ConfigScope, Election, Group, GroupListing, Member, Offsets,
-    OpenTransaction, Outcomes, Partition, Progress, Reassignment, Refuse, Resource, ShareGroup, Spec,
-    StreamsGroup, Topic, TransactionFilter, assigned, by_topic, is_overdue, new_topic, text, topic_name,
-    transaction_partitions,
+    AbortTransactionSpec, CommittedOffset, Config, ConfigChange, ConfigScope, Election, Group, GroupListing,
+    Member, OffsetSpec, Offsets, OpenTransaction, Partition, PartitionResults, Reassignment,
+    ReassignmentCheck, Resource, ShareGroup, SharePartitionProgress, StreamsGroup, Topic, TransactionFilter,
+    assigned, by_topic, is_overdue, new_topic, text, topic_name, transaction_partitions,
 };
-pub use client::{AddressBook, Client, ClientOptions, To};
+pub use client::{AddressBook, Client, ClientOptions, Destination};
 pub use cluster::{Cluster, Node, Quorum};
-pub use consumer::{Consumer, Fetched};
-pub use error::{Action, Error, Failure};
-pub use fetch::{FetchOptions, FetchedRecord, Found, Position, read_records, scan_records};
+pub use consumer::{Consumer, LeaderFetchResult};
+pub use error::{Action, CallError, Error};
+pub use fetch::{FetchOptions, FetchedRecord, Position, ScanItem, read_records, scan_records};
 pub use ottla_net::peer::{Address, PeerOptions};
 pub use partitioner::partition_of;
 pub use producer::{ProduceOptions, Producer};

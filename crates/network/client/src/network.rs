@@ -31,7 +31,7 @@ impl Client {
         // Use a separate connection, because the shared one may be blocked by a request that waits for a
         // controller.
         let peer = self.separate(&broker.address);
-        let asked = peer.ask(0..=0, |_| OttlaNetworkRequest::default());
+        let asked = peer.request(0..=0, |_| OttlaNetworkRequest::default());
         let (_, answer) = timeout(VIEW_TIMEOUT, asked).await.ok()?.ok()?;
         serde_json::from_slice(&answer.views).ok()
     }

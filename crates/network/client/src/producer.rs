@@ -12,7 +12,7 @@ use ottla_net::peer::AnyRequest;
 use ottla_records::{BatchBuilder, Producer as Identity};
 use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 
-use crate::{Client, Error, Failure as _, To, client::TOPIC_ID_VERSION, topic_name};
+use crate::{CallError as _, Client, Destination, Error, client::TOPIC_ID_VERSION, topic_name};
 
 /// Settings of a write.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,8 @@ impl Client {
         });
         let newest = if options.topic_id.is_some() { TOPIC_ID_VERSION } else { TOPIC_ID_VERSION - 1 };
         Box::pin(async move {
-            let response = self.exchange(3..=newest, "produce", To::Node(leader), left, request).await?;
+            let response =
+                self.exchange(3..=newest, "produce", Destination::Node(leader), left, request).await?;
             let (_, answer) = self.decode::<ProduceRequest>("produce", response)?;
             let result = answer.responses.first().and_then(|topic| topic.partition_responses.first());
             let result = result.ok_or_else(|| Error::from_code(ErrorCode::UNKNOWN_SERVER_ERROR, None))?;
@@ -117,7 +118,7 @@ impl<'a> Producer<'a> {
         let request = |_| {
             InitProducerIdRequest::default().with_transactional_id(None).with_transaction_timeout_ms(i32::MAX)
         };
-        let identity = self.client.call("initProducerId", To::Any, request, |_, answer| {
+        let identity = self.client.call("initProducerId", Destination::Any, request, |_, answer| {
             Error::check(answer.error_code, None)?;
             Ok(Identity { id: answer.producer_id.0, epoch: answer.producer_epoch, base_sequence: 0 })
         });

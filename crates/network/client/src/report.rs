@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ottla_codec::messages::OttlaReportRequest;
-use ottla_report::{Report, progress::Log};
+use ottla_report::{Report, progress::ProbeResult};
 use ottla_types::NodeId;
 
-use crate::{Client, To};
+use crate::{Client, Destination};
 
 impl Client {
     /// Returns a broker's report, or `None` if the broker runs Apache Kafka, refuses the request, or does not
     /// respond in time.
     pub fn report<'a>(
         &'a self,
-        to: To<'a>,
+        to: Destination<'a>,
         request: OttlaReportRequest,
         timeout: Duration,
     ) -> BoxFuture<'a, Option<Report>> {
@@ -30,9 +30,9 @@ impl Client {
         leader: NodeId,
         probes: &[(&str, i32, i64)],
         timeout: Duration,
-    ) -> Option<Vec<Option<Log>>> {
+    ) -> Option<Vec<Option<ProbeResult>>> {
         let request =
             OttlaReportRequest { probes: serde_json::to_vec(probes).ok()?.into(), ..Default::default() };
-        Some(self.report(To::Node(leader), request, timeout).await?.logs)
+        Some(self.report(Destination::Node(leader), request, timeout).await?.logs)
     }
 }

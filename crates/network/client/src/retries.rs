@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_types::Backoff;
 use tokio::time::{Instant, sleep};
 
-use crate::Failure;
+use crate::CallError;
 
 /// Wait before a request is sent again.
 const BACKOFF: Backoff = Backoff::from_millis(100, 1_000);
@@ -47,7 +47,7 @@ impl<'a> Retries<'a> {
     ///
     /// # Errors
     /// The given error, if it is not retriable or no time is left.
-    pub(crate) fn after<E: Failure>(&mut self, error: E) -> Result<(), E> {
+    pub(crate) fn after<E: CallError>(&mut self, error: E) -> Result<(), E> {
         self.pause = self.backoff.next_wait();
         let left = self.left();
         if !error.is_retriable() || self.pause >= left {

@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Buf as _;
 use ottla_records::{BatchHeader, NO_TIMESTAMP};
 
-use crate::Found;
+use crate::ScanItem;
 
 /// Minimum size in bytes reported for each offset, so that the callers' byte limits also bound the number of
 /// offsets.
@@ -20,7 +20,7 @@ pub fn scan_skipped(
     bytes: usize,
     head: &[u8],
     offsets: &mut Range<i64>,
-    each: &mut dyn FnMut(Found<'_>) -> bool,
+    each: &mut dyn FnMut(ScanItem<'_>) -> bool,
 ) -> bool {
     let offset = offsets.start;
     // Skip the whole batch only if it accounts for the size of the response. A smaller batch may be readable.
@@ -28,7 +28,7 @@ pub fn scan_skipped(
         |header: &BatchHeader| header.size_in_bytes() + head.len() >= bytes && header.next_offset() > offset;
     let (goes_on, next) = match first_header(head).filter(is_cause) {
         Some(header) => (too_large(&header, bytes, offsets, each), header.next_offset()),
-        None => (each(Found::TooLarge { offset, timestamp: NO_TIMESTAMP, bytes }), offset + 1),
+        None => (each(ScanItem::TooLarge { offset, timestamp: NO_TIMESTAMP, bytes }), offset + 1),
     };
     if goes_on {
         offsets.start = next;
@@ -42,12 +42,12 @@ pub(crate) fn too_large(
     header: &BatchHeader,
     bytes: usize,
     offsets: &mut Range<i64>,
-    each: &mut dyn FnMut(Found<'_>) -> bool,
+    each: &mut dyn FnMut(ScanItem<'_>) -> bool,
 ) -> bool {
     let bytes = (bytes / (header.last_offset_delta.unsigned_abs() as usize + 1)).max(MIN_COST);
     (offsets.start.max(header.base_offset)..offsets.end.min(header.next_offset())).all(|offset| {
         offsets.start = offset;
-        each(Found::TooLarge { offset, timestamp: header.max_timestamp, bytes })
+        each(ScanItem::TooLarge { offset, timestamp: header.max_timestamp, bytes })
     })
 }
 

@@ -41,7 +41,8 @@ async fn runs_calls_when_they_are_spawned() {
     let task = tokio::spawn(async move {
         let request = MetadataRequest::default();
         let topic = Resource::new(ConfigScope::Topic, "a");
-        let call = client.call("metadata", To::Group("g"), |_| request.clone(), |_, _| Ok::<_, Error>(()));
+        let call =
+            client.call("metadata", Destination::Group("g"), |_| request.clone(), |_, _| Ok::<_, Error>(()));
         [
             call.await.err(),
             client.cluster().await.err(),
@@ -84,7 +85,8 @@ async fn names_the_address_when_a_node_does_not_answer() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("bound").port();
     let client = client(vec![("127.0.0.1".into(), port)], Duration::from_secs(60));
-    let (outcome, ()) = tokio::join!(client.cluster_at_once(), async { drop(listener.accept().await) });
+    let (outcome, ()) =
+        tokio::join!(client.cluster_without_retries(), async { drop(listener.accept().await) });
     let error = outcome.expect_err("the connection was closed");
     assert!(error.is_retriable());
     assert!(error.to_string().starts_with(&format!("no answer from 127.0.0.1:{port} (")), "{error}");
@@ -104,8 +106,8 @@ async fn gives_one_notice_when_requests_are_pending() {
     let left = Duration::from_secs(60);
     let patience = Duration::from_secs(4);
     let polls = join(
-        client.once("fetch", To::Any, left, |_| FetchRequest::default()),
-        client.once("joinGroup", To::Any, left, |_| JoinGroupRequest::default()),
+        client.once("fetch", Destination::Any, left, |_| FetchRequest::default()),
+        client.once("joinGroup", Destination::Any, left, |_| JoinGroupRequest::default()),
     );
     assert!(timeout(patience, polls).await.is_err());
     assert!(NOTICES.take().is_empty(), "long polls may wait");

@@ -12,42 +12,43 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
-use crate::{CheckPassword, Gate, Login, LoginError, RECHECK, Remote};
+use crate::{AuthError, Authenticated, CheckPassword, RECHECK, RemoteClient, SiteAuthenticator};
 
 /// Maximum number of cached passwords. When it is reached, the cache is cleared.
 const MAX_PASSWORDS: usize = 4096;
 
 /// The cached authentication of a connection, which each of its requests carries in its extensions.
 #[derive(Clone, Default)]
-pub(crate) struct Visit(Arc<Mutex<Option<Known>>>);
+pub(crate) struct ConnectionAuthCache(Arc<Mutex<Option<CachedAuthentication>>>);
 
-struct Known {
+struct CachedAuthentication {
     header: Option<HeaderValue>,
     certified: Option<Principal>,
     user: Principal,
-    login: Option<Login>,
+    auth: Option<Authenticated>,
     checked: Instant,
 }
 
-impl Gate {
+impl SiteAuthenticator {
     /// Authenticates a request that has Basic or Bearer credentials, a certificate, or no credentials, and
     /// returns its user. A credential that has changed or expired keeps working for at most one second.
     ///
     /// # Errors
-    /// The reason for the refusal. Without any credentials, it is [`LoginError::NoPasswords`].
+    /// The reason for the refusal. Without any credentials, it is [`AuthError::NoPasswords`].
     pub async fn user_of(
         self: &Arc<Self>,
         request: &Parts,
-        remote: &Remote,
-    ) -> Result<Principal, LoginError> {
+        remote: &RemoteClient,
+    ) -> Result<Principal, AuthError> {
         let header = request.headers.get(AUTHORIZATION);
-        let visit = request.extensions.get::<Visit>().cloned().unwrap_or_default();
-        let is_same = |it: &Known| it.header.as_ref() == header && it.certified == remote.certified;
+        let visit = request.extensions.get::<ConnectionAuthCache>().cloned().unwrap_or_default();
+        let is_same =
+            |it: &CachedAuthentication| it.header.as_ref() == header && it.certified == remote.certified;
         let before = visit.0.lock().take().filter(is_same);
         let known = match before {
             Some(known) if known.checked.elapsed() < RECHECK => known,
-            Some(known) if known.login.as_ref().is_some_and(|login| self.is_current(login, remote)) => {
-                Known { checked: Instant::now(), ..known }
+            Some(known) if known.auth.as_ref().is_some_and(|auth| self.is_current(auth, remote)) => {
+                CachedAuthentication { checked: Instant::now(), ..known }
             }
             _ => self.identify(header, remote).await?,
         };
@@ -59,19 +60,25 @@ impl Gate {
     async fn identify(
         self: &Arc<Self>,
         header: Option<&HeaderValue>,
-        remote: &Remote,
-    ) -> Result<Known, LoginError> {
-        let (user, login) = match header {
+        remote: &RemoteClient,
+    ) -> Result<CachedAuthentication, AuthError> {
+        let (user, auth) = match header {
             Some(header) if !self.password_listeners(remote).is_empty() => {
-                let (name, password) = credentials(header).ok_or(LoginError::Wrong)?;
-                let login = self.clone().log_in(remote, "", name, password).await?;
-                (login.user.clone(), Some(login))
+                let (name, password) = credentials(header).ok_or(AuthError::Wrong)?;
+                let auth = self.clone().authenticate(remote, "", name, password).await?;
+                (auth.user.clone(), Some(auth))
             }
-            _ => (self.user_without_password(remote).ok_or(LoginError::NoPasswords)?, None),
+            _ => (self.user_without_password(remote).ok_or(AuthError::NoPasswords)?, None),
         };
         // Copy the bytes, because a clone of the header would keep the connection's whole buffer alive.
         let header = header.and_then(|it| HeaderValue::from_bytes(it.as_bytes()).ok());
-        Ok(Known { header, certified: remote.certified.clone(), user, login, checked: Instant::now() })
+        Ok(CachedAuthentication {
+            header,
+            certified: remote.certified.clone(),
+            user,
+            auth,
+            checked: Instant::now(),
+        })
     }
 }
 
@@ -88,25 +95,25 @@ fn credentials(header: &HeaderValue) -> Option<(String, String)> {
 
 /// Wraps a password check in a cache, so that a correct password goes through SCRAM's hashing only once,
 /// until the user's credentials change.
-pub fn remembering(check: CheckPassword) -> CheckPassword {
-    let accepted = Mutex::new(HashMap::<(String, String, [u8; 32]), Arc<Login>>::new());
+pub fn with_password_cache(check: CheckPassword) -> CheckPassword {
+    let accepted = Mutex::new(HashMap::<(String, String, [u8; 32]), Arc<Authenticated>>::new());
     Box::new(move |listener, name, password| {
         if name.is_empty() {
             return check(listener, name, password);
         }
         let key = (listener.to_owned(), name.to_owned(), Sha256::digest(password).into());
-        let known = accepted.lock().remove(&key).filter(|login| (login.has_credential)());
-        let login = known.or_else(|| check(listener, name, password).map(Arc::new))?;
+        let known = accepted.lock().remove(&key).filter(|auth| (auth.has_credential)());
+        let auth = known.or_else(|| check(listener, name, password).map(Arc::new))?;
         let mut accepted = accepted.lock();
         if accepted.len() >= MAX_PASSWORDS {
             accepted.clear();
         }
-        accepted.insert(key, login.clone());
-        Some(Login {
-            user: login.user.clone(),
-            listener: login.listener.clone(),
-            lifetime_ms: login.lifetime_ms,
-            has_credential: Box::new(move || (login.has_credential)()),
+        accepted.insert(key, auth.clone());
+        Some(Authenticated {
+            user: auth.user.clone(),
+            listener: auth.listener.clone(),
+            lifetime_ms: auth.lifetime_ms,
+            has_credential: Box::new(move || (auth.has_credential)()),
         })
     })
 }
@@ -131,10 +138,10 @@ mod tests {
     fn checks_a_password_again_when_the_credential_changes() {
         static CHECKS: AtomicUsize = AtomicUsize::new(0);
         static PASSWORD: AtomicUsize = AtomicUsize::new(1);
-        let check = remembering(Box::new(|listener, name, password| {
+        let check = with_password_cache(Box::new(|listener, name, password| {
             CHECKS.fetch_add(1, Relaxed);
             let right = PASSWORD.load(Relaxed);
-            (password == right.to_string()).then(|| Login {
+            (password == right.to_string()).then(|| Authenticated {
                 user: Principal::user(name),
                 listener: listener.into(),
                 lifetime_ms: 0,

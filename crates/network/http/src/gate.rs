@@ -19,21 +19,21 @@ use tokio::{
 };
 
 use crate::{
-    Entrance, Remote, Site,
-    guesses::{Guesses, machine},
-    lines::Lines,
+    AuthMethod, RemoteClient, Site,
+    password_limiter::{PasswordLimiter, source_prefix},
+    queues::PasswordQueues,
 };
 
 /// Maximum size in bytes of a password or token; a longer one is rejected. It is limited because each
-/// [`Login`] keeps its token in memory.
+/// [`Authenticated`] keeps its token in memory.
 const MAX_PASSWORD: usize = 16 << 10;
 
 /// Checks a user name and password in the same way as a Kafka listener. The arguments are the listener, the
 /// name and the password. May block.
-pub type CheckPassword = Box<dyn Fn(&str, &str, &str) -> Option<Login> + Send + Sync>;
+pub type CheckPassword = Box<dyn Fn(&str, &str, &str) -> Option<Authenticated> + Send + Sync>;
 
 /// A successful authentication with a password or a token.
-pub struct Login {
+pub struct Authenticated {
     /// The user.
     pub user: Principal,
     /// The Kafka listener that has accepted the password.
@@ -46,7 +46,7 @@ pub struct Login {
 
 /// The reason why authentication failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LoginError {
+pub enum AuthError {
     /// The name or the password is wrong.
     Wrong,
     /// Too many attempts with this name have failed in the last minute.
@@ -56,21 +56,21 @@ pub enum LoginError {
 }
 
 /// Decides which clients a site serves, and as which users.
-pub struct Gate {
+pub struct SiteAuthenticator {
     pub(crate) site: Site,
     configs: watch::Receiver<Arc<BrokerConfig>>,
     image: Arc<ImageCell>,
     clock: Arc<dyn Clock>,
     check: CheckPassword,
-    guesses: Mutex<Guesses>,
+    guesses: Mutex<PasswordLimiter>,
     /// Serializes password checks, so that parallel attempts cannot exceed the rate limits.
     turn: Arc<Semaphore>,
-    lines: Lines,
-    /// The secret hash key for [`mark`](Self::mark).
+    lines: PasswordQueues,
+    /// The secret hash key for [`priority_token`](Self::priority_token).
     marks: RandomState,
 }
 
-impl Gate {
+impl SiteAuthenticator {
     /// Creates a gate. `configs` has this node's configuration with its dynamic values.
     pub fn new(
         site: Site,
@@ -88,7 +88,7 @@ impl Gate {
             check,
             guesses: Mutex::default(),
             turn,
-            lines: Lines::default(),
+            lines: PasswordQueues::default(),
             marks: RandomState::new(),
         })
     }
@@ -109,74 +109,74 @@ impl Gate {
     ///
     /// # Errors
     /// No method is available. The error explains in full sentences why, and how to fix it.
-    pub fn entrances(&self) -> Result<Vec<Entrance>, String> {
+    pub fn auth_methods(&self) -> Result<Vec<AuthMethod>, String> {
         let config = self.configs.borrow().clone();
         self.site.entrances(&config, &self.image.get())
     }
 
     /// Returns the user of a client that needs no password, because the site is open or the client has a
     /// certificate.
-    pub fn user_without_password(&self, remote: &Remote) -> Option<Principal> {
-        self.entrances().ok()?.iter().find_map(|entrance| match entrance {
-            Entrance::Open => Some(Principal::anonymous()),
-            Entrance::Certificate => remote.certified.clone(),
-            Entrance::Password { .. } => None,
+    pub fn user_without_password(&self, remote: &RemoteClient) -> Option<Principal> {
+        self.auth_methods().ok()?.iter().find_map(|entrance| match entrance {
+            AuthMethod::Open => Some(Principal::anonymous()),
+            AuthMethod::Certificate => remote.certified.clone(),
+            AuthMethod::Password { .. } => None,
         })
     }
 
     /// Returns the Kafka listeners whose passwords this client may use.
-    pub fn password_listeners(&self, remote: &Remote) -> Vec<String> {
+    pub fn password_listeners(&self, remote: &RemoteClient) -> Vec<String> {
         let usable = |entrance| match entrance {
-            Entrance::Password { needs_certificate: true, .. } if remote.certified.is_none() => None,
-            Entrance::Password { listener, .. } => Some(listener),
-            Entrance::Open | Entrance::Certificate => None,
+            AuthMethod::Password { needs_certificate: true, .. } if remote.certified.is_none() => None,
+            AuthMethod::Password { listener, .. } => Some(listener),
+            AuthMethod::Open | AuthMethod::Certificate => None,
         };
-        self.entrances().into_iter().flatten().filter_map(usable).collect()
+        self.auth_methods().into_iter().flatten().filter_map(usable).collect()
     }
 
     /// True if the same authentication would still succeed. Call this for every request.
-    pub fn is_current(&self, login: &Login, remote: &Remote) -> bool {
-        self.password_listeners(remote).contains(&login.listener) && (login.has_credential)()
+    pub fn is_current(&self, auth: &Authenticated, remote: &RemoteClient) -> bool {
+        self.password_listeners(remote).contains(&auth.listener) && (auth.has_credential)()
     }
 
-    /// Checks a name and a password. With an empty name, the password is an OAuth token. `mark` is the
-    /// browser's [mark](Self::mark), or empty.
+    /// Checks a name and a password. With an empty name, the password is an OAuth token. `priority_token` is the
+    /// browser's [mark](Self::priority_token), or empty.
     ///
     /// # Errors
     /// The reason for the refusal.
-    pub async fn log_in(
+    pub async fn authenticate(
         self: Arc<Self>,
-        remote: &Remote,
+        remote: &RemoteClient,
         mark: &str,
         name: String,
         password: String,
-    ) -> Result<Login, LoginError> {
+    ) -> Result<Authenticated, AuthError> {
         let listeners = self.password_listeners(remote);
         if listeners.is_empty() {
-            return Err(LoginError::NoPasswords);
+            return Err(AuthError::NoPasswords);
         }
-        let from = machine(remote.address.ip());
-        let mark = mark.parse().ok().filter(|mark| *mark == self.mark(&name));
+        let from = source_prefix(remote.address.ip());
+        let mark = mark.parse().ok().filter(|mark| *mark == self.priority_token(&name));
         let _first_in_line = self.lines.enter(remote, mark).await;
         let turn = self.turn.clone().acquire_owned().await;
         let delay = self.guesses.lock().delay_ms(&name, from, self.clock.ticks());
-        sleep(millis(delay.ok_or(LoginError::TooMany)?)).await;
+        sleep(millis(delay.ok_or(AuthError::TooMany)?)).await;
         // The blocking task holds the permit and counts the failure, even if the client disconnects.
         let checked = spawn_blocking(move || {
             let _turn = turn;
             let check = |listener: &String| (self.check)(listener, &name, &password);
-            let login = if password.len() > MAX_PASSWORD { None } else { listeners.iter().find_map(check) };
-            if login.is_none() {
+            let auth = if password.len() > MAX_PASSWORD { None } else { listeners.iter().find_map(check) };
+            if auth.is_none() {
                 self.guesses.lock().add_failure(&name, from, self.clock.ticks());
             }
-            login
+            auth
         });
-        checked.await.ok().flatten().ok_or(LoginError::Wrong)
+        checked.await.ok().flatten().ok_or(AuthError::Wrong)
     }
 
     /// Returns a token for a browser that has logged in with this name. With it, the next login of that name
     /// gets its own queue instead of waiting behind unknown clients. It is valid until this process exits.
-    pub fn mark(&self, name: &str) -> u64 {
+    pub fn priority_token(&self, name: &str) -> u64 {
         self.marks.hash_one(name)
     }
 }
@@ -205,11 +205,11 @@ mod tests {
         }
     }
 
-    fn gate() -> (Arc<Gate>, watch::Sender<Arc<BrokerConfig>>) {
+    fn gate() -> (Arc<SiteAuthenticator>, watch::Sender<Arc<BrokerConfig>>) {
         let (sender, configs) = watch::channel(broker("SASL_SSL", "SSL", "").into());
         let site = Site { name: "web", host_names: vec!["proxy".into()], has_tls: true, ..Site::default() };
         let check: CheckPassword = Box::new(|listener, name, password| {
-            (password == "right").then(|| Login {
+            (password == "right").then(|| Authenticated {
                 user: Principal::user(name),
                 listener: listener.into(),
                 lifetime_ms: 0,
@@ -217,15 +217,15 @@ mod tests {
             })
         });
         let image = ImageCell::new(Image::new().into());
-        (Gate::new(site, configs, image.into(), Arc::new(Stopped), check), sender)
+        (SiteAuthenticator::new(site, configs, image.into(), Arc::new(Stopped), check), sender)
     }
 
-    fn visitor() -> Remote {
-        Remote { address: ([10, 0, 0, 1], 9).into(), forwarded_for: None, certified: None }
+    fn visitor() -> RemoteClient {
+        RemoteClient { address: ([10, 0, 0, 1], 9).into(), forwarded_for: None, certified: None }
     }
 
-    async fn log_in(gate: Arc<Gate>, password: &str) -> Result<Login, LoginError> {
-        gate.log_in(&visitor(), "", "ann".into(), password.into()).await
+    async fn authenticate(gate: Arc<SiteAuthenticator>, password: &str) -> Result<Authenticated, AuthError> {
+        gate.authenticate(&visitor(), "", "ann".into(), password.into()).await
     }
 
     #[test]
@@ -245,39 +245,39 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn checks_ten_passwords_when_many_come_at_once() {
         let (gate, _) = gate();
-        let attempts: JoinSet<_> = (0..50).map(|_| log_in(gate.clone(), "guess")).collect();
+        let attempts: JoinSet<_> = (0..50).map(|_| authenticate(gate.clone(), "guess")).collect();
         let results = attempts.join_all().await;
-        assert_eq!(results.iter().filter(|it| matches!(it, Err(LoginError::Wrong))).count(), 10);
+        assert_eq!(results.iter().filter(|it| matches!(it, Err(AuthError::Wrong))).count(), 10);
     }
 
-    fn behind_proxy(number: u8) -> Remote {
-        Remote { forwarded_for: Some([192, 0, 2, number].into()), ..visitor() }
+    fn behind_proxy(number: u8) -> RemoteClient {
+        RemoteClient { forwarded_for: Some([192, 0, 2, number].into()), ..visitor() }
     }
 
     /// Starts 200 guesses for different names. Each presents a valid mark, but for the attacker's own name.
-    fn flood(gate: &Arc<Gate>, from: fn(u8) -> Remote) -> JoinSet<bool> {
-        let guess = |gate: Arc<Gate>, number: u8| async move {
-            let mark = gate.mark("mallory").to_string();
-            gate.log_in(&from(number), &mark, number.to_string(), "guess".into()).await.is_ok()
+    fn flood(gate: &Arc<SiteAuthenticator>, from: fn(u8) -> RemoteClient) -> JoinSet<bool> {
+        let guess = |gate: Arc<SiteAuthenticator>, number: u8| async move {
+            let mark = gate.priority_token("mallory").to_string();
+            gate.authenticate(&from(number), &mark, number.to_string(), "guess".into()).await.is_ok()
         };
         (0..200).map(|number| guess(gate.clone(), number)).collect()
     }
 
     /// Returns the number of guesses that are checked while ann logs in with the mark of `marked`.
-    async fn overtakers(from: fn(u8) -> Remote, ann: Remote, marked: &str) -> usize {
+    async fn overtakers(from: fn(u8) -> RemoteClient, ann: RemoteClient, marked: &str) -> usize {
         let (gate, _) = gate();
         let mut flood = flood(&gate, from);
         // The second guess has to sleep, so all others are waiting by its end.
         flood.join_next().await;
         flood.join_next().await;
-        let mark = gate.mark(marked).to_string();
-        assert!(gate.log_in(&ann, &mark, "ann".into(), "right".into()).await.is_ok());
+        let mark = gate.priority_token(marked).to_string();
+        assert!(gate.authenticate(&ann, &mark, "ann".into(), "right".into()).await.is_ok());
         std::iter::from_fn(|| flood.try_join_next()).count()
     }
 
     #[tokio::test(start_paused = true)]
     async fn lets_a_visitor_pass_when_another_machine_floods() {
-        let liar = |number: u8| Remote {
+        let liar = |number: u8| RemoteClient {
             address: ([0xfd00, 0, 0, 0, 0, 0, 0, u16::from(number)], 9).into(),
             ..behind_proxy(number)
         };
@@ -303,16 +303,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ends_a_login_when_its_listener_demands_more() {
+    async fn revokes_an_authentication_when_its_listener_demands_more() {
         let (gate, configs) = gate();
-        let login = log_in(gate.clone(), "right").await.expect("a login");
-        assert!(gate.is_current(&login, &visitor()));
+        let auth = authenticate(gate.clone(), "right").await.expect("a login");
+        assert!(gate.is_current(&auth, &visitor()));
         let keys = ["clients", "web"].map(|name| format!("listener.name.{name}.ssl.client.auth=required\n"));
         configs.send_replace(broker("SASL_SSL", "SSL", &keys.concat()).into());
-        assert!(!gate.is_current(&login, &visitor()));
-        let certified = Remote { certified: Some(Principal::user("laptop")), ..visitor() };
-        assert!(gate.is_current(&login, &certified));
+        assert!(!gate.is_current(&auth, &visitor()));
+        let certified = RemoteClient { certified: Some(Principal::user("laptop")), ..visitor() };
+        assert!(gate.is_current(&auth, &certified));
         assert_eq!(gate.user_without_password(&certified), None);
-        assert_eq!(log_in(gate, "right").await.err(), Some(LoginError::NoPasswords));
+        assert_eq!(authenticate(gate, "right").await.err(), Some(AuthError::NoPasswords));
     }
 }

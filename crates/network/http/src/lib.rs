@@ -2,13 +2,13 @@
 //!
 //! Each listener has its own limits, so that browsers cannot starve health checks.
 //!
-//! A listener that serves users is a [`Site`]. Its [`Gate`] checks host names and authenticates clients (ADR
+//! A listener that serves users is a [`Site`]. Its [`SiteAuthenticator`] checks host names and authenticates clients (ADR
 //! 0065).
 
 mod authorization;
 mod gate;
-mod guesses;
-mod lines;
+mod password_limiter;
+mod queues;
 mod site;
 
 use std::{
@@ -21,9 +21,9 @@ use std::{
     time::Duration,
 };
 
-pub use authorization::remembering;
+pub use authorization::with_password_cache;
 use axum::{Router, body::Body, http::StatusCode, middleware::map_request};
-pub use gate::{CheckPassword, Gate, Login, LoginError};
+pub use gate::{AuthError, Authenticated, CheckPassword, SiteAuthenticator};
 use hyper::{
     Request,
     body::Incoming,
@@ -37,7 +37,7 @@ use hyper_util::{
 use ottla_net::Tls;
 use ottla_security_core::Principal;
 use ottla_service::{Task, spawn_job};
-pub use site::{Entrance, Site};
+pub use site::{AuthMethod, Site};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -69,7 +69,7 @@ const RECHECK: Duration = Duration::from_secs(1);
 
 /// The limits that differ between listeners.
 #[derive(Clone, Copy)]
-struct Rules {
+struct ListenerLimits {
     connections: usize,
     head_bytes: usize,
     head_timeout: Duration,
@@ -80,7 +80,7 @@ struct Rules {
 }
 
 /// The limits for listeners with few clients.
-const STRICT: Rules = Rules {
+const STRICT: ListenerLimits = ListenerLimits {
     connections: MAX_CONNECTIONS,
     head_bytes: MAX_HEAD,
     head_timeout: HEAD_TIMEOUT,
@@ -91,7 +91,7 @@ const STRICT: Rules = Rules {
 
 /// The client of a request. Handlers find it in the request's extensions.
 #[derive(Clone, Debug)]
-pub struct Remote {
+pub struct RemoteClient {
     /// Address of the client.
     pub address: SocketAddr,
     /// The original client according to `X-Forwarded-For`. It is untrusted, because any client can send that
@@ -125,7 +125,7 @@ pub fn start(name: &'static str, listener: TcpListener, tls: Option<Arc<Tls>>, r
     Task::start(name, serve(listener, tls, routes, STRICT))
 }
 
-/// Starts a service for many API clients with persistent connections. Its routes call [`Gate::user_of`] to
+/// Starts a service for many API clients with persistent connections. Its routes call [`SiteAuthenticator::user_of`] to
 /// authenticate them.
 pub fn start_api(
     name: &'static str,
@@ -134,7 +134,7 @@ pub fn start_api(
     routes: Router,
     max_connections: usize,
 ) -> Task {
-    let rules = Rules {
+    let rules = ListenerLimits {
         connections: max_connections,
         head_bytes: MAX_API_HEAD,
         head_timeout: IDLE_TIMEOUT,
@@ -148,7 +148,7 @@ pub fn start_api(
 /// Starts the service of a [`Site`]. It refuses requests with unknown host names, and reports each to
 /// `on_refusal`. A request is dropped when its client closes its half of the connection.
 pub fn start_site(
-    gate: Arc<Gate>,
+    gate: Arc<SiteAuthenticator>,
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
     routes: Router,
@@ -163,11 +163,11 @@ pub fn start_site(
         let why = format!("The {name} does not know this host name. Add it to ottla.{name}.host.names.");
         ready(Err((StatusCode::FORBIDDEN, why)))
     };
-    let rules = Rules { allows_half_close: false, ..STRICT };
+    let rules = ListenerLimits { allows_half_close: false, ..STRICT };
     Task::start(name, serve(listener, tls, routes.layer(map_request(check_host)), rules))
 }
 
-async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rules: Rules) {
+async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rules: ListenerLimits) {
     let mut open: VecDeque<Weak<Connection>> = VecDeque::new();
     loop {
         let (stream, address) = match listener.accept().await {
@@ -178,14 +178,14 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rul
                 continue;
             }
         };
-        make_room(&mut open, rules.connections);
-        let machine = Some(guesses::machine(address.ip()));
+        evict_connections(&mut open, rules.connections);
+        let machine = Some(password_limiter::source_prefix(address.ip()));
         let connection = Arc::new(Connection { machine, ..Connection::default() });
         let tls = tls.clone();
         let routes = routes.clone();
         open.push_back(Arc::downgrade(&connection));
         spawn_job(async move {
-            let served = pin!(converse(stream, address, tls, routes, rules, &connection));
+            let served = pin!(serve_connection(stream, address, tls, routes, rules, &connection));
             tokio::select! {
                 biased;
                 () = connection.evicted.notified() => {}
@@ -198,7 +198,7 @@ async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rul
 
 /// Evicts connections if the limit is reached. With a high limit, several are evicted at once, so that few
 /// accepts have to scan the list.
-fn make_room(open: &mut VecDeque<Weak<Connection>>, limit: usize) {
+fn evict_connections(open: &mut VecDeque<Weak<Connection>>, limit: usize) {
     if open.len() < limit {
         return;
     }
@@ -229,12 +229,12 @@ async fn overdue(mut asked: watch::Receiver<bool>, limit: Duration) {
 }
 
 /// Serves the requests of a connection. Returns the reason for its end.
-async fn converse(
+async fn serve_connection(
     stream: TcpStream,
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     routes: Router,
-    rules: Rules,
+    rules: ListenerLimits,
     connection: &Connection,
 ) -> Result<std::convert::Infallible, String> {
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
@@ -245,7 +245,7 @@ async fn converse(
         None => (Box::new(stream), Vec::new()),
     };
     let routes = TowerToHyperService::new(routes);
-    let visit = authorization::Visit::default();
+    let visit = authorization::ConnectionAuthCache::default();
     let checked = parking_lot::Mutex::new(None::<(Instant, Option<Principal>)>);
     let current_user = |tls: &Arc<Tls>| {
         let mut checked = checked.lock();
@@ -255,9 +255,9 @@ async fn converse(
     let service = service_fn(|mut request: Request<Incoming>| {
         connection.asked.send_replace(true);
         let certified = tls.as_ref().and_then(current_user);
-        let forwarded_for = lines::forwarded_for(request.headers());
-        *connection.visitor.lock() = forwarded_for.map(guesses::machine);
-        request.extensions_mut().insert(Remote { address, forwarded_for, certified });
+        let forwarded_for = queues::forwarded_for(request.headers());
+        *connection.visitor.lock() = forwarded_for.map(password_limiter::source_prefix);
+        request.extensions_mut().insert(RemoteClient { address, forwarded_for, certified });
         request.extensions_mut().insert(visit.clone());
         routes.call(request)
     });
@@ -344,7 +344,7 @@ mod tests {
         for flood in [behind_the_same_proxy, with_false_names] {
             let honest = [from(1, 7), from(1, 7)];
             let mut open = honest.iter().chain(&flood).map(Arc::downgrade).collect();
-            make_room(&mut open, MAX_CONNECTIONS);
+            evict_connections(&mut open, MAX_CONNECTIONS);
             assert_eq!([&honest[0], &honest[1], &flood[0]].map(Arc::weak_count), [1, 1, 0]);
         }
     }
@@ -354,7 +354,7 @@ mod tests {
         let all: Vec<Arc<Connection>> = (0..1024).map(|_| Arc::default()).collect();
         all[0].asked.send_replace(true);
         let mut open = all.iter().map(Arc::downgrade).collect();
-        make_room(&mut open, all.len());
+        evict_connections(&mut open, all.len());
         let closed: Vec<_> = (0..all.len()).filter(|at| Arc::weak_count(&all[*at]) == 0).collect();
         assert_eq!(closed, [1, 2, 3, 4]);
     }

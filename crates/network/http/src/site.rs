@@ -19,7 +19,7 @@ pub struct Site {
 
 /// An authentication method that a site accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Entrance {
+pub enum AuthMethod {
     /// No authentication: every client is `User:ANONYMOUS`.
     Open,
     /// The client's certificate identifies the user.
@@ -43,14 +43,14 @@ impl Site {
     }
 
     fn listeners<'a>(&self, config: &'a BrokerConfig) -> Vec<&'a Listener> {
-        let Some(name) = &self.login_listener else { return config.listeners.for_users().collect() };
+        let Some(name) = &self.login_listener else { return config.listeners.for_clients().collect() };
         config.listeners.listeners.iter().filter(|it| it.endpoint.name.eq_ignore_ascii_case(name)).collect()
     }
 
     /// Returns the accepted authentication methods. If there are none, the error says why and how to fix it.
-    pub(crate) fn entrances(&self, config: &BrokerConfig, image: &Image) -> Result<Vec<Entrance>, String> {
+    pub(crate) fn entrances(&self, config: &BrokerConfig, image: &Image) -> Result<Vec<AuthMethod>, String> {
         if self.login_listener.is_none() && !is_protected(config, image) {
-            return Ok(vec![Entrance::Open]);
+            return Ok(vec![AuthMethod::Open]);
         }
         let all: Vec<_> = self.listeners(config).into_iter().map(|it| self.entrance(config, it)).collect();
         if all.iter().any(Result::is_ok) {
@@ -71,7 +71,7 @@ impl Site {
     fn alternative(&self, config: &BrokerConfig) -> String {
         let of_broker = config.listeners.listeners.iter().filter(|it| !it.is_controller);
         let usable =
-            of_broker.filter(|it| matches!(self.entrance(config, it), Ok(Entrance::Password { .. })));
+            of_broker.filter(|it| matches!(self.entrance(config, it), Ok(AuthMethod::Password { .. })));
         let names: Vec<_> = usable.map(|it| it.endpoint.name.as_str()).collect();
         if names.is_empty() {
             return "For password authentication, add a listener with SASL.".into();
@@ -84,20 +84,20 @@ impl Site {
     }
 
     /// Returns how the users of a listener authenticate to the site, or the reason why they cannot.
-    fn entrance(&self, config: &BrokerConfig, listener: &Listener) -> Result<Entrance, String> {
+    fn entrance(&self, config: &BrokerConfig, listener: &Listener) -> Result<AuthMethod, String> {
         let name = &listener.endpoint.name;
-        if !has_logins(config, name, listener.protocol) {
+        if !authenticates_clients(config, name, listener.protocol) {
             // Such a listener may be protected by a firewall, so the site is open only if the operator names
             // the listener explicitly.
             return match self.login_listener {
-                Some(_) => Ok(Entrance::Open),
+                Some(_) => Ok(AuthMethod::Open),
                 None => Err(format!(
                     "The cluster uses ACLs or authentication, but clients of {name} do not authenticate."
                 )),
             };
         }
         if !listener.protocol.sasl() {
-            return self.check_trust(config, listener).map(|()| Entrance::Certificate);
+            return self.check_trust(config, listener).map(|()| AuthMethod::Certificate);
         }
         let mut mechanisms = config.sasl.listeners.get(name).into_iter().flat_map(|it| &it.mechanisms);
         if mechanisms.all(|it| it.mechanism == SaslMechanism::Gssapi) {
@@ -108,7 +108,7 @@ impl Site {
         if needs_certificate {
             self.check_trust(config, listener)?;
         }
-        Ok(Entrance::Password { listener: name.clone(), needs_certificate })
+        Ok(AuthMethod::Password { listener: name.clone(), needs_certificate })
     }
 
     /// Checks that the site accepts the same certificates as a listener, and maps them to the same
@@ -137,19 +137,20 @@ impl Site {
 fn is_protected(config: &BrokerConfig, image: &Image) -> bool {
     use SecurityProtocol::{SaslPlaintext, SaslSsl, Ssl};
     // A controller does not know whether the brokers require client certificates.
-    let may_have_logins =
-        |name: &str, protocol| (protocol == Ssl && !config.is_broker) || has_logins(config, name, protocol);
+    let may_authenticate = |name: &str, protocol| {
+        (protocol == Ssl && !config.is_broker) || authenticates_clients(config, name, protocol)
+    };
     let mut others = image.brokers.values().flat_map(|broker| &broker.listeners);
     config.authorizer.is_enabled
-        || config.listeners.listeners.iter().any(|it| may_have_logins(&it.endpoint.name, it.protocol))
+        || config.listeners.listeners.iter().any(|it| may_authenticate(&it.endpoint.name, it.protocol))
         || others.any(|at| {
             let protocol =
                 [Ssl, SaslPlaintext, SaslSsl].into_iter().find(|it| it.id() == at.security_protocol);
-            protocol.is_some_and(|protocol| may_have_logins(&at.name, protocol))
+            protocol.is_some_and(|protocol| may_authenticate(&at.name, protocol))
         })
 }
 
-fn has_logins(config: &BrokerConfig, listener: &str, protocol: SecurityProtocol) -> bool {
+fn authenticates_clients(config: &BrokerConfig, listener: &str, protocol: SecurityProtocol) -> bool {
     match protocol {
         SecurityProtocol::Ssl => config.layers.tls_config(listener, protocol).client_auth != ClientAuth::None,
         other => other.sasl(),

@@ -32,12 +32,12 @@ pub struct AcceptRates {
 
 /// Measures the rates of new connections.
 #[derive(Debug, Default)]
-pub(crate) struct Arrivals {
-    measured: Mutex<Measured>,
+pub(crate) struct AcceptRateLimiter {
+    measured: Mutex<AcceptRateState>,
 }
 
 #[derive(Debug, Default)]
-struct Measured {
+struct AcceptRateState {
     limits: AcceptRates,
     exempt: Option<Arc<str>>,
     total: Option<Usage>,
@@ -45,11 +45,11 @@ struct Measured {
     by_ip: HashMap<IpAddr, Usage>,
 }
 
-impl Arrivals {
+impl AcceptRateLimiter {
     /// Replaces the limits. Connections already counted in the current window count against the new limits.
     pub(crate) fn limit(&self, now: Millis, limits: AcceptRates, exempt: Option<Arc<str>>) {
         let mut measured = self.measured.lock();
-        let Measured { total, by_listener, by_ip, .. } = &mut *measured;
+        let AcceptRateState { total, by_listener, by_ip, .. } = &mut *measured;
         let new = |limit| Usage::new(limits.window, Some(limit), now);
         match (limits.total, &total) {
             (Some(limit), None) => *total = Some(new(limit)),
@@ -101,7 +101,7 @@ impl Arrivals {
     }
 }
 
-impl Measured {
+impl AcceptRateState {
     /// Returns the rates that a connection on this listener counts toward.
     fn of_listener(&self, listener: &Arc<str>) -> impl Iterator<Item = &Usage> {
         let total = if self.exempt.as_ref() == Some(listener) { None } else { self.total.as_ref() };
@@ -136,7 +136,7 @@ mod tests {
     fn delays_listeners_above_their_rates() {
         let [clients, brokers] = ["CLIENTS", "BROKERS"].map(Arc::<str>::from);
         let limits = AcceptRates { total: Some(1.0), ..AcceptRates::default() };
-        let arrivals = Arrivals::default();
+        let arrivals = AcceptRateLimiter::default();
         arrivals.limit(NOW, limits.clone(), Some(brokers.clone()));
         let delay = |listener| arrivals.delay(NOW, listener);
         // The window has ten complete samples.
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn refuses_connections_above_the_rate_of_their_address() {
         let listener = Arc::from("CLIENTS");
-        let arrivals = Arrivals::default();
+        let arrivals = AcceptRateLimiter::default();
         let limits = AcceptRates {
             total: Some(0.9),
             per_ip: Some(0.3),
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn limits_the_number_of_measured_addresses() {
         let listener = Arc::from("CLIENTS");
-        let arrivals = Arrivals::default();
+        let arrivals = AcceptRateLimiter::default();
         arrivals.limit(NOW, AcceptRates { per_ip: Some(1.0), ..AcceptRates::default() }, None);
         for address in 0..2 * MAX_ADDRESSES as u32 + 5 {
             assert_eq!(arrivals.refusal(NOW, &listener, address.to_be_bytes().into()), None);

@@ -10,12 +10,12 @@ use std::{
     },
 };
 
-use ottla_metrics::LoginCounts;
+use ottla_metrics::AuthCounts;
 use ottla_types::{Millis, WarnEachMinute};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-use crate::accept_rate::{AcceptRates, Arrivals};
+use crate::accept_rate::{AcceptRateLimiter, AcceptRates};
 
 /// One sixteenth of the process's connections is reserved for the exempt listener.
 const EXEMPT_SHARE: usize = 16;
@@ -50,7 +50,7 @@ pub struct Admission {
     /// Notified when a connection ends or the limits change.
     room_freed: Notify,
     ids: AtomicU64,
-    pub(crate) arrivals: Arrivals,
+    pub(crate) arrivals: AcceptRateLimiter,
     /// Start of the clock for `arrivals`.
     since: Instant,
     full_warnings: WarnEachMinute,
@@ -64,7 +64,7 @@ pub struct ConnectionCount {
     /// Connections accepted since startup.
     pub accepted: u64,
     /// Authentications of these connections.
-    pub logins: Arc<LoginCounts>,
+    pub auth_counts: Arc<AuthCounts>,
 }
 
 #[derive(Debug)]
@@ -77,7 +77,7 @@ struct Counts {
 }
 
 /// A slot reserved for one connection before it is accepted. Dropping it frees the slot.
-pub(crate) struct Room {
+pub(crate) struct ConnectionSlot {
     admission: Arc<Admission>,
     listener: Arc<str>,
     /// True if the slot counts toward the total. On the exempt listener, it counts only once a client has
@@ -86,17 +86,17 @@ pub(crate) struct Room {
 }
 
 /// An accepted connection. Dropping it frees its slot.
-pub(crate) struct Admitted {
-    room: Room,
+pub(crate) struct AdmittedConnection {
+    room: ConnectionSlot,
     ip: IpAddr,
     pub(crate) id: u64,
-    pub(crate) logins: Arc<LoginCounts>,
+    pub(crate) auth_counts: Arc<AuthCounts>,
 }
 
 impl Admission {
     /// Creates the counters without any connection.
     pub fn new(limits: ConnectionLimits) -> Arc<Self> {
-        let arrivals = Arrivals::default();
+        let arrivals = AcceptRateLimiter::default();
         arrivals.limit(Millis(0), limits.rates.clone(), limits.exempt.clone());
         Arc::new(Self {
             counts: Mutex::new(Counts {
@@ -138,7 +138,7 @@ impl Admission {
     }
 
     /// Waits until the listener may accept one more connection.
-    pub(crate) async fn room(self: &Arc<Self>, listener: &Arc<str>) -> Room {
+    pub(crate) async fn reserve_slot(self: &Arc<Self>, listener: &Arc<str>) -> ConnectionSlot {
         loop {
             let mut room_freed = pin!(self.room_freed.notified());
             // Register before the check, so that no notification in between is lost.
@@ -150,7 +150,7 @@ impl Admission {
         }
     }
 
-    fn take_room(self: &Arc<Self>, listener: &Arc<str>) -> Option<Room> {
+    fn take_room(self: &Arc<Self>, listener: &Arc<str>) -> Option<ConnectionSlot> {
         let mut counts = self.counts.lock();
         let exempt = counts.limits.exempt.as_ref() == Some(listener);
         let is_full = |limit: Option<usize>| limit.is_some_and(|most| counts.total >= most);
@@ -171,7 +171,11 @@ impl Admission {
         }
         counts.total += usize::from(!exempt);
         counts.by_listener.insert(Arc::clone(listener), here + 1);
-        Some(Room { admission: Arc::clone(self), listener: Arc::clone(listener), in_total: !exempt })
+        Some(ConnectionSlot {
+            admission: Arc::clone(self),
+            listener: Arc::clone(listener),
+            in_total: !exempt,
+        })
     }
 
     fn report_full(&self, listener: &str, total: usize) {
@@ -184,7 +188,11 @@ impl Admission {
     }
 
     /// Counts a connection from `ip`. Returns `None` if there are too many from this address.
-    pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr, mut room: Room) -> Option<Admitted> {
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        ip: IpAddr,
+        mut room: ConnectionSlot,
+    ) -> Option<AdmittedConnection> {
         let mut counts = self.counts.lock();
         let limit = counts.limits.per_ip_overrides.get(&ip).copied().or(counts.limits.per_ip);
         let count = counts.by_ip.get(&ip).copied().unwrap_or(0);
@@ -197,14 +205,14 @@ impl Admission {
         let connections = counts.connections.entry(Arc::clone(&room.listener)).or_default();
         connections.open += 1;
         connections.accepted += 1;
-        let logins = Arc::clone(&connections.logins);
+        let auth_counts = Arc::clone(&connections.auth_counts);
         counts.total += usize::from(!std::mem::replace(&mut room.in_total, true));
         let id = self.ids.fetch_add(1, Ordering::Relaxed);
-        Some(Admitted { room, ip, id, logins })
+        Some(AdmittedConnection { room, ip, id, auth_counts })
     }
 }
 
-impl Drop for Room {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let mut counts = self.admission.counts.lock();
         counts.total -= usize::from(self.in_total);
@@ -216,7 +224,7 @@ impl Drop for Room {
     }
 }
 
-impl Drop for Admitted {
+impl Drop for AdmittedConnection {
     fn drop(&mut self) {
         let mut counts = self.room.admission.counts.lock();
         if let Some(connections) = counts.connections.get_mut(&self.room.listener) {
@@ -247,12 +255,12 @@ mod tests {
         Ipv4Addr::new(127, 0, 0, last).into()
     }
 
-    fn open_on(admission: &Arc<Admission>, listener: &str, last: u8) -> Option<Admitted> {
-        let room = admission.room(&listener.into()).now_or_never()?;
+    fn open_on(admission: &Arc<Admission>, listener: &str, last: u8) -> Option<AdmittedConnection> {
+        let room = admission.reserve_slot(&listener.into()).now_or_never()?;
         admission.admit(ip(last), room)
     }
 
-    fn open(admission: &Arc<Admission>, last: u8) -> Option<Admitted> {
+    fn open(admission: &Arc<Admission>, last: u8) -> Option<AdmittedConnection> {
         open_on(admission, "A", last)
     }
 
@@ -271,7 +279,7 @@ mod tests {
         assert_eq!(b.len(), 3);
         drop((a, b));
         // The exempt listener's idle reservation takes no slot from clients.
-        let _waiting = admission.room(&"B".into()).now_or_never().expect("there is room");
+        let _waiting = admission.reserve_slot(&"B".into()).now_or_never().expect("there is room");
         let more: Vec<_> = (0..3).filter_map(|_| open_on(&admission, "C", 1)).collect();
         assert_eq!(more.len(), 3 - c.len());
         // The process limit applies to brokers, too.
@@ -302,11 +310,11 @@ mod tests {
         let admission = Admission::new(limits(1, 9));
         let a = Arc::from("A");
         let first = open(&admission, 1).expect("there is room");
-        let mut second = Box::pin(admission.room(&a));
+        let mut second = Box::pin(admission.reserve_slot(&a));
         assert!(second.as_mut().now_or_never().is_none());
         admission.limit(limits(2, 9));
         let second = second.now_or_never().expect("there is room now");
-        let mut third = Box::pin(admission.room(&a));
+        let mut third = Box::pin(admission.reserve_slot(&a));
         assert!(third.as_mut().now_or_never().is_none());
         drop(second);
         let third = third.now_or_never().expect("one connection has ended");

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
-use crate::{ConnectionInfo, FrameService, Outcome, SendMeter, Work};
+use crate::{CallOutcome, ConnectionInfo, FrameService, SendMeter, WorkClass};
 
 /// Opens the session of a new connection.
 pub(crate) type OpenSession = Arc<dyn Fn(ConnectionInfo) -> Box<dyn AnySession> + Send + Sync>;
@@ -18,23 +18,23 @@ pub(crate) trait AnySession: Send {
     fn send_meter(&self) -> Option<Arc<dyn SendMeter>>;
     fn stays_open(&self) -> bool;
     fn ends_with_peer(&self) -> bool;
-    fn work(&self, frame: &Bytes) -> Work;
-    fn call(&mut self, frame: Bytes) -> Outcome;
+    fn work(&self, frame: &Bytes) -> WorkClass;
+    fn call(&mut self, frame: Bytes) -> CallOutcome;
 }
 
 /// Returns the function that opens sessions of `service`.
 pub(crate) fn opener<S: FrameService>(service: Arc<S>) -> OpenSession {
     Arc::new(move |connection| {
-        Box::new(Opened { session: service.open(connection), service: service.clone() })
+        Box::new(ServiceSession { session: service.open(connection), service: service.clone() })
     })
 }
 
-struct Opened<S: FrameService> {
+struct ServiceSession<S: FrameService> {
     session: S::Session,
     service: Arc<S>,
 }
 
-impl<S: FrameService> AnySession for Opened<S> {
+impl<S: FrameService> AnySession for ServiceSession<S> {
     fn is_authenticated(&self) -> bool {
         self.service.is_authenticated(&self.session)
     }
@@ -56,14 +56,14 @@ impl<S: FrameService> AnySession for Opened<S> {
     }
 
     fn ends_with_peer(&self) -> bool {
-        self.service.ends_with_peer(&self.session)
+        self.service.cancels_on_disconnect(&self.session)
     }
 
-    fn work(&self, frame: &Bytes) -> Work {
+    fn work(&self, frame: &Bytes) -> WorkClass {
         self.service.work(&self.session, frame)
     }
 
-    fn call(&mut self, frame: Bytes) -> Outcome {
+    fn call(&mut self, frame: Bytes) -> CallOutcome {
         self.service.call(&mut self.session, frame)
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 use super::tests::*;
 use crate::{
     BufferPool,
-    memory::Memory,
+    memory::RequestMemory,
     transport::{Transport, WriteLimits},
 };
 
@@ -122,7 +122,7 @@ async fn closes_a_client_that_does_not_read_when_memory_is_low() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("port 0 is always free");
     let _client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
     let transport = Transport::plaintext(listener.accept().await.expect("accepted").0);
-    let memory = Memory::new(BufferPool::new(0), 1 << 20);
+    let memory = RequestMemory::new(BufferPool::new(0), 1 << 20);
     let limits =
         WriteLimits { idle: Duration::from_secs(600), scarce: Duration::from_millis(100), memory: &memory };
     let frame = || bytes::Bytes::from(vec![0; 64 << 20]).into();
@@ -225,10 +225,10 @@ async fn serves_a_burst_of_small_requests_in_order() {
 }
 
 #[tokio::test]
-async fn closes_clients_that_take_too_long_to_log_in() {
-    let limits = Limits { login: Duration::from_millis(300), ..Limits::default() };
+async fn closes_clients_that_take_too_long_to_authenticate() {
+    let limits = Limits { auth_timeout: Duration::from_millis(300), ..Limits::default() };
     let world = world(limits, ConnectionLimits::default()).await;
-    world.service.needs_login.store(true, Ordering::SeqCst);
+    world.service.needs_auth.store(true, Ordering::SeqCst);
     let mut fast = TcpStream::connect(world.addr).await.expect("connected");
     send(&mut fast, b"1").await;
     assert_eq!(receive(&mut fast).await, b"1");
@@ -249,7 +249,7 @@ async fn closes_clients_that_take_too_long_to_log_in() {
 
 #[tokio::test]
 async fn serves_other_frames_when_oversized_ones_stall() {
-    let memory = Memory::new(BufferPool::new(0), 256 << 20);
+    let memory = RequestMemory::new(BufferPool::new(0), 256 << 20);
     let [mut first, mut second, mut small, all] =
         [0, 0, 0, usize::MAX].map(|bytes| memory.try_reserve(bytes).expect("the memory is free"));
     assert_eq!(memory.extend(&mut first, 1 << 20, 30 << 20, &[], false).now_or_never(), Some(()));

@@ -64,12 +64,12 @@ pub fn block_in_place_if<R>(is_long: bool, work: impl FnOnce() -> R) -> R {
 /// Limits how many threads run one kind of computation concurrently outside the workers. Without a limit,
 /// every connection could start one, each taking CPU time from the workers and using its own memory.
 #[derive(Default)]
-pub struct Computations {
+pub struct ComputationLimiter {
     running: Mutex<usize>,
     ended: Condvar,
 }
 
-impl Computations {
+impl ComputationLimiter {
     /// Creates a limit of one computation per worker.
     #[must_use]
     pub const fn new() -> Self {
@@ -78,7 +78,7 @@ impl Computations {
 
     /// Runs `work` in [`block_in_place`] once the limit permits. `work` must not wait for a disk or a lock.
     pub fn run<R>(&self, work: impl FnOnce() -> R) -> R {
-        struct Running<'a>(&'a Computations);
+        struct Running<'a>(&'a ComputationLimiter);
         impl Drop for Running<'_> {
             fn drop(&mut self) {
                 *self.0.running.lock() -= 1;
@@ -171,7 +171,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn runs_one_computation_per_worker() {
-        static LIMIT: Computations = Computations::new();
+        static LIMIT: ComputationLimiter = ComputationLimiter::new();
         static RUNNING: AtomicIsize = AtomicIsize::new(0);
         let compute = || {
             let others = RUNNING.fetch_add(1, Ordering::SeqCst);

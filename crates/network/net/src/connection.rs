@@ -20,17 +20,17 @@ use tokio::{
 };
 
 use crate::{
-    Frame, Next, Outcome, SendMeter, Work,
+    CallOutcome, Frame, NextRequest, SendMeter, WorkClass,
     any_session::AnySession,
     blocking::TimeSlice,
-    end::End,
-    frame_reader::{Arrived, FrameError, FrameReader, SLOW_AFTER},
+    close_reason::CloseReason,
+    disk_writers::SOCKET,
+    frame_reader::{FrameError, FrameReader, ReceivedFrame, SLOW_AFTER},
     memory::SMALL_READ,
-    outbox::{Answer, Answers, Outbox, Queued},
+    outbox::{Outbox, PendingResponses, QueuedResponseCounts, Response},
     response_memory::ResponseKind,
-    shared::{ServerState, Turn, drain_begins, interruption},
+    shared::{CallPermit, ListenerState, drain_begins, interruption},
     transport::Transport,
-    writers::SOCKET,
 };
 
 /// Maximum bytes of finished responses queued behind an unfinished one, per connection. Above this, no more
@@ -43,41 +43,41 @@ pub(crate) const LEFT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Serves one connection until it ends.
 pub(crate) async fn serve(
-    shared: &ServerState,
+    shared: &ListenerState,
     transport: Transport,
     mut session: Box<dyn AnySession>,
-) -> End {
+) -> CloseReason {
     let mut draining = shared.draining.clone();
     draining.mark_unchanged();
-    let login_ends = Instant::now() + shared.limits.login;
+    let auth_deadline = Instant::now() + shared.limits.auth_timeout;
     let mut is_unused = true;
     loop {
         if let Err(end) = pause(shared, &transport, &mut *session, &mut draining).await {
             return end;
         }
-        let login = (!session.is_authenticated())
-            .then(|| login_ends.saturating_duration_since(Instant::now()))
+        let auth_timeout = (!session.is_authenticated())
+            .then(|| auth_deadline.saturating_duration_since(Instant::now()))
             .filter(|left| *left < shared.limits.idle);
         tokio::select! {
             biased;
-            idle = timeout(login.unwrap_or(shared.limits.idle), transport.readable(1)) => match idle {
-                Err(_) if login.is_some() => return End::Unauthenticated,
+            idle = timeout(auth_timeout.unwrap_or(shared.limits.idle), transport.readable(1)) => match idle {
+                Err(_) if auth_timeout.is_some() => return CloseReason::Unauthenticated,
                 Err(_) if session.stays_open() => continue,
                 Err(_) if is_unused => {
                     // Reset instead of closing, because a controller interprets the orderly close of a
                     // connection on which it has sent nothing as the exit of this process (ADR 0047).
                     transport.reset();
-                    return End::Idle;
+                    return CloseReason::Idle;
                 }
-                Err(_) => return End::Idle,
+                Err(_) => return CloseReason::Idle,
                 Ok(Err(e)) => return e.into(),
                 // Tokio assumes that an accepted socket is readable.
                 Ok(Ok(())) => is_unused = is_unused && transport.unread() == 0,
             },
-            () = drain_begins(&mut draining) => return End::Drained,
+            () = drain_begins(&mut draining) => return CloseReason::Drained,
         }
         // Boxed, so that an idle connection does not reserve the space that an active one needs.
-        let active = ActiveConnection::new(shared, &transport, login_ends);
+        let active = ActiveConnection::new(shared, &transport, auth_deadline);
         let active = SOCKET.scope(transport.socket(), active.run(&mut *session, &mut draining)).boxed();
         if let Err(end) = active.await {
             return end;
@@ -88,23 +88,23 @@ pub(crate) async fn serve(
 /// Waits while the client is throttled by a quota, but no longer than the idle limit. Holds no buffer
 /// meanwhile.
 async fn pause(
-    shared: &ServerState,
+    shared: &ListenerState,
     transport: &Transport,
     session: &mut dyn AnySession,
     draining: &mut watch::Receiver<bool>,
-) -> Result<(), End> {
+) -> Result<(), CloseReason> {
     let since = Instant::now();
     while let Some(left) = session.pause() {
         let idle = shared.limits.idle.saturating_sub(since.elapsed());
         if idle.is_zero() {
-            return Err(End::Idle);
+            return Err(CloseReason::Idle);
         }
         tokio::select! {
             () = sleep(left.min(idle).min(LEFT_CHECK_INTERVAL)) => {}
-            () = drain_begins(draining) => return Err(End::Drained),
+            () = drain_begins(draining) => return Err(CloseReason::Drained),
         }
-        if transport.has_left() {
-            return Err(End::Peer);
+        if transport.is_peer_closed() {
+            return Err(CloseReason::Peer);
         }
     }
     Ok(())
@@ -112,16 +112,16 @@ async fn pause(
 
 /// A connection with requests in flight or partly read.
 struct ActiveConnection<'a> {
-    shared: &'a ServerState,
+    shared: &'a ListenerState,
     transport: &'a Transport,
     reader: FrameReader,
-    arrived: VecDeque<Arrived>,
-    answers: Answers,
+    arrived: VecDeque<ReceivedFrame>,
+    answers: PendingResponses,
     /// True if the next request must wait until the last of `answers` is sent. Meaningless while `answers` is
     /// empty.
     held: bool,
     /// Counts the responses in `answers` that are finished. Created with the first unfinished response.
-    queued: Option<Arc<Queued>>,
+    queued: Option<Arc<QueuedResponseCounts>>,
     /// When the connection began to wait for the first of `answers`.
     awaited: Instant,
     /// How long this connection may keep running before it yields.
@@ -129,7 +129,7 @@ struct ActiveConnection<'a> {
     /// Time of the last progress in either direction.
     active: Instant,
     /// Deadline for the client to authenticate.
-    login_ends: Instant,
+    auth_deadline: Instant,
     /// True if no more requests are read, because the service refused one or the process is shutting down.
     closing: bool,
     /// Time until which no more requests are served, because the client has exceeded a quota.
@@ -139,7 +139,7 @@ struct ActiveConnection<'a> {
 }
 
 impl<'a> ActiveConnection<'a> {
-    fn new(shared: &'a ServerState, transport: &'a Transport, login_ends: Instant) -> Self {
+    fn new(shared: &'a ListenerState, transport: &'a Transport, auth_deadline: Instant) -> Self {
         Self {
             shared,
             transport,
@@ -151,7 +151,7 @@ impl<'a> ActiveConnection<'a> {
             awaited: Instant::now(),
             slice: TimeSlice::begin(),
             active: Instant::now(),
-            login_ends,
+            auth_deadline,
             closing: false,
             paused: None,
             meter: None,
@@ -162,7 +162,7 @@ impl<'a> ActiveConnection<'a> {
         mut self,
         session: &mut dyn AnySession,
         draining: &mut watch::Receiver<bool>,
-    ) -> Result<(), End> {
+    ) -> Result<(), CloseReason> {
         let mut read_now = true;
         loop {
             let limit = self.time_limit(session);
@@ -172,7 +172,7 @@ impl<'a> ActiveConnection<'a> {
             within(limit, self.dispatch(session)).await?;
             let is_idle = self.reader.is_empty() && self.arrived.is_empty();
             if self.answers.is_empty() && (self.closing || is_idle) {
-                return if self.closing { Err(End::Refused) } else { Ok(()) };
+                return if self.closing { Err(CloseReason::Refused) } else { Ok(()) };
             }
             self.slice.yield_if_over().await;
             let limit = self.time_limit(session);
@@ -184,7 +184,7 @@ impl<'a> ActiveConnection<'a> {
 
     /// Returns the authentication deadline, or `None` once the client has authenticated.
     fn time_limit(&self, session: &dyn AnySession) -> Option<Instant> {
-        (!session.is_authenticated()).then_some(self.login_ends)
+        (!session.is_authenticated()).then_some(self.auth_deadline)
     }
 
     /// Returns the maximum size of the next frame in bytes.
@@ -193,7 +193,7 @@ impl<'a> ActiveConnection<'a> {
         session.frame_max_bytes().map_or(all, |own| own.min(all))
     }
 
-    async fn read(&mut self, max: usize) -> Result<(), End> {
+    async fn read(&mut self, max: usize) -> Result<(), CloseReason> {
         let Self { shared, transport, .. } = *self;
         loop {
             let may_borrow = self.answers.is_empty();
@@ -203,7 +203,7 @@ impl<'a> ActiveConnection<'a> {
                 done = self.reader.read(transport, &shared.memory, max, may_borrow, &mut self.arrived) => {
                     return done.map_err(|error| match error {
                         FrameError::Size(size @ 1.., _) if max == shared.limits.request_max_bytes => {
-                            End::TooLarge { size, limit: max }
+                            CloseReason::TooLarge { size, limit: max }
                         }
                         error => error.into(),
                     });
@@ -222,20 +222,20 @@ impl<'a> ActiveConnection<'a> {
         arrived + self.reader.reserved() > SMALL_READ
     }
 
-    async fn send(&mut self, outbox: Outbox) -> Result<(), End> {
+    async fn send(&mut self, outbox: Outbox) -> Result<(), CloseReason> {
         let holds_more = !self.answers.is_empty() || self.holds_requests();
         outbox.send(self.shared, self.transport, self.meter.as_deref(), holds_more).await
     }
 
     /// Sends a response, and all following ones that are ready.
-    async fn send_ready(&mut self, first: Answer) -> Result<(), End> {
+    async fn send_ready(&mut self, first: Response) -> Result<(), CloseReason> {
         let outbox = Outbox::of_ready(first, &mut self.answers);
         self.send(outbox).await
     }
 
     /// True if one more request may be served. With no response pending, this is always true unless the
     /// client is throttled.
-    fn has_room(&mut self, session: &dyn AnySession) -> bool {
+    fn may_serve_next(&mut self, session: &dyn AnySession) -> bool {
         // Requests that arrived before a shutdown are served without a pause.
         self.paused = if self.closing { None } else { session.pause() }.map(|left| Instant::now() + left);
         if self.paused.is_some() || (self.held && !self.answers.is_empty()) {
@@ -252,18 +252,18 @@ impl<'a> ActiveConnection<'a> {
         self.queued.as_ref().is_some_and(|queued| queued.counted[kind as usize].load(Ordering::Relaxed) > 0)
     }
 
-    /// Serves the requests that have arrived, as long as [`has_room`](Self::has_room) permits.
-    async fn dispatch(&mut self, session: &mut dyn AnySession) -> Result<(), End> {
+    /// Serves the requests that have arrived, as long as [`may_serve_next`](Self::may_serve_next) permits.
+    async fn dispatch(&mut self, session: &mut dyn AnySession) -> Result<(), CloseReason> {
         let mut outbox = Outbox::default();
-        while self.has_room(session) {
-            let Some(Arrived { frame, permit }) = self.arrived.pop_front() else { break };
+        while self.may_serve_next(session) {
+            let Some(ReceivedFrame { frame, permit }) = self.arrived.pop_front() else { break };
             let work = session.work(&frame);
-            if matches!(work, Work::Query | Work::Long) && !self.answers.is_empty() {
-                self.arrived.push_front(Arrived { frame, permit });
+            if matches!(work, WorkClass::Query | WorkClass::Long) && !self.answers.is_empty() {
+                self.arrived.push_front(ReceivedFrame { frame, permit });
                 self.held = true;
                 break;
             }
-            let mut turn = Turn::Free;
+            let mut turn = CallPermit::Free;
             if !work.is_quick() {
                 // The request holds memory during this write.
                 std::mem::take(&mut outbox)
@@ -293,7 +293,7 @@ impl<'a> ActiveConnection<'a> {
         }
         self.send(outbox).await?;
         if self.closing && self.answers.is_empty() {
-            return Err(End::Refused);
+            return Err(CloseReason::Refused);
         }
         Ok(())
     }
@@ -301,14 +301,14 @@ impl<'a> ActiveConnection<'a> {
     /// Waits for a permit to run a request, and sends earlier responses meanwhile. A long request is dropped
     /// if it is the last one of a client that has disconnected. Other requests still run, because a client
     /// with `acks=0` may have disconnected on purpose.
-    async fn turn(&mut self, work: Work) -> Result<Turn, End> {
+    async fn turn(&mut self, work: WorkClass) -> Result<CallPermit, CloseReason> {
         let transport = self.transport;
         let is_last = self.arrived.is_empty() && self.reader.is_empty();
         let left = || async {
             loop {
                 sleep(LEFT_CHECK_INTERVAL).await;
-                if transport.has_left() && transport.unread() == 0 {
-                    return End::Peer;
+                if transport.is_peer_closed() && transport.unread() == 0 {
+                    return CloseReason::Peer;
                 }
             }
         };
@@ -319,7 +319,7 @@ impl<'a> ActiveConnection<'a> {
                 biased;
                 turn = self.shared.turn(work) => return Ok(turn),
                 Some(answer) = self.answers.next() => answer,
-                end = left(), if work == Work::Long && is_last => return Err(end),
+                end = left(), if work == WorkClass::Long && is_last => return Err(end),
             };
             let outbox = Outbox::of_ready(answer, &mut self.answers);
             outbox.send(self.shared, transport, self.meter.as_deref(), true).await?;
@@ -328,21 +328,21 @@ impl<'a> ActiveConnection<'a> {
     }
 
     /// Adds the response to a request to `answers`, or returns it if it can be sent now.
-    fn queue(&mut self, outcome: Outcome, mut permit: OwnedSemaphorePermit) -> Option<Answer> {
-        if matches!(outcome, Outcome::Close | Outcome::Last(_)) {
+    fn queue(&mut self, outcome: CallOutcome, mut permit: OwnedSemaphorePermit) -> Option<Response> {
+        if matches!(outcome, CallOutcome::Close | CallOutcome::Last(_)) {
             self.closing = true;
             self.arrived.clear();
         }
         let (frame, last) = match outcome {
-            Outcome::Now(frame) => (Some(frame), false),
-            Outcome::Silent => (None, false),
-            Outcome::Close => (None, true),
-            Outcome::Last(answer) => {
+            CallOutcome::Now(frame) => (Some(frame), false),
+            CallOutcome::Silent => (None, false),
+            CallOutcome::Close => (None, true),
+            CallOutcome::Last(answer) => {
                 self.queue_later(answer, true, permit);
                 return None;
             }
-            Outcome::Later { answer, holds, next } => {
-                self.held = next == Next::WhenAnswered;
+            CallOutcome::Later { answer, retained_bytes: holds, next } => {
+                self.held = next == NextRequest::WhenAnswered;
                 let spare = holds.map_or(0, |bytes| permit.num_permits().saturating_sub(bytes.max(HELD_MIN)));
                 drop(permit.split(spare));
                 self.queue_later(answer, false, permit);
@@ -350,7 +350,7 @@ impl<'a> ActiveConnection<'a> {
             }
         };
         let queued = if self.answers.is_empty() { None } else { self.queued.clone() };
-        let answer = Answer::new(frame, last, permit, &self.shared.responses, queued);
+        let answer = Response::new(frame, last, permit, &self.shared.responses, queued);
         if self.answers.is_empty() {
             return Some(answer);
         }
@@ -373,7 +373,7 @@ impl<'a> ActiveConnection<'a> {
         let queued = self.queued.get_or_insert_default().clone();
         let answer = answer.map(move |frame| {
             let last = last || frame.is_none();
-            Answer::new(frame, last, permit, &responses, Some(queued))
+            Response::new(frame, last, permit, &responses, Some(queued))
         });
         self.answers.push_back(answer.boxed());
     }
@@ -383,9 +383,9 @@ impl<'a> ActiveConnection<'a> {
         &mut self,
         session: &mut dyn AnySession,
         draining: &mut watch::Receiver<bool>,
-    ) -> Result<bool, End> {
+    ) -> Result<bool, CloseReason> {
         let idle = self.shared.limits.idle;
-        let has_room = self.has_room(session);
+        let has_room = self.may_serve_next(session);
         let may_read = !self.closing && self.arrived.is_empty() && has_room;
         // One timer serves both limits on an incomplete frame: the minimum speed and the idle timeout.
         let unfinished = may_read && !self.reader.is_empty();
@@ -411,7 +411,7 @@ impl<'a> ActiveConnection<'a> {
         let ends_at_once = !may_read && session.ends_with_peer();
         let readable = tokio::select! {
             biased;
-            () = self.transport.left(), if ends_at_once => return Err(End::Peer),
+            () = self.transport.wait_peer_closed(), if ends_at_once => return Err(CloseReason::Peer),
             Some(answer) = self.answers.next(), if !self.answers.is_empty() => {
                 if unfinished {
                     self.reader.waited(since.elapsed());
@@ -428,29 +428,29 @@ impl<'a> ActiveConnection<'a> {
             () = sleep_until(check), if unfinished || !may_read || several => false,
             drains = interruption(draining), if !self.closing => {
                 if !drains {
-                    return Err(End::Refused);
+                    return Err(CloseReason::Refused);
                 }
                 self.closing = true;
                 let is_idle = self.answers.is_empty() && self.arrived.is_empty();
-                return if is_idle { Err(End::Drained) } else { Ok(false) };
+                return if is_idle { Err(CloseReason::Drained) } else { Ok(false) };
             }
-            else => return Err(End::Drained),
+            else => return Err(CloseReason::Drained),
         };
-        if !may_read && self.transport.has_left() {
-            return Err(End::Peer);
+        if !may_read && self.transport.is_peer_closed() {
+            return Err(CloseReason::Peer);
         }
         let now = Instant::now();
         let is_overdue = |kind: ResponseKind| {
             now >= self.awaited + kind.unsent_max() && self.holds(kind) && self.shared.responses.is_full(kind)
         };
         if ResponseKind::ALL.into_iter().any(is_overdue) {
-            return Err(self.shared.responses.close());
+            return Err(self.shared.responses.record_close());
         }
         let is_paused = self.paused.is_some_and(|end| end > now);
         // Close a throttled client if others need its memory: its next requests may already have been read,
         // and would hold that memory for the whole pause.
         if is_paused && self.answers.is_empty() && self.holds_requests() && self.shared.memory.has_waiters() {
-            return Err(End::Stalled);
+            return Err(CloseReason::Stalled);
         }
         if unfinished {
             self.reader.waited(now - since);
@@ -458,22 +458,25 @@ impl<'a> ActiveConnection<'a> {
             // progress.
             if self.shared.memory.has_waiters() && self.reader.is_stalled(self.transport.unread()) {
                 self.shared.memory.note_stalled();
-                return Err(End::Stalled);
+                return Err(CloseReason::Stalled);
             }
         }
         if readable {
             self.active = now;
         } else if self.answers.is_empty() && now >= expiry {
-            return Err(End::Idle);
+            return Err(CloseReason::Idle);
         }
         Ok(readable)
     }
 }
 
 /// Runs `step`, and fails if the authentication deadline `limit` passes first.
-async fn within<T>(limit: Option<Instant>, step: impl Future<Output = Result<T, End>>) -> Result<T, End> {
+async fn within<T>(
+    limit: Option<Instant>,
+    step: impl Future<Output = Result<T, CloseReason>>,
+) -> Result<T, CloseReason> {
     match limit {
         None => step.await,
-        Some(limit) => timeout_at(limit, step).await.unwrap_or(Err(End::Unauthenticated)),
+        Some(limit) => timeout_at(limit, step).await.unwrap_or(Err(CloseReason::Unauthenticated)),
     }
 }

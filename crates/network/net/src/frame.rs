@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 /// A piece of a response.
 #[derive(Clone, Debug)]
-pub enum Part {
+pub enum FramePart {
     /// Bytes in memory.
     Bytes(Bytes),
     /// A range of a file. The kernel sends the range without copying it into this process, if the transport
@@ -22,7 +22,7 @@ pub enum Part {
     },
 }
 
-impl Part {
+impl FramePart {
     /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         match self {
@@ -39,12 +39,12 @@ impl Part {
 
 /// A whole response, including its four-byte length prefix.
 #[derive(Clone, Debug, Default)]
-pub struct Frame(pub SmallVec<[Part; 2]>);
+pub struct Frame(pub SmallVec<[FramePart; 2]>);
 
 impl Frame {
     /// Returns the length in bytes, including the prefix.
     pub fn len(&self) -> usize {
-        self.0.iter().map(Part::len).sum()
+        self.0.iter().map(FramePart::len).sum()
     }
 
     /// True if there are no bytes to send.
@@ -55,6 +55,6 @@ impl Frame {
 
 impl From<Bytes> for Frame {
     fn from(bytes: Bytes) -> Self {
-        Self(SmallVec::from_iter([Part::Bytes(bytes)]))
+        Self(SmallVec::from_iter([FramePart::Bytes(bytes)]))
     }
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
-    memory::{Memory, SMALL_READ},
+    memory::{RequestMemory, SMALL_READ},
     pool::{BufferPool, POOLED_MIN, PooledBuf},
     transport::Transport,
 };
@@ -32,13 +32,13 @@ const WAITED_MAX: Duration = Duration::from_secs(30);
 const FIRST_READ: usize = 1 << 10;
 
 /// A complete frame, and its share of the memory budget until the frame is answered.
-pub(crate) struct Arrived {
+pub(crate) struct ReceivedFrame {
     pub(crate) frame: Bytes,
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
 /// A partly received frame.
-struct Partial {
+struct PartialFrame {
     buf: PooledBuf,
     filled: usize,
     len: usize,
@@ -53,7 +53,7 @@ pub(crate) struct FrameReader {
     head: Vec<u8>,
     /// Share of the memory budget for `head`, if `head` is long.
     head_permit: Option<OwnedSemaphorePermit>,
-    partial: Option<Box<Partial>>,
+    partial: Option<Box<PartialFrame>>,
     progress: Progress,
 }
 
@@ -148,10 +148,10 @@ impl FrameReader {
     pub(crate) async fn read(
         &mut self,
         transport: &Transport,
-        memory: &Memory,
+        memory: &RequestMemory,
         max: usize,
         may_borrow: bool,
-        out: &mut VecDeque<Arrived>,
+        out: &mut VecDeque<ReceivedFrame>,
     ) -> Result<(), FrameError> {
         if let Some(partial) = &mut self.partial {
             partial.make_room(transport, memory, self.progress.is_fast()).await;
@@ -161,7 +161,7 @@ impl FrameReader {
             if partial.filled == partial.len {
                 let done = self.partial.take().expect("it was there");
                 self.progress = Progress::default();
-                out.push_back(Arrived { frame: done.buf.freeze(done.len), permit: done.permit });
+                out.push_back(ReceivedFrame { frame: done.buf.freeze(done.len), permit: done.permit });
             }
             return Ok(());
         }
@@ -187,9 +187,9 @@ impl FrameReader {
             let Some(frame) = data.get(4..4 + len) else { break };
             let permit = match &mut permit {
                 Some(permit) => permit.split(len).expect("the permit covers all frames of the read"),
-                None => memory.nothing(),
+                None => memory.empty_reservation(),
             };
-            out.push_back(Arrived { frame: copy_out(frame, &memory.pool), permit });
+            out.push_back(ReceivedFrame { frame: copy_out(frame, &memory.pool), permit });
             self.progress = Progress::default();
             data = &data[4 + len..];
         }
@@ -204,19 +204,19 @@ impl FrameReader {
     }
 
     /// True if enough of a large frame has arrived for it to get its own buffer and reservation.
-    fn needs_buffer(&self, len: usize, transport: &Transport, memory: &Memory) -> bool {
+    fn needs_buffer(&self, len: usize, transport: &Transport, memory: &RequestMemory) -> bool {
         let has_come = || self.head.len() >= FIRST_READ && self.head.len() + transport.unread() >= SMALL_READ;
         self.head.len() >= SMALL_READ || (len > POOLED_MIN && memory.is_scarce() && has_come())
     }
 
     /// Waits for memory, and moves `head` into the buffer of its frame of `len` bytes.
-    async fn begin_partial(&mut self, len: usize, transport: &Transport, memory: &Memory) {
+    async fn begin_partial(&mut self, len: usize, transport: &Transport, memory: &RequestMemory) {
         let data = &self.head[4..];
         let size = memory.buffer_size(transport.unread(), data.len(), len);
-        let held = self.head_permit.get_or_insert_with(|| memory.nothing());
+        let held = self.head_permit.get_or_insert_with(|| memory.empty_reservation());
         memory.extend(held, size, len, data, self.progress.is_fast()).await;
         let permit = self.head_permit.take().expect("it was just extended");
-        self.partial = Some(Box::new(Partial::begin(data, len, size, permit, memory)));
+        self.partial = Some(Box::new(PartialFrame::begin(data, len, size, permit, memory)));
         self.head = Vec::new();
     }
 
@@ -226,7 +226,7 @@ impl FrameReader {
         &mut self,
         data: &[u8],
         transport: &Transport,
-        memory: &Memory,
+        memory: &RequestMemory,
         max: usize,
         mut permit: OwnedSemaphorePermit,
     ) -> Result<(), FrameError> {
@@ -244,7 +244,7 @@ impl FrameReader {
             self.head = data.to_vec();
             return Ok(());
         }
-        self.partial = Some(Box::new(Partial::begin(&data[4..], len, size, permit, memory)));
+        self.partial = Some(Box::new(PartialFrame::begin(&data[4..], len, size, permit, memory)));
         Ok(())
     }
 }
@@ -257,14 +257,20 @@ fn frame_len(data: &[u8], max: usize) -> Result<Option<usize>, FrameError> {
     len.map(Some).ok_or(FrameError::Size(announced.into(), max))
 }
 
-impl Partial {
-    fn begin(data: &[u8], len: usize, size: usize, permit: OwnedSemaphorePermit, memory: &Memory) -> Self {
+impl PartialFrame {
+    fn begin(
+        data: &[u8],
+        len: usize,
+        size: usize,
+        permit: OwnedSemaphorePermit,
+        memory: &RequestMemory,
+    ) -> Self {
         let mut buf = memory.pool.take(size);
         buf.as_mut()[..data.len()].copy_from_slice(data);
         Self { buf, filled: data.len(), len, permit }
     }
 
-    async fn make_room(&mut self, transport: &Transport, memory: &Memory, is_fast: bool) {
+    async fn make_room(&mut self, transport: &Transport, memory: &RequestMemory, is_fast: bool) {
         if self.filled < self.buf.capacity() {
             return;
         }

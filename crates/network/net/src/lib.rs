@@ -2,7 +2,7 @@
 //!
 //! The server side knows nothing about individual APIs. It checks a frame's length before it reserves memory,
 //! and passes each frame to a [`FrameService`]. A connection can have many requests in flight, and their
-//! responses are sent in request order. A request can make the next one wait for its response ([`Next`]). An
+//! responses are sent in request order. A request can make the next one wait for its response ([`NextRequest`]). An
 //! idle connection owns no buffer.
 //!
 //! [`peer`] sends requests to other nodes. [`Tls`] holds the current keys and certificates of a listener.
@@ -11,8 +11,9 @@ mod accept_rate;
 mod admission;
 mod any_session;
 pub mod blocking;
+mod close_reason;
 mod connection;
-mod end;
+pub mod disk_writers;
 mod frame;
 mod frame_reader;
 mod listener;
@@ -28,17 +29,16 @@ mod shared;
 mod socket_buffers;
 mod tls;
 mod transport;
-pub mod writers;
 
 pub use accept_rate::AcceptRates;
 pub use admission::{Admission, ConnectionCount, ConnectionLimits};
-pub use frame::{Frame, Part};
-pub use listener::{Bound, ListenError, Listener, bind, reset_own_connection};
+pub use frame::{Frame, FramePart};
+pub use listener::{BoundListener, ListenError, Listener, bind, reset_own_connection};
 pub use ottla_config::SecurityProtocol;
 pub use pool::BufferPool;
 pub use server::Server;
-pub use service::{ConnectionInfo, FrameService, Limits, Next, Outcome, SendMeter, Work};
-pub use socket_buffers::Crowding;
+pub use service::{CallOutcome, ConnectionInfo, FrameService, Limits, NextRequest, SendMeter, WorkClass};
+pub use socket_buffers::SocketBufferLimits;
 
 #[cfg(any(test, feature = "conversation"))]
 pub use tls::conversation;

@@ -16,13 +16,13 @@ use tracing::{debug, error};
 
 use crate::{
     ConnectionInfo, Limits, SecurityProtocol, Tls,
-    admission::{Admission, Admitted},
+    admission::{Admission, AdmittedConnection},
+    close_reason::CloseReason,
     connection,
-    end::End,
-    pacing::{self, Remote},
-    shared::{ServerState, drain_begins},
+    disk_writers::SOCKET,
+    pacing::{self, RemoteCongestionControl},
+    shared::{ListenerState, drain_begins},
     transport::Transport,
-    writers::SOCKET,
 };
 
 /// Time without any packet after which the kernel probes an accepted connection.
@@ -82,15 +82,15 @@ pub enum ListenError {
 }
 
 /// A bound listener that does not accept connections yet.
-pub struct Bound {
+pub struct BoundListener {
     listener: TcpListener,
     name: Arc<str>,
     protocol: SecurityProtocol,
     tls: Option<Arc<Tls>>,
-    remote: Remote,
+    remote: RemoteCongestionControl,
 }
 
-impl Bound {
+impl BoundListener {
     /// Returns the listener's name.
     pub fn name(&self) -> &Arc<str> {
         &self.name
@@ -109,7 +109,7 @@ impl Bound {
 ///
 /// # Errors
 /// [`ListenError`] if the host cannot be resolved or the address cannot be bound.
-pub async fn bind(listener: &Listener, limits: &Limits) -> Result<Bound, ListenError> {
+pub async fn bind(listener: &Listener, limits: &Limits) -> Result<BoundListener, ListenError> {
     let name = listener.name.clone();
     let addrs: Vec<SocketAddr> = if listener.host.is_empty() {
         vec![([0u16; 8], listener.port).into(), ([0, 0, 0, 0], listener.port).into()]
@@ -129,7 +129,7 @@ pub async fn bind(listener: &Listener, limits: &Limits) -> Result<Bound, ListenE
             Ok((bound, remote)) => {
                 let protocol = listener.protocol;
                 let tls = listener.tls.clone();
-                return Ok(Bound { listener: bound, name, protocol, tls, remote });
+                return Ok(BoundListener { listener: bound, name, protocol, tls, remote });
             }
             // Stop if the port is in use. Binding only the IPv4 address would hide the conflict.
             Err(e) if e.kind() == io::ErrorKind::AddrInUse => return Err(bind_error(name, addr, e)),
@@ -154,7 +154,7 @@ fn bind_error(name: Arc<str>, addr: SocketAddr, source: io::Error) -> ListenErro
     ListenError::Bind { name, addr, source, remedy }
 }
 
-fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, Remote)> {
+fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, RemoteCongestionControl)> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking(), Some(Protocol::TCP))?;
     if addr.is_ipv6() {
         socket.set_only_v6(false)?;
@@ -180,15 +180,15 @@ fn open(addr: SocketAddr, limits: &Limits) -> io::Result<(TcpListener, Remote)> 
 }
 
 /// Accepts the connections of a listener until it closes.
-pub(crate) async fn accept(bound: Bound, shared: Arc<ServerState>, admission: Arc<Admission>) {
+pub(crate) async fn accept(bound: BoundListener, shared: Arc<ListenerState>, admission: Arc<Admission>) {
     let mut draining = shared.draining.clone();
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
     loop {
-        if let Some(crowding) = shared.limits.crowding {
+        if let Some(crowding) = shared.limits.socket_buffer_limits {
             crowding.apply(&bound.listener, admission.total());
         }
         let next = async {
-            let room = admission.room(&bound.name).await;
+            let room = admission.reserve_slot(&bound.name).await;
             (bound.listener.accept().await, room)
         };
         let (accepted, room) = tokio::select! {
@@ -248,7 +248,13 @@ fn reset_at_close(stream: &TcpStream) {
     let _ = sockopt::set_socket_linger(stream, Some(Duration::ZERO));
 }
 
-fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerState>, admitted: Admitted) {
+fn start(
+    stream: TcpStream,
+    peer: SocketAddr,
+    bound: &BoundListener,
+    shared: Arc<ListenerState>,
+    admitted: AdmittedConnection,
+) {
     if let Err(e) = stream.set_nodelay(true) {
         debug!("Connection from {peer} lost: {e}");
         return;
@@ -259,8 +265,8 @@ fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerS
         listener: bound.name.clone(),
         protocol: bound.protocol,
         peer,
-        certified: None,
-        logins: admitted.logins.clone(),
+        certificate_principal: None,
+        auth_counts: admitted.auth_counts.clone(),
     };
     let tls = bound.tls.clone();
     spawn_job(async move {
@@ -278,8 +284,8 @@ fn start(stream: TcpStream, peer: SocketAddr, bound: &Bound, shared: Arc<ServerS
                 Err(end) => end,
             },
         };
-        if matches!(end, End::Handshake(_)) {
-            admitted.logins.first.failed.add(1);
+        if matches!(end, CloseReason::Handshake(_)) {
+            admitted.auth_counts.first.failed.add(1);
         }
         (shared.on_close)(admitted.id);
         end.log(peer, &shared.memory);
@@ -292,32 +298,35 @@ async fn handshake(
     tls: &Tls,
     stream: TcpStream,
     mut info: ConnectionInfo,
-    shared: &ServerState,
-) -> Result<(Transport, ConnectionInfo), End> {
-    let config = tls.server().ok_or_else(|| End::Handshake("the listener has no certificate".into()))?;
+    shared: &ListenerState,
+) -> Result<(Transport, ConnectionInfo), CloseReason> {
+    let config =
+        tls.server().ok_or_else(|| CloseReason::Handshake("the listener has no certificate".into()))?;
     let mut draining = shared.draining.clone();
     let turns = tls.asks_for_certificates().then_some(&*shared.turns.handshakes);
     let accept = Transport::accept(stream, config.clone(), &shared.memory, turns);
     let accepted = tokio::select! {
         accepted = timeout(shared.limits.handshake, accept) => accepted,
-        () = drain_begins(&mut draining) => return Err(End::Drained),
+        () = drain_begins(&mut draining) => return Err(CloseReason::Drained),
     };
     let (transport, certificate) = match accepted {
-        Err(_) => return Err(End::Silent),
+        Err(_) => return Err(CloseReason::HandshakeTimeout),
         // Health checks connect and disconnect without sending anything.
-        Ok(Err(e)) if e.kind() == io::ErrorKind::UnexpectedEof => return Err(End::Peer),
-        Ok(Err(e)) => return Err(End::Handshake(crate::tls::cause(&e))),
+        Ok(Err(e)) if e.kind() == io::ErrorKind::UnexpectedEof => return Err(CloseReason::Peer),
+        Ok(Err(e)) => return Err(CloseReason::Handshake(crate::tls::cause(&e))),
         Ok(Ok(accepted)) => accepted,
     };
     if certificate.is_some() && tls.may_have_revoked_since(&config) {
-        return Err(End::Handshake("the revocation lists may have changed during the handshake".into()));
+        return Err(CloseReason::Handshake(
+            "the revocation lists may have changed during the handshake".into(),
+        ));
     }
     // With SASL, clients prove their identity later.
     if let Some(certificate) = certificate
         && !info.protocol.sasl()
     {
-        let user = tls.user(&certificate).map_err(End::Handshake)?;
-        info.certified = Some(Principal::user(&user));
+        let user = tls.user(&certificate).map_err(CloseReason::Handshake)?;
+        info.certificate_principal = Some(Principal::user(&user));
     }
     Ok((transport, info))
 }

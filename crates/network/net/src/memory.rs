@@ -50,7 +50,7 @@ const MEDIUM_MAX: usize = 256 << 10;
 const FIRST_BUFFER: usize = 256 << 10;
 
 /// Memory budget that all connections share.
-pub(crate) struct Memory {
+pub(crate) struct RequestMemory {
     pub(crate) pool: Arc<BufferPool>,
     budget: Arc<Semaphore>,
     total: usize,
@@ -99,7 +99,7 @@ impl Reserve {
     }
 }
 
-impl Memory {
+impl RequestMemory {
     pub(crate) fn new(pool: Arc<BufferPool>, queued_max_bytes: usize) -> Self {
         let all = queued_max_bytes.clamp(1 << 20, u32::MAX as usize);
         let sixteenth = all / 16;
@@ -220,7 +220,7 @@ impl Memory {
     }
 
     /// Returns an empty reservation.
-    pub(crate) fn nothing(&self) -> OwnedSemaphorePermit {
+    pub(crate) fn empty_reservation(&self) -> OwnedSemaphorePermit {
         self.try_reserve(0).expect("zero bytes are always free")
     }
 

@@ -4,7 +4,7 @@ use futures::FutureExt as _;
 use tokio::time::{sleep, timeout};
 
 use super::tests::*;
-use crate::{BufferPool, memory::Memory};
+use crate::{BufferPool, memory::RequestMemory};
 
 /// Timeout that only a hanging test reaches.
 const HANGS: Duration = Duration::from_secs(60);
@@ -53,31 +53,37 @@ async fn serves_a_large_fetch_when_waiting_requests_hold_all() {
 
 #[tokio::test]
 async fn serves_a_medium_request_when_large_ones_wait_in_line() {
-    let memory = Memory::new(BufferPool::new(0), 16 << 20);
+    let memory = RequestMemory::new(BufferPool::new(0), 16 << 20);
     let _all = memory.try_reserve(usize::MAX).expect("the memory is free");
-    let mut large = [(); 10].map(|()| memory.nothing());
+    let mut large = [(); 10].map(|()| memory.empty_reservation());
     let line = large.iter_mut().map(|held| memory.extend(held, 1 << 20, 1 << 20, &[], false));
     let mut line = futures::future::join_all(line);
     assert_eq!((&mut line).now_or_never(), None);
-    assert_eq!(memory.extend(&mut memory.nothing(), 200_000, 200_000, &[], false).now_or_never(), Some(()));
+    assert_eq!(
+        memory.extend(&mut memory.empty_reservation(), 200_000, 200_000, &[], false).now_or_never(),
+        Some(())
+    );
 }
 
 #[tokio::test]
 async fn serves_a_fast_sender_when_slow_ones_wait_in_line() {
-    let memory = Memory::new(BufferPool::new(0), 16 << 20);
+    let memory = RequestMemory::new(BufferPool::new(0), 16 << 20);
     let _all = memory.try_reserve(usize::MAX).expect("the memory is free");
-    let mut slow = [(); 10].map(|()| memory.nothing());
+    let mut slow = [(); 10].map(|()| memory.empty_reservation());
     let line = slow.iter_mut().map(|held| memory.extend(held, 1 << 20, 1 << 20, &[], false));
     let mut line = futures::future::join_all(line);
     assert_eq!((&mut line).now_or_never(), None);
-    assert_eq!(memory.extend(&mut memory.nothing(), 1 << 20, 1 << 20, &[], true).now_or_never(), Some(()));
+    assert_eq!(
+        memory.extend(&mut memory.empty_reservation(), 1 << 20, 1 << 20, &[], true).now_or_never(),
+        Some(())
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn serves_the_newest_frame_after_a_stalled_one_ends() {
-    let memory = Memory::new(BufferPool::new(0), 16 << 20);
+    let memory = RequestMemory::new(BufferPool::new(0), 16 << 20);
     let _all = memory.try_reserve(usize::MAX).expect("the memory is free");
-    let [mut stalled, mut second, mut third, mut old, mut new] = [(); 5].map(|()| memory.nothing());
+    let [mut stalled, mut second, mut third, mut old, mut new] = [(); 5].map(|()| memory.empty_reservation());
     for held in [&mut stalled, &mut second, &mut third] {
         assert_eq!(memory.extend(held, 1 << 20, 1 << 20, &[], false).now_or_never(), Some(()));
     }

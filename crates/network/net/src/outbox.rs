@@ -20,10 +20,10 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use crate::{
     Frame, SendMeter,
-    end::End,
+    close_reason::CloseReason,
     memory::SMALL_READ,
-    response_memory::{Counted, ResponseKind, ResponseMemory},
-    shared::ServerState,
+    response_memory::{ResponseKind, ResponseMemory, ResponseReservation},
+    shared::ListenerState,
     transport::{Transport, WriteLimits},
 };
 
@@ -34,14 +34,14 @@ const GATHERED: usize = 64 << 10;
 const UNREAD_SCARCE: Duration = Duration::from_secs(10);
 
 /// A response, with the resources that are released after it was sent.
-pub(crate) struct Answer {
+pub(crate) struct Response {
     frame: Option<Frame>,
     /// True if the connection ends after this response.
     last: bool,
     /// True if the response was dropped for lack of memory, which ends the connection.
     is_dropped: bool,
     permit: OwnedSemaphorePermit,
-    ready: Ready,
+    ready: ResponseAccounting,
 }
 
 /// Responses that are sent in one write, in their order.
@@ -52,12 +52,12 @@ pub(crate) struct Outbox {
     last: bool,
     has_dropped: bool,
     /// Resources that are released after the write.
-    held: SmallVec<[(OwnedSemaphorePermit, Ready); 4]>,
+    held: SmallVec<[(OwnedSemaphorePermit, ResponseAccounting); 4]>,
 }
 
 impl Outbox {
     /// Collects a response, and all following ones that are ready.
-    pub(crate) fn of_ready(first: Answer, answers: &mut Answers) -> Self {
+    pub(crate) fn of_ready(first: Response, answers: &mut PendingResponses) -> Self {
         let mut outbox = Self::default();
         outbox.push(first);
         // The caller polls the responses again before it waits, so no wake-up is lost.
@@ -69,8 +69,8 @@ impl Outbox {
         outbox
     }
 
-    pub(crate) fn push(&mut self, answer: Answer) {
-        let Answer { frame, last, is_dropped, permit, ready } = answer;
+    pub(crate) fn push(&mut self, answer: Response) {
+        let Response { frame, last, is_dropped, permit, ready } = answer;
         if let Some(frame) = frame {
             self.bytes += frame.len();
             self.frame.0.extend(frame.0);
@@ -93,11 +93,11 @@ impl Outbox {
     /// Writes the responses. `holds_more` is true if other requests of the connection may hold much memory.
     pub(crate) async fn send(
         self,
-        shared: &ServerState,
+        shared: &ListenerState,
         transport: &Transport,
         meter: Option<&dyn SendMeter>,
         holds_more: bool,
-    ) -> Result<(), End> {
+    ) -> Result<(), CloseReason> {
         if !self.frame.is_empty() {
             let held: usize = self.held.iter().map(|(permit, _)| permit.num_permits()).sum();
             // Use the long timeout unless requests hold memory: a consumer that pauses between polls does not
@@ -121,18 +121,18 @@ impl Outbox {
             }
         }
         if self.has_dropped {
-            return Err(shared.responses.close());
+            return Err(shared.responses.record_close());
         }
-        if self.last { Err(End::Refused) } else { Ok(()) }
+        if self.last { Err(CloseReason::Refused) } else { Ok(()) }
     }
 }
 
 /// Responses of one connection in the order of its requests.
-pub(crate) type Answers = FuturesOrdered<BoxFuture<'static, Answer>>;
+pub(crate) type PendingResponses = FuturesOrdered<BoxFuture<'static, Response>>;
 
 /// The finished responses of a connection that wait for earlier ones.
 #[derive(Default)]
-pub(crate) struct Queued {
+pub(crate) struct QueuedResponseCounts {
     /// Their length in bytes.
     pub(crate) bytes: AtomicUsize,
     /// How many of them count against each response budget.
@@ -140,13 +140,13 @@ pub(crate) struct Queued {
 }
 
 /// Accounts for a finished response until it is sent.
-struct Ready {
+struct ResponseAccounting {
     bytes: usize,
-    counted: Option<Counted>,
-    queued: Option<Arc<Queued>>,
+    counted: Option<ResponseReservation>,
+    queued: Option<Arc<QueuedResponseCounts>>,
 }
 
-impl Answer {
+impl Response {
     /// Accounts for a finished response. If there is no memory for it, it is dropped and the connection will
     /// end.
     pub(crate) fn new(
@@ -154,18 +154,22 @@ impl Answer {
         last: bool,
         permit: OwnedSemaphorePermit,
         responses: &Arc<ResponseMemory>,
-        queued: Option<Arc<Queued>>,
+        queued: Option<Arc<QueuedResponseCounts>>,
     ) -> Self {
-        let is_dropped = frame.as_ref().is_some_and(|frame| responses.is_excess(frame));
+        let is_dropped = frame.as_ref().is_some_and(|frame| responses.must_drop(frame));
         let frame = if is_dropped { None } else { frame };
-        let ready = Ready::count(frame.as_ref(), responses, queued);
+        let ready = ResponseAccounting::count(frame.as_ref(), responses, queued);
         Self { frame, last: last || is_dropped, is_dropped, permit, ready }
     }
 }
 
-impl Ready {
+impl ResponseAccounting {
     /// Counts a response in `responses`, and in `queued` if it may have to wait for earlier ones.
-    fn count(frame: Option<&Frame>, responses: &Arc<ResponseMemory>, queued: Option<Arc<Queued>>) -> Self {
+    fn count(
+        frame: Option<&Frame>,
+        responses: &Arc<ResponseMemory>,
+        queued: Option<Arc<QueuedResponseCounts>>,
+    ) -> Self {
         let (bytes, counted) = frame.map_or((0, None), |frame| (frame.len(), responses.count(frame)));
         if let Some(queued) = &queued {
             queued.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -177,7 +181,7 @@ impl Ready {
     }
 }
 
-impl Drop for Ready {
+impl Drop for ResponseAccounting {
     fn drop(&mut self) {
         if let Some(queued) = &self.queued {
             queued.bytes.fetch_sub(self.bytes, Ordering::Relaxed);

@@ -25,7 +25,7 @@ const UNPACED: [&str; 2] = ["cubic", "reno"];
 /// The congestion control to restore on connections from other machines. `None` if the system's default does
 /// not use pacing.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Remote(Option<Change>);
+pub(crate) struct RemoteCongestionControl(Option<Change>);
 
 #[derive(Clone, Debug)]
 struct Change {
@@ -36,14 +36,14 @@ struct Change {
 }
 
 /// Makes `socket` accept connections without pacing. Call it before the socket listens.
-pub(crate) fn disable_pacing(socket: impl AsFd) -> Remote {
+pub(crate) fn disable_pacing(socket: impl AsFd) -> RemoteCongestionControl {
     let chosen = match sockopt::tcp_congestion(&socket) {
         Ok(chosen) if paces(&chosen) => chosen,
-        _ => return Remote::default(),
+        _ => return RemoteCongestionControl::default(),
     };
     let inherited = UNPACED.into_iter().find(|name| check_round_trip(name, &chosen).is_ok());
     let inherited = inherited.filter(|name| sockopt::set_tcp_congestion(&socket, name).is_ok());
-    Remote(inherited.map(|inherited| Change { inherited, chosen: chosen.into() }))
+    RemoteCongestionControl(inherited.map(|inherited| Change { inherited, chosen: chosen.into() }))
 }
 
 /// Checks that a socket can change its congestion control to `there`, and then to `back`. The system may
@@ -54,7 +54,7 @@ fn check_round_trip(there: &str, back: &str) -> io::Result<()> {
     Ok(sockopt::set_tcp_congestion(&scratch, back)?)
 }
 
-impl Remote {
+impl RemoteCongestionControl {
     /// Restores the system's choice for a connection from another machine. Call it before any data is sent.
     pub(crate) fn restore(&self, stream: &TcpStream, peer: SocketAddr) {
         let Some(Change { inherited, chosen }) = &self.0 else { return };
@@ -104,7 +104,11 @@ mod tests {
 
     /// Opens a connection within this machine, handles it as one from `peer`, and returns its congestion
     /// control.
-    async fn congestion(listener: &TcpListener, remote: &Remote, peer: Option<&str>) -> String {
+    async fn congestion(
+        listener: &TcpListener,
+        remote: &RemoteCongestionControl,
+        peer: Option<&str>,
+    ) -> String {
         let client = TcpStream::connect(listener.local_addr().expect("bound"));
         let (client, accepted) = tokio::join!(client, listener.accept());
         let _client = client.expect("connects");
@@ -130,7 +134,8 @@ mod tests {
     async fn restores_only_inherited_congestion_controls() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let system = sockopt::tcp_congestion(&listener).expect("has one");
-        let remote = |inherited| Remote(Some(Change { inherited, chosen: system.as_str().into() }));
+        let remote =
+            |inherited| RemoteCongestionControl(Some(Change { inherited, chosen: system.as_str().into() }));
         sockopt::set_tcp_congestion(&listener, "reno").expect("reno needs no privileges");
         assert_eq!(congestion(&listener, &remote("reno"), None).await, "reno");
         assert_eq!(congestion(&listener, &remote("reno"), Some("192.0.2.1:9")).await, system);

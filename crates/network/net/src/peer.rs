@@ -7,37 +7,37 @@
 //! All connections of a node share one [`Network`]. ADR 0046 has the rules for name resolution, identity
 //! checks and timeouts.
 
+mod auth;
 mod connect;
+mod connection;
 mod connections;
 mod contact;
+mod dns;
+mod dns_warning;
 mod erased;
-mod link;
-mod login;
-mod lost_name;
-mod names;
 mod network;
 mod outage;
-mod patience;
-mod refusals;
+mod progress_timeout;
 mod security;
 mod setup;
 mod socket;
 mod target;
 mod versions;
+mod wrong_node;
 
 use std::{io, net::SocketAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::BoxFuture};
 use ottla_codec::{DecodeError, EncodeError, ErrorCodes, Request, messages::OttlaActAsRequest};
-use ottla_metrics::Channel;
+use ottla_metrics::ChannelCounts;
 use ottla_types::Backoff;
 use tokio::sync::{Mutex, Notify, Semaphore};
 use tracing::debug;
 
+pub use auth::{Credentials, SaslAuthenticator};
 pub use connections::{Address, Connections};
-pub use contact::{Contact, contact};
+pub use contact::{LivenessConnection, contact};
 pub use erased::{AnyRequest, AnyResponse};
-pub use login::{Credentials, Login};
 pub use network::{Network, PeerId, PeerState};
 pub use outage::Outage;
 pub use security::PeerSecurity;
@@ -45,8 +45,8 @@ pub use versions::SOURCE_PORT_TAG;
 
 use crate::BufferPool;
 use connect::Attempts;
-use link::Link;
-use patience::Patience;
+use connection::PeerConnection;
+use progress_timeout::ProgressTimeout;
 use target::Target;
 
 /// First API key of Ottla's own APIs. ApiVersions lists them only to Ottla.
@@ -92,14 +92,14 @@ pub struct PeerOptions {
     /// therefore cannot wait for memory to be released.
     pub response_check: Option<Arc<dyn ResponseCheck>>,
     /// Counts the requests and responses.
-    pub metrics: Arc<Channel>,
+    pub metrics: Arc<ChannelCounts>,
     /// TLS and SASL settings of the connection.
     pub security: Arc<PeerSecurity>,
     /// The user on whose behalf each connection acts, after this node has authenticated as itself (ADR 0034).
     pub user: Option<Arc<OttlaActAsRequest>>,
     /// An advertised address, and the socket address to connect to instead. This is needed because a
     /// container may be unable to reach its own advertised port.
-    pub shortcut: Option<Arc<(Address, SocketAddr)>>,
+    pub address_override: Option<Arc<(Address, SocketAddr)>>,
     /// Addresses and states of this process's peers.
     pub network: Arc<Network>,
     /// True if the cluster works without these connections, in which case their failures are not reported.
@@ -122,7 +122,7 @@ impl Default for PeerOptions {
             metrics: Arc::default(),
             security: Arc::default(),
             user: None,
-            shortcut: None,
+            address_override: None,
             network: Arc::default(),
             is_optional: false,
         }
@@ -130,7 +130,7 @@ impl Default for PeerOptions {
 }
 
 /// Reason why a request has no response. The peer may have executed the request, except after
-/// [`Connect`](Self::Connect), [`Refused`](Self::Refused), [`WrongNode`](Self::WrongNode),
+/// [`Connect`](Self::Connect), [`AuthenticationFailed`](Self::AuthenticationFailed), [`WrongNode`](Self::WrongNode),
 /// [`Unsupported`](Self::Unsupported) and [`Encode`](Self::Encode).
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
@@ -140,7 +140,7 @@ pub enum PeerError {
     /// This node could not authenticate. The peer is alive and refused it, or the node has no valid
     /// credential.
     #[error("the authentication failed: {0}")]
-    Refused(String),
+    AuthenticationFailed(String),
     /// A node with another node id or cluster id has answered at this address.
     #[error("a node with another node.id or cluster id answers at {0}")]
     WrongNode(SocketAddr),
@@ -186,7 +186,7 @@ struct Inner {
     /// Wakes and fails the requests that are waiting for a connection.
     closed: Notify,
     /// The latest connection.
-    link: parking_lot::Mutex<Option<Arc<Link>>>,
+    link: parking_lot::Mutex<Option<Arc<PeerConnection>>>,
 }
 
 impl std::fmt::Debug for Peer {
@@ -234,7 +234,7 @@ impl Peer {
     ///
     /// # Errors
     /// [`PeerError`] if there is no response.
-    pub async fn ask<R: Request<Response: ErrorCodes>>(
+    pub async fn request<R: Request<Response: ErrorCodes>>(
         &self,
         versions: RangeInclusive<i16>,
         request: impl FnOnce(i16) -> R + Send,
@@ -244,11 +244,11 @@ impl Peer {
         )
     }
 
-    /// Same as [`ask`](Self::ask) with another timeout.
+    /// Same as [`request`](Self::request) with another timeout.
     ///
     /// # Errors
     /// [`PeerError`] if there is no response.
-    pub async fn ask_within<R: Request<Response: ErrorCodes>>(
+    pub async fn request_within<R: Request<Response: ErrorCodes>>(
         &self,
         limit: Duration,
         versions: RangeInclusive<i16>,
@@ -257,7 +257,7 @@ impl Peer {
         self.decode::<R>(self.exchange(limit, versions, AnyRequest::new(request)).await?)
     }
 
-    /// Same as [`ask_within`](Self::ask_within), for callers that are not generic.
+    /// Same as [`request_within`](Self::request_within), for callers that are not generic.
     pub fn exchange<'a>(
         &'a self,
         limit: Duration,
@@ -276,7 +276,7 @@ impl Peer {
                     () = self.stalled(limit, None) => return Err(PeerError::TimedOut),
                 },
             };
-            let version = link.agree(key, versions).inspect_err(|_| {
+            let version = link.common_version(key, versions).inspect_err(|_| {
                 // This may be the wrong node: a broker may have taken over a controller's address, or vice
                 // versa. A missing private API, however, only shows that the peer runs Kafka or another
                 // release.
@@ -307,11 +307,11 @@ impl Peer {
 
     /// Completes after `limit` without progress, or sooner if the peer is a broker that was fenced or
     /// replaced.
-    async fn stalled(&self, limit: Duration, link: Option<&Link>) {
+    async fn stalled(&self, limit: Duration, link: Option<&PeerConnection>) {
         let Inner { target, options, .. } = &*self.0;
         let is_deposed = || options.network.has_lost_role(target.id, link.and_then(|link| link.epoch));
         let mut transferred = link.map(|link| link.meter.read()).unwrap_or_default();
-        let mut patience = Patience::new(limit);
+        let mut patience = ProgressTimeout::new(limit);
         loop {
             patience.wait(|| link.map_or(0, |link| link.meter.progress(&mut transferred))).await;
             if patience.is_over() || (patience.used() >= DEPOSED_TIMEOUT && is_deposed()) {
@@ -331,7 +331,7 @@ impl Peer {
     ) -> Result<(i16, R::Response), PeerError> {
         let AnyResponse { link, version, body } = response;
         let response = link.decode::<R>(version, body)?;
-        if !link.is_verified && refusals::is_refusal(version, &response) {
+        if !link.is_verified && wrong_node::is_refusal(version, &response) {
             self.doubt(&link);
         }
         Ok((version, response))
@@ -339,18 +339,18 @@ impl Peer {
 
     /// Reports that the latest response may have come from the wrong node. After 3 s of only such responses,
     /// the connection is replaced.
-    pub fn refused(&self) {
+    pub fn suspect_wrong_node(&self) {
         if let Some(link) = self.open_link() {
             self.doubt(&link);
         }
     }
 
-    fn doubt(&self, link: &Link) {
+    fn doubt(&self, link: &PeerConnection) {
         let Inner { target, options, .. } = &*self.0;
         if options.network.cluster_id.is_none() {
             return;
         }
-        if target.has_name() {
+        if target.has_host_name() {
             options.network.names.refresh(&target.address.0);
         }
         if link.refused() {
@@ -368,7 +368,7 @@ impl Peer {
         }
     }
 
-    fn open_link(&self) -> Option<Arc<Link>> {
+    fn open_link(&self) -> Option<Arc<PeerConnection>> {
         self.0.link.lock().clone().filter(|link| link.is_open())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Without it, clients that request large responses and never read them could use up all memory. The size of
 //! a response is known only once it has been built, so it is charged to the budget afterwards, even if that
-//! exceeds the limit. While the budget is exhausted, no long request (`Work::Long`) starts, and the
+//! exceeds the limit. While the budget is exhausted, no long request (`WorkClass::Long`) starts, and the
 //! connections of clients that do not read their responses are closed.
 
 use std::{
@@ -16,7 +16,7 @@ use std::{
 use ottla_metrics::ResponseCounts;
 use tokio::{sync::Notify, time::sleep};
 
-use crate::{Frame, Part, end::End};
+use crate::{Frame, FramePart, close_reason::CloseReason};
 
 /// Minimum size in bytes of a response that is charged to the budget. Smaller ones fit into the socket
 /// buffer.
@@ -66,20 +66,20 @@ impl ResponseMemory {
 
     /// Charges a response to the budget until the returned guard is dropped. Returns `None` for a small
     /// response.
-    pub(crate) fn count(self: &Arc<Self>, frame: &Frame) -> Option<Counted> {
-        let in_memory = frame.0.iter().filter(|part| matches!(part, Part::Bytes(_)));
-        let bytes = Some(in_memory.map(Part::len).sum()).filter(|bytes| *bytes >= COUNTED_MIN)?;
+    pub(crate) fn count(self: &Arc<Self>, frame: &Frame) -> Option<ResponseReservation> {
+        let in_memory = frame.0.iter().filter(|part| matches!(part, FramePart::Bytes(_)));
+        let bytes = Some(in_memory.map(FramePart::len).sum()).filter(|bytes| *bytes >= COUNTED_MIN)?;
         // Only the responses to Fetch have several parts.
         let kind = if frame.0.len() > 1 { ResponseKind::Records } else { ResponseKind::Encoded };
         self.used[kind as usize].fetch_add(bytes, Ordering::SeqCst);
         self.counts.bytes.add(bytes as i64);
-        Some(Counted { memory: self.clone(), bytes, kind })
+        Some(ResponseReservation { memory: self.clone(), bytes, kind })
     }
 
     /// True if a new response must be dropped, because it is large and twice the budget is in use. Only long
     /// requests wait for the budget, but a few others also have large responses, such as the JoinGroup
     /// request of a large group's leader.
-    pub(crate) fn is_excess(&self, frame: &Frame) -> bool {
+    pub(crate) fn must_drop(&self, frame: &Frame) -> bool {
         matches!(&frame.0[..], [only] if only.len() >= DROPPED_MIN)
             && self.used[ResponseKind::Encoded as usize].load(Ordering::SeqCst)
                 >= self.limit.saturating_mul(2)
@@ -91,7 +91,7 @@ impl ResponseMemory {
     }
 
     /// Waits until the budget has free capacity, so that a long request may start.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         loop {
             let freed = self.freed.notified();
             if !self.is_full(ResponseKind::Encoded) {
@@ -102,29 +102,29 @@ impl ResponseMemory {
     }
 
     /// Completes when a response that is ready now has exceeded its time limit and its budget is exhausted.
-    pub(crate) async fn overdue(&self, kind: ResponseKind) -> End {
+    pub(crate) async fn overdue(&self, kind: ResponseKind) -> CloseReason {
         sleep(kind.unsent_max()).await;
         while !self.is_full(kind) {
             sleep(CHECK_INTERVAL).await;
         }
-        self.close()
+        self.record_close()
     }
 
     /// Counts a connection that is closed because of its unsent responses.
-    pub(crate) fn close(&self) -> End {
+    pub(crate) fn record_close(&self) -> CloseReason {
         self.counts.closed.add(1);
-        End::Unread
+        CloseReason::Unread
     }
 }
 
 /// The bytes that one response has charged to the budget. They are released on drop.
-pub(crate) struct Counted {
+pub(crate) struct ResponseReservation {
     memory: Arc<ResponseMemory>,
     pub(crate) bytes: usize,
     pub(crate) kind: ResponseKind,
 }
 
-impl Drop for Counted {
+impl Drop for ResponseReservation {
     fn drop(&mut self) {
         let memory = &self.memory;
         let before = memory.used[self.kind as usize].fetch_sub(self.bytes, Ordering::SeqCst);

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
-use ottla_config::MemoryPart;
+use ottla_config::MemoryPool;
 use ottla_metrics::{MemoryUse, ResponseCounts};
 use ottla_service::Task;
 use parking_lot::Mutex;
@@ -11,12 +11,12 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use crate::{
-    Admission, Bound, BufferPool, FrameService, Limits,
+    Admission, BoundListener, BufferPool, FrameService, Limits,
     any_session::{OpenSession, opener},
     listener::accept,
-    memory::Memory,
+    memory::RequestMemory,
     response_memory::ResponseMemory,
-    shared::{OnClose, ServerState, Turns},
+    shared::{CallPermits, ListenerState, OnClose},
 };
 
 /// Serves the connections of several listeners with one service. All connections share the limits and the
@@ -25,16 +25,16 @@ pub struct Server {
     open_session: OpenSession,
     on_close: OnClose,
     limits: Limits,
-    memory: Arc<Memory>,
+    memory: Arc<RequestMemory>,
     responses: Arc<ResponseMemory>,
     admission: Arc<Admission>,
     /// The open listeners by name. `None` after [`stop`](Self::stop).
-    open: Mutex<Option<HashMap<Arc<str>, Open>>>,
+    open: Mutex<Option<HashMap<Arc<str>, OpenListener>>>,
 }
 
 /// A listener that accepts connections.
-struct Open {
-    shared: Arc<ServerState>,
+struct OpenListener {
+    shared: Arc<ListenerState>,
     /// Set to true to close the listener and its connections.
     draining: watch::Sender<bool>,
     accepting: Task,
@@ -52,7 +52,7 @@ impl Server {
     ) -> Self {
         let unsent_max = limits.unsent_max_bytes.min(limits.queued_max_bytes);
         let responses = ResponseMemory::new(unsent_max.max(1 << 20), counts);
-        let memory = Arc::new(Memory::new(pool, limits.queued_max_bytes));
+        let memory = Arc::new(RequestMemory::new(pool, limits.queued_max_bytes));
         Self {
             open_session: opener(service),
             on_close: Arc::new(drop),
@@ -66,8 +66,8 @@ impl Server {
 
     /// Registers the memory of requests and of pooled free buffers with the memory metrics.
     pub fn report_to(&self, used: &MemoryUse) {
-        used.add(MemoryPart::Requests.name(), &self.memory, Memory::used);
-        used.add(MemoryPart::BufferPools.name(), &self.memory.pool, BufferPool::kept);
+        used.add(MemoryPool::Requests.name(), &self.memory, RequestMemory::used);
+        used.add(MemoryPool::BufferPools.name(), &self.memory.pool, BufferPool::kept);
     }
 
     /// Sets a callback that is called with the id of each connection that has ended.
@@ -77,22 +77,22 @@ impl Server {
     }
 
     /// Accepts connections on a listener. Has no effect after [`stop`](Self::stop).
-    pub fn open(&self, bound: Bound) {
+    pub fn open(&self, bound: BoundListener) {
         let mut listeners = self.open.lock();
         let Some(listeners) = listeners.as_mut() else { return };
         let (draining, receiver) = watch::channel(false);
-        let shared = Arc::new(ServerState {
+        let shared = Arc::new(ListenerState {
             open_session: self.open_session.clone(),
             on_close: self.on_close.clone(),
             limits: self.limits.clone(),
             memory: self.memory.clone(),
             responses: self.responses.clone(),
-            turns: Turns::new(),
+            turns: CallPermits::new(),
             draining: receiver,
         });
         let name = bound.name().clone();
         let accepting = Task::start("listener", accept(bound, shared.clone(), self.admission.clone()));
-        listeners.insert(name, Open { shared, draining, accepting });
+        listeners.insert(name, OpenListener { shared, draining, accepting });
     }
 
     /// Returns the names of the open listeners.
@@ -123,7 +123,7 @@ impl Server {
     }
 }
 
-impl Open {
+impl OpenListener {
     async fn close(self, drain: Duration) {
         self.draining.send_replace(true);
         self.accepting.join().await;
@@ -132,7 +132,7 @@ impl Open {
 }
 
 /// Waits until the last connection has released the shared state, but at most `bound`.
-async fn wait_for_connections(shared: Arc<ServerState>, bound: Duration) {
+async fn wait_for_connections(shared: Arc<ListenerState>, bound: Duration) {
     let until_last = async {
         while Arc::strong_count(&shared) > 1 {
             tokio::time::sleep(Duration::from_millis(2)).await;

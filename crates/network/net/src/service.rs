@@ -5,10 +5,10 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use ottla_metrics::LoginCounts;
+use ottla_metrics::AuthCounts;
 use ottla_security_core::Principal;
 
-use crate::{Crowding, Frame, SecurityProtocol};
+use crate::{Frame, SecurityProtocol, SocketBufferLimits};
 
 /// Information about a client's connection.
 #[derive(Clone, Debug)]
@@ -22,14 +22,14 @@ pub struct ConnectionInfo {
     /// Address of the client.
     pub peer: SocketAddr,
     /// Identity from the client's TLS certificate. `None` if the client has sent none.
-    pub certified: Option<Principal>,
+    pub certificate_principal: Option<Principal>,
     /// The listener's authentication counters.
-    pub logins: Arc<LoginCounts>,
+    pub auth_counts: Arc<AuthCounts>,
 }
 
 /// When the next request on the same connection may be processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum NextRequest {
     /// Immediately, while this request still waits for its response.
     AtOnce,
     /// After the response has been sent, so that the next request sees all effects of this one. Until then,
@@ -38,7 +38,7 @@ pub enum Next {
 }
 
 /// Result of a request.
-pub enum Outcome {
+pub enum CallOutcome {
     /// The response is ready.
     Now(Frame),
     /// The response is produced asynchronously, but the order of the request's effects is already fixed. If
@@ -48,9 +48,9 @@ pub enum Outcome {
         /// Resolves to the response.
         answer: BoxFuture<'static, Option<Frame>>,
         /// Bytes of memory that the request holds while it waits. `None` means the size of the whole frame.
-        holds: Option<usize>,
+        retained_bytes: Option<usize>,
         /// When the connection's next request may be processed.
-        next: Next,
+        next: NextRequest,
     },
     /// The response is produced asynchronously, and the connection is closed after it. If the future returns
     /// `None`, the connection is closed without a response.
@@ -61,14 +61,16 @@ pub enum Outcome {
     Close,
 }
 
-impl Outcome {
-    /// Replaces the future of an [`Outcome::Later`]. Other outcomes are returned unchanged.
+impl CallOutcome {
+    /// Replaces the future of an [`CallOutcome::Later`]. Other outcomes are returned unchanged.
     pub(crate) fn map_later(
         self,
         change: impl FnOnce(BoxFuture<'static, Option<Frame>>) -> BoxFuture<'static, Option<Frame>>,
     ) -> Self {
         match self {
-            Self::Later { answer, holds, next } => Self::Later { answer: change(answer), holds, next },
+            Self::Later { answer, retained_bytes: holds, next } => {
+                Self::Later { answer: change(answer), retained_bytes: holds, next }
+            }
             other => other,
         }
     }
@@ -77,14 +79,14 @@ impl Outcome {
 /// How much work a request may cause. Everything except `Quick` and `Query` runs off the Tokio worker
 /// threads, with limited concurrency (docs/adr/0029).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum WorkClass {
     /// A few milliseconds at most.
     Quick,
     /// The same as `Quick`, but the call waits until the connection's earlier responses have been sent, so
     /// that its response never shows an older state than they do (docs/adr/0017).
     Query,
     /// An authentication step that may block its thread.
-    Login,
+    Authentication,
     /// A large request whose work grows only with its size, or a request for the controller.
     Large,
     /// The same as `Large`, but sent by another node. It never waits behind the requests of clients.
@@ -95,7 +97,7 @@ pub enum Work {
     Long,
 }
 
-impl Work {
+impl WorkClass {
     pub(crate) fn is_quick(self) -> bool {
         matches!(self, Self::Quick | Self::Query)
     }
@@ -109,7 +111,7 @@ pub trait FrameService: Send + Sync + 'static {
     /// Called when a connection is ready for requests. With TLS, that is after the handshake.
     fn open(&self, connection: ConnectionInfo) -> Self::Session;
 
-    /// True once the client has authenticated. Until then, [`Limits::login`] limits the lifetime of the
+    /// True once the client has authenticated. Until then, [`Limits::auth_timeout`] limits the lifetime of the
     /// connection.
     fn is_authenticated(&self, session: &Self::Session) -> bool {
         let _ = session;
@@ -147,19 +149,19 @@ pub trait FrameService: Send + Sync + 'static {
 
     /// True if a waiting request must be canceled as soon as the client closes the connection. Otherwise it
     /// can take two seconds to notice the close while no further request is being read.
-    fn ends_with_peer(&self, session: &Self::Session) -> bool {
+    fn cancels_on_disconnect(&self, session: &Self::Session) -> bool {
         let _ = session;
         false
     }
 
     /// Estimates how much work the session's next frame may cause.
-    fn work(&self, session: &Self::Session, frame: &Bytes) -> Work;
+    fn work(&self, session: &Self::Session, frame: &Bytes) -> WorkClass;
 
     /// Handles a complete frame, given without its length prefix. The calls for one session are made in order
-    /// of arrival, and never concurrently. After [`Next::WhenAnswered`], the next call is made once the
-    /// response has been sent. If its [`Work`] is quick, the call must not block, except to write to local
+    /// of arrival, and never concurrently. After [`NextRequest::WhenAnswered`], the next call is made once the
+    /// response has been sent. If its [`WorkClass`] is quick, the call must not block, except to write to local
     /// files.
-    fn call(&self, session: &mut Self::Session, frame: Bytes) -> Outcome;
+    fn call(&self, session: &mut Self::Session, frame: Bytes) -> CallOutcome;
 }
 
 /// Limits for a frame, a connection, and all connections together.
@@ -184,7 +186,7 @@ pub struct Limits {
     pub handshake: Duration,
     /// Maximum time for a client to authenticate. After that, its connection is closed even if it is still
     /// sending bytes.
-    pub login: Duration,
+    pub auth_timeout: Duration,
     /// How long in-flight requests may take to finish during shutdown.
     pub drain: Duration,
     /// `socket.send.buffer.bytes`; `None` lets the kernel decide.
@@ -192,7 +194,7 @@ pub struct Limits {
     /// `socket.receive.buffer.bytes`; `None` lets the kernel decide.
     pub receive_buffer: Option<usize>,
     /// Limits on socket buffers for a node with little memory. `None` if only the two sizes above apply.
-    pub crowding: Option<Crowding>,
+    pub socket_buffer_limits: Option<SocketBufferLimits>,
     /// `socket.listen.backlog.size`.
     pub backlog: u32,
 }
@@ -206,11 +208,11 @@ impl Default for Limits {
             in_flight_max: 64,
             idle: Duration::from_secs(600),
             handshake: Duration::from_secs(30),
-            login: Duration::from_secs(600),
+            auth_timeout: Duration::from_secs(600),
             drain: Duration::from_secs(2),
             send_buffer: None,
             receive_buffer: None,
-            crowding: None,
+            socket_buffer_limits: None,
             backlog: 512,
         }
     }

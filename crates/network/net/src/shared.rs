@@ -15,31 +15,31 @@ use tokio::{
 };
 
 use crate::{
-    Frame, Limits, Outcome, Work,
+    CallOutcome, Frame, Limits, WorkClass,
     any_session::{AnySession, OpenSession},
     blocking::{block_in_place, block_in_place_if},
-    memory::Memory,
+    memory::RequestMemory,
     response_memory::ResponseMemory,
 };
 
 /// Maximum number of concurrent calls of one kind on a listener. Further calls wait without occupying a
-/// thread. For TLS handshakes, `Work::Large` and `Work::Cluster`, the limit is the number of workers if that
+/// thread. For TLS handshakes, `WorkClass::Large` and `WorkClass::Cluster`, the limit is the number of workers if that
 /// is higher.
 pub(crate) const BLOCKING_MAX: usize = 4;
 /// Time after which a large or long call releases its permit even if it is still running. Otherwise a few
 /// calls that wait for a hung disk would block all others.
-const TURN: Duration = Duration::from_secs(1);
+const PERMIT_HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// Callback that is called with the id of each connection that has ended.
 pub(crate) type OnClose = Arc<dyn Fn(u64) + Send + Sync>;
 
-pub(crate) struct ServerState {
+pub(crate) struct ListenerState {
     pub(crate) open_session: OpenSession,
     pub(crate) on_close: OnClose,
     pub(crate) limits: Limits,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) memory: Arc<RequestMemory>,
     pub(crate) responses: Arc<ResponseMemory>,
-    pub(crate) turns: Turns,
+    pub(crate) turns: CallPermits,
     /// True once shutdown has begun. A notification with the value false cancels the waiting requests
     /// instead. One channel carries both signals, so that a waiting request has to register only one waker.
     pub(crate) draining: watch::Receiver<bool>,
@@ -47,22 +47,22 @@ pub(crate) struct ServerState {
 
 /// Permits for calls that run off the worker threads. Each kind of work has its own semaphore, so that it
 /// never waits behind another kind.
-pub(crate) struct Turns {
+pub(crate) struct CallPermits {
     /// For steps of TLS handshakes that may verify certificates.
     pub(crate) handshakes: Arc<Semaphore>,
-    logins: Arc<Semaphore>,
+    authentications: Arc<Semaphore>,
     large: Arc<Semaphore>,
     cluster: Arc<Semaphore>,
     long: Arc<Semaphore>,
 }
 
-impl Turns {
+impl CallPermits {
     pub(crate) fn new() -> Self {
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         let permits = |count: usize| Arc::new(Semaphore::new(count.max(BLOCKING_MAX)));
         Self {
             handshakes: permits(workers),
-            logins: permits(0),
+            authentications: permits(0),
             large: permits(workers),
             cluster: permits(workers),
             long: permits(0),
@@ -70,28 +70,30 @@ impl Turns {
     }
 }
 
-impl ServerState {
+impl ListenerState {
     /// Waits until a call may start. The caller must keep the returned guard until the call ends.
-    pub(crate) async fn turn(&self, work: Work) -> Turn {
+    pub(crate) async fn turn(&self, work: WorkClass) -> CallPermit {
         match work {
-            Work::Quick | Work::Query => Turn::Free,
-            Work::Login => Turn::Held { _permit: self.turns.logins.clone().acquire_owned().await.ok() },
-            Work::Large => turn(&self.turns.large, None).await,
-            Work::Cluster => turn(&self.turns.cluster, None).await,
-            Work::Long => turn(&self.turns.long, Some(&self.responses)).await,
+            WorkClass::Quick | WorkClass::Query => CallPermit::Free,
+            WorkClass::Authentication => {
+                CallPermit::Held { _permit: self.turns.authentications.clone().acquire_owned().await.ok() }
+            }
+            WorkClass::Large => turn(&self.turns.large, None).await,
+            WorkClass::Cluster => turn(&self.turns.cluster, None).await,
+            WorkClass::Long => turn(&self.turns.long, Some(&self.responses)).await,
         }
     }
 
     /// Calls the service. Unless the work is quick, the worker's other tasks are first handed to another
     /// thread.
-    pub(crate) fn call(&self, session: &mut dyn AnySession, frame: Bytes, work: Work) -> Outcome {
+    pub(crate) fn call(&self, session: &mut dyn AnySession, frame: Bytes, work: WorkClass) -> CallOutcome {
         let outcome = block_in_place_if(!work.is_quick(), || session.call(frame));
         match work {
-            Work::Quick | Work::Query | Work::Login => outcome,
-            Work::Large | Work::Cluster => outcome.map_later(|mut answer| {
+            WorkClass::Quick | WorkClass::Query | WorkClass::Authentication => outcome,
+            WorkClass::Large | WorkClass::Cluster => outcome.map_later(|mut answer| {
                 poll_fn(move |context| block_in_place(|| answer.poll_unpin(context))).boxed()
             }),
-            Work::Long => outcome.map_later(|answer| {
+            WorkClass::Long => outcome.map_later(|answer| {
                 finish_in_turns(answer, self.turns.long.clone(), self.responses.clone()).boxed()
             }),
         }
@@ -99,29 +101,29 @@ impl ServerState {
 }
 
 /// Waits for a permit, and then for free capacity in `responses`. The permit is released when the returned
-/// guard is dropped, or after [`TURN`] at the latest.
-async fn turn(turns: &Arc<Semaphore>, responses: Option<&ResponseMemory>) -> Turn {
+/// guard is dropped, or after [`PERMIT_HOLD_MAX`] at the latest.
+async fn turn(turns: &Arc<Semaphore>, responses: Option<&ResponseMemory>) -> CallPermit {
     let permit = turns.clone().acquire_owned().await;
     if let Some(responses) = responses {
-        responses.room().await;
+        responses.wait_for_capacity().await;
     }
-    Turn::Limited(tokio::spawn(async move {
-        sleep(TURN).await;
+    CallPermit::Limited(tokio::spawn(async move {
+        sleep(PERMIT_HOLD_MAX).await;
         drop(permit);
     }))
 }
 
 /// A guard that holds the permit of a running call.
-pub(crate) enum Turn {
+pub(crate) enum CallPermit {
     /// The call needs no permit.
     Free,
     /// The call has a permit until it ends.
     Held { _permit: Option<OwnedSemaphorePermit> },
-    /// This task holds the permit, at most for [`TURN`].
+    /// This task holds the permit, at most for [`PERMIT_HOLD_MAX`].
     Limited(JoinHandle<()>),
 }
 
-impl Drop for Turn {
+impl Drop for CallPermit {
     fn drop(&mut self) {
         if let Self::Limited(task) = self {
             task.abort();

@@ -17,7 +17,7 @@ use crate::transport::set_option;
 /// may queue half that amount of unsent data. Bytes in flight are not counted, so the round-trip time to a
 /// consumer does not limit its throughput.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Crowding {
+pub struct SocketBufferLimits {
     /// Number of connections that get `first_bytes`.
     pub connections: usize,
     /// Size for each of the first connections.
@@ -26,7 +26,7 @@ pub struct Crowding {
     pub further_bytes: usize,
 }
 
-impl Crowding {
+impl SocketBufferLimits {
     /// Sets the sizes that the listener's next connections inherit, given that `open` connections exist.
     pub(crate) fn apply(self, listener: &TcpListener, open: usize) {
         let bytes = if open < self.connections { self.first_bytes } else { self.further_bytes };
@@ -50,7 +50,8 @@ mod tests {
     use super::*;
     use crate::transport::unacknowledged_bytes;
 
-    const CROWDING: Crowding = Crowding { connections: 2, first_bytes: 256 << 10, further_bytes: 32 << 10 };
+    const CROWDING: SocketBufferLimits =
+        SocketBufferLimits { connections: 2, first_bytes: 256 << 10, further_bytes: 32 << 10 };
 
     /// Returns both ends of a new connection, sized as if `open` connections existed.
     async fn connect(listener: &TcpListener, open: usize) -> (TcpStream, TcpStream) {

@@ -27,8 +27,8 @@ pub(crate) use tokio::{
 };
 
 use crate::{
-    Admission, BufferPool, ConnectionInfo, Frame, FrameService, Listener, Next, Outcome, Part,
-    SecurityProtocol, SendMeter, Server, Tls, Work, bind, shared::BLOCKING_MAX,
+    Admission, BufferPool, CallOutcome, ConnectionInfo, Frame, FramePart, FrameService, Listener,
+    NextRequest, SecurityProtocol, SendMeter, Server, Tls, WorkClass, bind, shared::BLOCKING_MAX,
 };
 pub(crate) use crate::{ConnectionLimits, Limits};
 
@@ -48,14 +48,14 @@ pub(crate) const LARGE: usize = 24 << 20;
 /// - `G` is large work with such a response.
 /// - `H` is long work that blocks its thread until a later `g`. `K` is the same as large work.
 /// - `e` is exempt from quotas, so it has no meter.
-/// - `N` is work for another node (`Work::Cluster`).
+/// - `N` is work for another node (`WorkClass::Cluster`).
 /// - `R` is answered with [`LARGE`] bytes of records.
 pub(crate) struct Echo {
     pub(crate) go: Arc<Semaphore>,
     pub(crate) calls: AtomicUsize,
     pub(crate) changes: Arc<AtomicU8>,
     /// True if clients must send a frame before they count as authenticated.
-    pub(crate) needs_login: AtomicBool,
+    pub(crate) needs_auth: AtomicBool,
     /// Identities of the clients, from their certificates.
     pub(crate) certified: Mutex<Vec<Option<Principal>>>,
     /// The id of the connection that most recently exceeded its quota, and the time at which its throttling
@@ -84,7 +84,7 @@ impl FrameService for Echo {
     type Session = Session;
 
     fn open(&self, connection: ConnectionInfo) -> Session {
-        self.certified.lock().push(connection.certified);
+        self.certified.lock().push(connection.certificate_principal);
         Session { connection: connection.id, calls: 0, blocks: false, is_exempt: false }
     }
 
@@ -98,21 +98,21 @@ impl FrameService for Echo {
     }
 
     fn is_authenticated(&self, session: &Session) -> bool {
-        session.calls > 0 || !self.needs_login.load(Ordering::SeqCst)
+        session.calls > 0 || !self.needs_auth.load(Ordering::SeqCst)
     }
 
-    fn work(&self, session: &Session, frame: &Bytes) -> Work {
+    fn work(&self, session: &Session, frame: &Bytes) -> WorkClass {
         match frame.first() {
-            _ if session.blocks => Work::Login,
-            Some(b'L' | b'W' | b'H') => Work::Long,
-            Some(b'G') => Work::Large,
-            Some(b'N') => Work::Cluster,
-            Some(b'K') => Work::Large,
-            _ => Work::Quick,
+            _ if session.blocks => WorkClass::Authentication,
+            Some(b'L' | b'W' | b'H') => WorkClass::Long,
+            Some(b'G') => WorkClass::Large,
+            Some(b'N') => WorkClass::Cluster,
+            Some(b'K') => WorkClass::Large,
+            _ => WorkClass::Quick,
         }
     }
 
-    fn call(&self, session: &mut Session, frame: Bytes) -> Outcome {
+    fn call(&self, session: &mut Session, frame: Bytes) -> CallOutcome {
         session.calls += 1;
         self.calls.fetch_add(1, Ordering::SeqCst);
         if session.blocks || matches!(frame.first(), Some(b'H' | b'K')) {
@@ -130,7 +130,11 @@ impl FrameService for Echo {
                     Some(reply)
                 };
                 let holds = frame.get(1).filter(|&&next| next == b'0').map(|_| 0);
-                Outcome::Later { answer: answer.boxed(), holds, next: Next::AtOnce }
+                CallOutcome::Later {
+                    answer: answer.boxed(),
+                    retained_bytes: holds,
+                    next: NextRequest::AtOnce,
+                }
             }
             Some(b'h') => {
                 let go = self.go.clone();
@@ -140,20 +144,24 @@ impl FrameService for Echo {
                     changes.fetch_add(1, Ordering::SeqCst);
                     Some(reply)
                 };
-                Outcome::Later { answer: answer.boxed(), holds: Some(0), next: Next::WhenAnswered }
+                CallOutcome::Later {
+                    answer: answer.boxed(),
+                    retained_bytes: Some(0),
+                    next: NextRequest::WhenAnswered,
+                }
             }
-            Some(b'q') => Outcome::Now(framed(&[b'q', self.changes.load(Ordering::SeqCst)])),
+            Some(b'q') => CallOutcome::Now(framed(&[b'q', self.changes.load(Ordering::SeqCst)])),
             Some(b'g') => {
                 self.go.add_permits(1);
-                Outcome::Now(reply)
+                CallOutcome::Now(reply)
             }
             Some(b'p') => {
                 let ms = std::str::from_utf8(&frame[1..]).ok().and_then(|ms| ms.parse().ok());
                 *self.paused.lock() =
                     ms.map(|ms| (session.connection, Instant::now() + Duration::from_millis(ms)));
-                Outcome::Now(reply)
+                CallOutcome::Now(reply)
             }
-            Some(b'L' | b'G') => Outcome::Now(framed(&vec![0; LARGE])),
+            Some(b'L' | b'G') => CallOutcome::Now(framed(&vec![0; LARGE])),
             Some(b'W') => {
                 let go = self.go.clone();
                 let changes = self.changes.clone();
@@ -162,24 +170,26 @@ impl FrameService for Echo {
                     changes.fetch_add(1, Ordering::SeqCst);
                     Some(framed(&vec![0; LARGE]))
                 };
-                Outcome::Later { answer: answer.boxed(), holds: None, next: Next::AtOnce }
+                CallOutcome::Later { answer: answer.boxed(), retained_bytes: None, next: NextRequest::AtOnce }
             }
             Some(b'R') => {
                 let parts = [(LARGE as u32).to_be_bytes().to_vec(), vec![0; LARGE]];
-                Outcome::Now(Frame(parts.into_iter().map(|bytes| Part::Bytes(bytes.into())).collect()))
+                CallOutcome::Now(Frame(
+                    parts.into_iter().map(|bytes| FramePart::Bytes(bytes.into())).collect(),
+                ))
             }
-            Some(b's') => Outcome::Silent,
-            Some(b'c') => Outcome::Close,
+            Some(b's') => CallOutcome::Silent,
+            Some(b'c') => CallOutcome::Close,
             Some(b'f') => {
                 let len = 100_000usize;
                 let head = 100_003u32;
-                let file = Part::File { file: self.file.clone(), offset: 5, len };
-                let head = Part::Bytes(Bytes::copy_from_slice(&head.to_be_bytes()));
-                Outcome::Now(Frame(
-                    [head, file, Part::Bytes(Bytes::from_static(b"end"))].into_iter().collect(),
+                let file = FramePart::File { file: self.file.clone(), offset: 5, len };
+                let head = FramePart::Bytes(Bytes::copy_from_slice(&head.to_be_bytes()));
+                CallOutcome::Now(Frame(
+                    [head, file, FramePart::Bytes(Bytes::from_static(b"end"))].into_iter().collect(),
                 ))
             }
-            _ => Outcome::Now(reply),
+            _ => CallOutcome::Now(reply),
         }
     }
 }
@@ -221,7 +231,7 @@ pub(crate) async fn protected_world(
         go: Arc::new(Semaphore::new(0)),
         calls: AtomicUsize::new(0),
         changes: Arc::default(),
-        needs_login: AtomicBool::new(false),
+        needs_auth: AtomicBool::new(false),
         certified: Mutex::default(),
         paused: Mutex::default(),
         writes: Arc::default(),

@@ -4,12 +4,12 @@
 //! when they change. `ottla-tls` builds the rustls configurations from them, and `session` encrypts and
 //! decrypts the bytes of a client connection.
 
+mod compatibility;
 #[cfg(any(test, feature = "conversation"))]
 pub mod conversation;
 mod decrypted;
 mod files;
 pub(crate) mod session;
-mod trial;
 
 use std::{
     collections::BTreeSet,
@@ -56,7 +56,7 @@ pub struct Tls {
     listener: Arc<str>,
     /// True if this process has the listener. Otherwise it only connects to the listener on other nodes.
     accepts: bool,
-    current: ArcSwap<Current>,
+    current: ArcSwap<ActiveTlsSettings>,
     /// True if the last update failed to load the CRL files.
     has_unusable_lists: AtomicBool,
 }
@@ -64,9 +64,9 @@ pub struct Tls {
 /// The settings in effect. Each instance has its own session cache, so no TLS session is resumed after a
 /// change.
 #[derive(Debug)]
-struct Current {
+struct ActiveTlsSettings {
     stores: Arc<Stores>,
-    lists: Arc<Lists>,
+    lists: Arc<LoadedRevocationLists>,
     server: Option<Arc<ServerConfig>>,
     client: Arc<ClientConfig>,
 }
@@ -81,7 +81,7 @@ struct Stores {
 
 /// Revocation lists, and the files that they were read from.
 #[derive(Debug, Default)]
-struct Lists {
+struct LoadedRevocationLists {
     files: Vec<FileState>,
     revoked: Arc<RevocationLists>,
 }
@@ -94,9 +94,9 @@ impl Tls {
     pub fn new(listener: &str, config: TlsConfig, accepts: bool) -> Result<Arc<Self>, TlsError> {
         let error = |problem| TlsError::new(listener, problem);
         let stores = Stores::read(listener, config).map_err(error)?;
-        let lists = Lists::read(&stores, stores.settings.config()).map_err(error)?;
-        lists.log(listener, &stores, &Lists::default());
-        let current = ArcSwap::from_pointee(Current::new(stores, lists, accepts).map_err(error)?);
+        let lists = LoadedRevocationLists::read(&stores, stores.settings.config()).map_err(error)?;
+        lists.log(listener, &stores, &LoadedRevocationLists::default());
+        let current = ArcSwap::from_pointee(ActiveTlsSettings::new(stores, lists, accepts).map_err(error)?);
         Ok(Arc::new(Self { listener: listener.into(), accepts, current, has_unusable_lists: false.into() }))
     }
 
@@ -112,7 +112,8 @@ impl Tls {
         let new_stores = self.next_stores(&now.stores, config.clone());
         let stores = new_stores.as_ref().unwrap_or(&now.stores).clone();
         let is_unchanged = now.lists.files == states(&config.revocation_lists);
-        let new_lists = if is_unchanged { Ok(now.lists.clone()) } else { Lists::read(&stores, &config) };
+        let new_lists =
+            if is_unchanged { Ok(now.lists.clone()) } else { LoadedRevocationLists::read(&stores, &config) };
         let lists = new_lists.as_ref().unwrap_or(&now.lists).clone();
         self.has_unusable_lists.store(new_lists.is_err(), Relaxed);
         let has_new_lists = !Arc::ptr_eq(&lists, &now.lists);
@@ -121,7 +122,7 @@ impl Tls {
         }
         let has_changed = has_new_lists || !Arc::ptr_eq(&stores, &now.stores);
         if has_changed {
-            self.current.store(Arc::new(Current::new(stores, lists, self.accepts).map_err(error)?));
+            self.current.store(Arc::new(ActiveTlsSettings::new(stores, lists, self.accepts).map_err(error)?));
         }
         new_lists.and(new_stores).map(|_| has_changed).map_err(error)
     }
@@ -133,8 +134,8 @@ impl Tls {
         }
         let next = Stores::read(&self.listener, config)?;
         // Stores that pass this check can be combined with any lists.
-        Current::new(next.clone(), Arc::default(), self.accepts)?;
-        compare(&now.settings.names(), &next.settings.names(), next.settings.config())
+        ActiveTlsSettings::new(next.clone(), Arc::default(), self.accepts)?;
+        check_certificate_names(&now.settings.names(), &next.settings.names(), next.settings.config())
             .map_err(SettingsError)?;
         Ok(next)
     }
@@ -152,14 +153,14 @@ impl Tls {
         let error = |problem| TlsError::new(&self.listener, problem);
         let next = self.next_stores(&now.stores, config).map_err(error)?;
         if is_between_brokers {
-            trial::check(&now.stores.settings, &next.settings).map_err(error)?;
+            compatibility::check(&now.stores.settings, &next.settings).map_err(error)?;
         }
-        Lists::read(&next, next.settings.config()).map(drop).map_err(error)
+        LoadedRevocationLists::read(&next, next.settings.config()).map(drop).map_err(error)
     }
 
     /// Returns the earliest expiry time of the revocation lists, in seconds since the Unix epoch. `None` if
     /// none of them expires.
-    pub fn lists_expire(&self) -> Option<u64> {
+    pub fn revocation_lists_expiry(&self) -> Option<u64> {
         self.current.load().lists.revoked.next_update()
     }
 
@@ -232,8 +233,12 @@ pub(crate) fn cause(error: &std::io::Error) -> String {
     }
 }
 
-impl Current {
-    fn new(stores: Arc<Stores>, lists: Arc<Lists>, accepts: bool) -> Result<Self, SettingsError> {
+impl ActiveTlsSettings {
+    fn new(
+        stores: Arc<Stores>,
+        lists: Arc<LoadedRevocationLists>,
+        accepts: bool,
+    ) -> Result<Self, SettingsError> {
         let server = accepts.then(|| stores.settings.server(&lists.revoked)).transpose()?.map(Arc::new);
         let client = Arc::new(stores.settings.client(&lists.revoked)?);
         Ok(Self { stores, lists, server, client })
@@ -256,7 +261,7 @@ impl Stores {
     }
 }
 
-impl Lists {
+impl LoadedRevocationLists {
     fn read(stores: &Stores, config: &TlsConfig) -> Result<Arc<Self>, SettingsError> {
         let files = states(&config.revocation_lists);
         Ok(Arc::new(Self { files, revoked: Arc::new(stores.settings.read_lists(config, &read_file)?) }))
@@ -283,7 +288,7 @@ impl Lists {
 
 /// Rejects new certificates whose distinguished name or subject alternative names do not match the old ones,
 /// unless the settings allow that, because clients may reject them too.
-fn compare(
+fn check_certificate_names(
     old: &[Option<CertificateNames>],
     new: &[Option<CertificateNames>],
     config: &TlsConfig,

@@ -17,9 +17,9 @@ use tokio::{
 };
 
 use crate::{
-    Frame, Part,
+    Frame, FramePart,
     blocking::{TimeSlice, block_in_place_if, on_disk},
-    memory::Memory,
+    memory::RequestMemory,
 };
 use encrypted::Encrypted;
 
@@ -41,7 +41,7 @@ pub(crate) struct WriteLimits<'a> {
     /// Longest time without progress while other connections wait for memory.
     pub(crate) scarce: Duration,
     /// The request memory that other connections may be waiting for.
-    pub(crate) memory: &'a Memory,
+    pub(crate) memory: &'a RequestMemory,
 }
 
 /// The socket of one connection.
@@ -94,7 +94,7 @@ impl Transport {
             if encrypted.is_readable() {
                 return Ok(());
             }
-            encrypted.expect(&self.stream, missing)?;
+            encrypted.set_read_threshold(&self.stream, missing)?;
         }
         self.stream.readable().await
     }
@@ -117,13 +117,13 @@ impl Transport {
     }
 
     /// True if the peer has closed its end, or the connection is broken.
-    pub(crate) fn has_left(&self) -> bool {
+    pub(crate) fn is_peer_closed(&self) -> bool {
         let ready = self.stream.ready(Interest::READABLE).now_or_never();
         ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
     }
 
-    /// Waits until [`has_left`](Self::has_left) is true. Unread bytes do not end the wait.
-    pub(crate) async fn left(&self) {
+    /// Waits until [`is_peer_closed`](Self::is_peer_closed) is true. Unread bytes do not end the wait.
+    pub(crate) async fn wait_peer_closed(&self) {
         // The socket is not registered for urgent data, so only the close of the connection satisfies this
         // interest.
         self.stream.ready(Interest::PRIORITY).await.ok();
@@ -167,11 +167,11 @@ impl Transport {
         Ok(())
     }
 
-    async fn write_parts(&self, parts: &mut [Part], limits: WriteLimits<'_>) -> io::Result<()> {
+    async fn write_parts(&self, parts: &mut [FramePart], limits: WriteLimits<'_>) -> io::Result<()> {
         let mut at = 0;
         let mut slice = TimeSlice::begin();
         while at < parts.len() {
-            if let Part::File { file, offset, len } = &parts[at]
+            if let FramePart::File { file, offset, len } = &parts[at]
                 && *len > INLINE_FILE
             {
                 self.write_file(file, *offset, *len, limits, &mut slice).await?;
@@ -179,7 +179,7 @@ impl Transport {
             } else {
                 let end = at + read_short_ranges(&mut parts[at..])?;
                 self.write_bytes(&mut parts[at..end], limits, &mut slice).await?;
-                parts[at..end].fill(Part::Bytes(Bytes::new()));
+                parts[at..end].fill(FramePart::Bytes(Bytes::new()));
                 at = end;
             }
         }
@@ -188,7 +188,7 @@ impl Transport {
 
     async fn write_bytes(
         &self,
-        parts: &mut [Part],
+        parts: &mut [FramePart],
         limits: WriteLimits<'_>,
         slice: &mut TimeSlice,
     ) -> io::Result<()> {
@@ -198,7 +198,7 @@ impl Transport {
                 let slices: SmallVec<[IoSlice<'_>; IOVECS]> = parts
                     .iter()
                     .filter_map(|part| match part {
-                        Part::Bytes(bytes) if !bytes.is_empty() => Some(IoSlice::new(bytes)),
+                        FramePart::Bytes(bytes) if !bytes.is_empty() => Some(IoSlice::new(bytes)),
                         _ => None,
                     })
                     .collect();
@@ -273,22 +273,22 @@ fn read_available(stream: &TcpStream, buf: &mut [u8]) -> io::Result<usize> {
 }
 
 /// True if the part is a file range that is sent with `sendfile`.
-fn is_long_range(part: &Part) -> bool {
-    matches!(part, Part::File { len, .. } if *len > INLINE_FILE)
+fn is_long_range(part: &FramePart) -> bool {
+    matches!(part, FramePart::File { len, .. } if *len > INLINE_FILE)
 }
 
 /// Reads the short file ranges among the leading parts into memory. Returns how many parts can be sent in one
 /// vectored write.
-fn read_short_ranges(parts: &mut [Part]) -> io::Result<usize> {
+fn read_short_ranges(parts: &mut [FramePart]) -> io::Result<usize> {
     let mut count = 0;
     let mut read = 0;
     for part in parts.iter_mut().take(IOVECS).take_while(|part| !is_long_range(part)) {
-        if let Part::File { file, offset, len } = part {
+        if let FramePart::File { file, offset, len } = part {
             read += *len;
             if read > INLINE_MAX {
                 break;
             }
-            *part = Part::Bytes(read_range(file, *offset, *len)?.into());
+            *part = FramePart::Bytes(read_range(file, *offset, *len)?.into());
         }
         count += 1;
     }
@@ -316,9 +316,9 @@ fn read_exactly(file: &File, out: &mut [u8], offset: u64) -> io::Result<()> {
 }
 
 /// Removes `n` bytes from the front of the byte parts.
-fn advance(parts: &mut [Part], mut n: usize) {
+fn advance(parts: &mut [FramePart], mut n: usize) {
     for part in parts {
-        if let Part::Bytes(bytes) = part {
+        if let FramePart::Bytes(bytes) = part {
             let step = n.min(bytes.len());
             bytes.advance(step);
             n -= step;

@@ -4,7 +4,7 @@
 
 use std::error::Error;
 
-use ottla_config::{Location, TlsConfig, WebAddress, WebTimeouts};
+use ottla_config::{HttpTimeouts, HttpUrl, Location, TlsConfig};
 use ottla_net::read_file;
 use ottla_tls::Settings;
 use reqwest::{Client, header, redirect::Policy};
@@ -28,9 +28,9 @@ pub(crate) struct Form<'a> {
 /// # Errors
 /// A message for the log: the server is unreachable or untrusted, or responds with an error status.
 pub(crate) async fn request(
-    address: &WebAddress,
+    address: &HttpUrl,
     tls: &TlsConfig,
-    timeouts: WebTimeouts,
+    timeouts: HttpTimeouts,
     form: Option<Form<'_>>,
 ) -> Result<Vec<u8>, String> {
     let url = url(address);
@@ -65,7 +65,7 @@ pub(crate) async fn request(
 }
 
 /// Returns the URL of an address.
-pub fn url(WebAddress { is_encrypted, host, port, path }: &WebAddress) -> String {
+pub fn url(HttpUrl { is_encrypted, host, port, path }: &HttpUrl) -> String {
     // IPv6 addresses need brackets.
     let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
     format!("{}://{host}:{port}{path}", if *is_encrypted { "https" } else { "http" })
@@ -76,10 +76,10 @@ pub fn url(WebAddress { is_encrypted, host, port, path }: &WebAddress) -> String
 /// # Errors
 /// These files cannot be used.
 #[expect(deprecated, reason = "the provider only fills a configuration that is never used")]
-pub async fn client(tls: Option<TlsConfig>, timeouts: WebTimeouts) -> Result<Client, String> {
+pub async fn client(tls: Option<TlsConfig>, timeouts: HttpTimeouts) -> Result<Client, String> {
     let read = move || match tls {
         Some(tls) => Settings::read("identity provider", tls, &read_file)
-            .and_then(|own| own.provider_client())
+            .and_then(|own| own.identity_provider_client())
             .map_err(|error| error.to_string()),
         // Without this empty configuration, reqwest would load the system's root certificates, although a
         // plain HTTP request needs none.
@@ -144,9 +144,8 @@ mod tests {
                 stream.read_buf(&mut Vec::with_capacity(1024)).await?;
                 stream.write_all(answer.as_bytes()).await
             });
-            let address =
-                WebAddress { is_encrypted: false, host: "127.0.0.1".into(), port, path: "/".into() };
-            let why = request(&address, &TlsConfig::default(), WebTimeouts::default(), None).await;
+            let address = HttpUrl { is_encrypted: false, host: "127.0.0.1".into(), port, path: "/".into() };
+            let why = request(&address, &TlsConfig::default(), HttpTimeouts::default(), None).await;
             assert!(why.as_ref().is_err_and(|why| why.contains(words)), "{words}: {why:?}");
         }
     }
@@ -175,8 +174,8 @@ mod tests {
             stream.flush().await?;
             stream.read_to_end(&mut Vec::new()).await
         });
-        let address = WebAddress { is_encrypted: true, host: "localhost".into(), port, path: "/".into() };
-        request(&address, &TlsConfig { trust_store: store(trusted), ..usual }, WebTimeouts::default(), None)
+        let address = HttpUrl { is_encrypted: true, host: "localhost".into(), port, path: "/".into() };
+        request(&address, &TlsConfig { trust_store: store(trusted), ..usual }, HttpTimeouts::default(), None)
             .await
     }
 

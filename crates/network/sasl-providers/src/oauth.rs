@@ -2,7 +2,7 @@
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use futures::future::BoxFuture;
-use ottla_config::{KeySource, Location, TokenProvider, TokenSource, WebTimeouts};
+use ottla_config::{HttpTimeouts, JwksSource, Location, TokenProvider, TokenSource};
 use ottla_net::read_file;
 use ottla_security_core::sasl::{KeySet, token_expiry, token_in_response, unsigned_token};
 use ottla_types::{Clock, Millis};
@@ -14,12 +14,12 @@ use crate::http::{self, Form};
 ///
 /// # Errors
 /// A message for the log.
-pub fn signing_keys(source: &KeySource) -> BoxFuture<'_, Result<KeySet, String>> {
+pub fn signing_keys(source: &JwksSource) -> BoxFuture<'_, Result<KeySet, String>> {
     Box::pin(async move {
         let text = match &source.location {
             Location::File(path) => file(path).await?,
             Location::Web(address) => {
-                http::request(address, &source.tls, WebTimeouts::default(), None).await?
+                http::request(address, &source.tls, HttpTimeouts::default(), None).await?
             }
         };
         KeySet::parse(&text)
@@ -37,11 +37,11 @@ async fn file(path: &str) -> Result<Vec<u8>, String> {
 pub(crate) struct Tokens {
     /// The identity provider, and the result of the last request to it. The lock is held during a request, so
     /// that concurrent callers do not each send one.
-    last: Mutex<(Option<Box<TokenProvider>>, Last)>,
+    last: Mutex<(Option<Box<TokenProvider>>, CachedToken)>,
 }
 
 #[derive(Default)]
-enum Last {
+enum CachedToken {
     #[default]
     None,
     /// A token, and the time at which it must be refreshed.
@@ -50,7 +50,7 @@ enum Last {
     Failed(String, Instant, u32),
 }
 
-impl std::fmt::Debug for Last {
+impl std::fmt::Debug for CachedToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         // Logs must not contain tokens.
         f.write_str("Last")
@@ -84,27 +84,28 @@ impl Tokens {
         // The configuration may name another provider now.
         if known.as_ref() != Some(provider) {
             *known = Some(provider.clone());
-            *last = Last::None;
+            *last = CachedToken::None;
         }
         let wall = clock.wall();
         let retries = match last {
-            Last::Token(token, renew) if wall < *renew => return Ok(token.clone()),
-            Last::Failed(why, at, retries) if at.elapsed() < provider.backoff.wait(*retries) => {
+            CachedToken::Token(token, renew) if wall < *renew => return Ok(token.clone()),
+            CachedToken::Failed(why, at, retries) if at.elapsed() < provider.backoff.wait(*retries) => {
                 return Err(why.clone());
             }
-            Last::Failed(_, _, retries) => retries.saturating_add(1),
+            CachedToken::Failed(_, _, retries) => retries.saturating_add(1),
             _ => 0,
         };
         match fetch(provider).await {
             Ok(token) => {
                 let lifetime = token_expiry(&token).map_or(0, |expires| expires.since(wall).max(0));
-                *last = Last::Token(token.clone(), wall.plus(provider.refresh.after_ms(lifetime, random)));
+                *last =
+                    CachedToken::Token(token.clone(), wall.plus(provider.refresh.after_ms(lifetime, random)));
                 Ok(token)
             }
             Err(why) => {
                 let why =
                     format!("the identity provider {} has issued no token: {why}", provider.address.host);
-                *last = Last::Failed(why.clone(), Instant::now(), retries);
+                *last = CachedToken::Failed(why.clone(), Instant::now(), retries);
                 Err(why)
             }
         }
@@ -138,7 +139,7 @@ fn encode(text: &str) -> String {
 mod tests {
     use std::time::Duration;
 
-    use ottla_config::{Secret, TlsConfig, TokenRefresh, WebAddress};
+    use ottla_config::{HttpUrl, Secret, TlsConfig, TokenRefresh};
     use ottla_types::{Backoff, SystemClock};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
@@ -150,7 +151,7 @@ mod tests {
 
     /// Starts a server that sends the next of `answers` on each connection. Returns its address, and the
     /// requests that it receives.
-    async fn serve(answers: Vec<String>) -> (WebAddress, mpsc::Receiver<String>) {
+    async fn serve(answers: Vec<String>) -> (HttpUrl, mpsc::Receiver<String>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let port = listener.local_addr().expect("an address").port();
         let (requests, received) = mpsc::channel(10);
@@ -164,17 +165,14 @@ mod tests {
                 stream.write_all(answer.as_bytes()).await.expect("sent");
             }
         });
-        (
-            WebAddress { is_encrypted: false, host: "127.0.0.1".into(), port, path: "/token?a=b".into() },
-            received,
-        )
+        (HttpUrl { is_encrypted: false, host: "127.0.0.1".into(), port, path: "/token?a=b".into() }, received)
     }
 
     fn ok(body: &str) -> String {
         format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len())
     }
 
-    fn source(address: WebAddress) -> TokenSource {
+    fn source(address: HttpUrl) -> TokenSource {
         TokenSource::Provider(Box::new(TokenProvider {
             address,
             tls: TlsConfig::default(),
@@ -183,7 +181,7 @@ mod tests {
             scope: Some("read write".into()),
             encodes_client: true,
             refresh: TokenRefresh { factor: 0.8, ..TokenRefresh::default() },
-            timeouts: WebTimeouts::default(),
+            timeouts: HttpTimeouts::default(),
             backoff: Backoff::from_millis(3_600_000, 3_600_000),
         }))
     }
@@ -234,7 +232,7 @@ mod tests {
         let source = TokenSource::Provider(provider);
         for expected in [2, 4, 5] {
             tokens.get(&source, &SystemClock::new(), 0).await.expect_err("no token");
-            let Last::Failed(_, _, retries) = tokens.last.lock().await.1 else { panic!("no failure") };
+            let CachedToken::Failed(_, _, retries) = tokens.last.lock().await.1 else { panic!("no failure") };
             let wait = backoff.wait(retries);
             assert_eq!(wait.as_millis(), expected);
             tokio::time::sleep(wait).await;
@@ -249,10 +247,10 @@ mod tests {
         let long = Duration::from_secs(3600);
         // With TLS, the connection includes a handshake that never ends.
         for (is_encrypted, timeouts, expected) in [
-            (false, WebTimeouts { connect: long, read: short }, "it does not answer in time"),
-            (true, WebTimeouts { connect: short, read: long }, "cannot connect in time"),
+            (false, HttpTimeouts { connect: long, read: short }, "it does not answer in time"),
+            (true, HttpTimeouts { connect: short, read: long }, "cannot connect in time"),
         ] {
-            let address = WebAddress { is_encrypted, host: "127.0.0.1".into(), port, path: "/".into() };
+            let address = HttpUrl { is_encrypted, host: "127.0.0.1".into(), port, path: "/".into() };
             let TokenSource::Provider(mut provider) = source(address) else { panic!("no provider") };
             provider.timeouts = timeouts;
             provider.tls.protocols = vec!["TLSv1.3".into()];
@@ -281,7 +279,7 @@ mod tests {
         assert_eq!(Tokens::default().get(&source, &clock, 0).await.as_deref(), Ok("a.b.c"));
         std::fs::write(&path, r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#).expect("written");
         let url = format!("file://{path}");
-        let mut source = KeySource {
+        let mut source = JwksSource {
             url,
             location: Location::File(path),
             tls: TlsConfig::default(),

@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use crate::{
     Counts, Push, codec,
-    recent::Recent,
-    subscriptions::{Client, Subscriptions, Wanted},
+    lru::LruMap,
+    subscriptions::{Client, ClientSubscription, Subscriptions},
 };
 
 /// Maximum number of clients. Beyond it, the least recently active client is evicted, and its next request is
@@ -23,13 +23,13 @@ const RESERVED: [Uuid; 2] = [Uuid::nil(), Uuid::from_u128(1)];
 /// The clients that have sent telemetry requests.
 pub(crate) struct Instances {
     subscriptions: Subscriptions,
-    clients: Recent<Instance>,
+    clients: LruMap<Instance>,
     unknown_subscriptions: u64,
     random: Box<dyn FnMut() -> u64 + Send>,
 }
 
 struct Instance {
-    wanted: Wanted,
+    wanted: ClientSubscription,
     /// Version of the subscriptions that `wanted` was computed from.
     version: u64,
     /// Time of the last accepted GetTelemetrySubscriptions.
@@ -46,7 +46,7 @@ impl Instances {
     pub(crate) fn new(random: Box<dyn FnMut() -> u64 + Send>) -> Self {
         Self {
             subscriptions: Subscriptions::default(),
-            clients: Recent::default(),
+            clients: LruMap::default(),
             unknown_subscriptions: 0,
             random,
         }
@@ -59,7 +59,7 @@ impl Instances {
         client: &Client<'_>,
         configs: &Arc<Configs>,
         now: Millis,
-    ) -> Result<(Uuid, Wanted), ErrorCode> {
+    ) -> Result<(Uuid, ClientSubscription), ErrorCode> {
         let id = if id.is_nil() { self.new_id() } else { id };
         let instance = self.instance(id, client, configs, now);
         // After these errors, the client must request its subscription again immediately, so it is not

@@ -14,10 +14,10 @@
 //! This crate is pure: time, random ids and the metadata are arguments.
 
 mod instances;
+mod lru;
 mod names;
 mod otlp;
 mod pushed;
-mod recent;
 mod subscriptions;
 
 use std::sync::Arc;
@@ -28,9 +28,9 @@ use ottla_records::{Codec, compression::decompress};
 use ottla_types::{ErrorCode, Millis};
 use parking_lot::Mutex;
 use prost::Message;
-use pushed::Pushed;
+use pushed::MetricsStore;
 pub use pushed::{ClientMetrics, Metric};
-pub use subscriptions::{Client, Wanted};
+pub use subscriptions::{Client, ClientSubscription};
 use uuid::Uuid;
 
 /// Client metrics of a broker.
@@ -38,7 +38,7 @@ pub struct Telemetry {
     /// `telemetry.max.bytes`: limits a push before and after decompression.
     max_bytes: usize,
     instances: Mutex<Instances>,
-    pushed: Mutex<Pushed>,
+    pushed: Mutex<MetricsStore>,
 }
 
 /// A PushTelemetry request.
@@ -89,7 +89,7 @@ impl Telemetry {
         client: &Client<'_>,
         configs: &Arc<Configs>,
         now: Millis,
-    ) -> Result<(Uuid, Wanted), ErrorCode> {
+    ) -> Result<(Uuid, ClientSubscription), ErrorCode> {
         self.instances.lock().subscribe(instance, client, configs, now)
     }
 

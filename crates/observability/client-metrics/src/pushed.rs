@@ -10,9 +10,9 @@ use ottla_types::{Millis, show_id};
 use uuid::Uuid;
 
 use crate::{
+    lru::LruMap,
     names,
     otlp::{DELTA, KeyValue, MetricsData, NumberDataPoint},
-    recent::Recent,
     subscriptions::Client,
 };
 
@@ -39,8 +39,8 @@ const MISSED: u64 = 3;
 
 /// The metrics of all clients.
 #[derive(Default)]
-pub(crate) struct Pushed {
-    clients: Recent<Arc<ClientMetrics>>,
+pub(crate) struct MetricsStore {
+    clients: LruMap<Arc<ClientMetrics>>,
     bytes: usize,
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn expiry(interval_ms: i32, terminating: bool, now: Millis) -> Millis
     now.plus(if terminating { LAST_EXPIRY_MS } else { EXPIRY_MS.max(3 * i64::from(interval_ms)) })
 }
 
-impl Pushed {
+impl MetricsStore {
     /// Adds a push to the metrics of a client.
     pub(crate) fn add(
         &mut self,

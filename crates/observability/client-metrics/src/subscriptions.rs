@@ -27,7 +27,7 @@ pub struct Client<'a> {
 
 /// The metrics that a client must push.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ClientSubscription {
     /// Prefixes of metrics, in Kafka's order. `*` means all metrics. The client pushes nothing if there are
     /// none.
     pub metrics: Vec<Arc<str>>,
@@ -73,7 +73,7 @@ impl Subscriptions {
     }
 
     /// Returns the metrics that a client must push.
-    pub(crate) fn wanted(&self, instance: Uuid, client: &Client<'_>) -> Wanted {
+    pub(crate) fn wanted(&self, instance: Uuid, client: &Client<'_>) -> ClientSubscription {
         let instance_id = show_id(instance);
         let port = client.port.to_string();
         let value = |property| match property {
@@ -104,7 +104,7 @@ impl Subscriptions {
             None => sort_as_java(&mut metrics),
         }
         let id = subscription_id(&metrics, interval_ms, instance);
-        Wanted { metrics, interval_ms, id }
+        ClientSubscription { metrics, interval_ms, id }
     }
 }
 

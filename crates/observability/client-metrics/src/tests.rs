@@ -1,6 +1,6 @@
 //! Conversations of clients with the broker, and hostile pushes.
 
-use ottla_metadata::{Fact, Image};
+use ottla_metadata::{Image, MetadataEntry};
 use ottla_metrics::Labels;
 use proptest::prelude::*;
 
@@ -31,7 +31,7 @@ impl Setting {
 
     /// Sets a value of a subscription.
     fn set(&mut self, subscription: &'static str, name: &'static str, value: &'static str) {
-        self.image.apply(&Fact::at_level(
+        self.image.apply(&MetadataEntry::at_level(
             ottla_codec::persisted::metadata::ConfigRecord {
                 resource_type: 16,
                 resource_name: subscription.into(),
@@ -43,7 +43,7 @@ impl Setting {
         ));
     }
 
-    fn subscribe(&self, id: Uuid, now: i64) -> Result<(Uuid, Wanted), ErrorCode> {
+    fn subscribe(&self, id: Uuid, now: i64) -> Result<(Uuid, ClientSubscription), ErrorCode> {
         self.telemetry.subscribe(id, &CLIENT, &self.image.configs, Millis(now))
     }
 

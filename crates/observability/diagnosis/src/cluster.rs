@@ -1,12 +1,12 @@
 //! Findings on controllers, brokers, disks and the network.
 
-use ottla_report::{Disk, network, part};
+use ottla_report::{LogDirReport, network, part};
 use ottla_types::NodeId;
 
 use crate::{
-    Controllers, Facts, Finding,
+    ClusterSnapshot, Finding, QuorumState,
     Severity::{self, Fault, Good, Note, Unknown, Warning},
-    Step,
+    SuggestedAction,
     text::count,
 };
 
@@ -31,15 +31,15 @@ pub enum BrokerState {
 impl BrokerState {
     /// Determines the state of a broker.
     #[must_use]
-    pub fn of(facts: &Facts, id: NodeId) -> Self {
-        let is_cordoned = |disks: &[Disk]| {
+    pub fn of(snapshot: &ClusterSnapshot, id: NodeId) -> Self {
+        let is_cordoned = |disks: &[LogDirReport]| {
             disks.iter().any(|it| it.is_cordoned) && disks.iter().all(|it| it.is_cordoned || it.is_offline)
         };
-        match facts.reports.get(&id) {
+        match snapshot.reports.get(&id) {
             Some(report) if is_cordoned(&report.disks) => Self::Cordoned,
             Some(_) => Self::Running,
-            None if facts.brokers.iter().any(|it| it.id == id && !it.is_fenced) => Self::Silent,
-            None if facts.network.iter().any(|view| view.id == id) => Self::Fenced,
+            None if snapshot.brokers.iter().any(|it| it.id == id && !it.is_fenced) => Self::Silent,
+            None if snapshot.network.iter().any(|view| view.id == id) => Self::Fenced,
             None => Self::Down,
         }
     }
@@ -61,27 +61,29 @@ impl BrokerState {
     }
 }
 
-pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
-    let mut found = of_quorum(&facts.controllers);
-    let mut ids: Vec<_> = facts.brokers.iter().map(|broker| broker.id).collect();
+pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+    let mut found = of_quorum(&snapshot.controllers);
+    let mut ids: Vec<_> = snapshot.brokers.iter().map(|broker| broker.id).collect();
     // A broker that is not registered can still have replicas.
-    ids.extend(facts.layout.iter().flat_map(|layout| &layout.shares).map(|share| share.0));
+    ids.extend(snapshot.layout.iter().flat_map(|layout| &layout.shares).map(|share| share.0));
     ids.sort_unstable();
     ids.dedup();
-    found.extend(ids.into_iter().filter_map(|id| of_broker(facts, id)));
-    for (id, report) in &facts.reports {
-        let is_cordoned = BrokerState::of(facts, *id) == BrokerState::Cordoned;
+    found.extend(ids.into_iter().filter_map(|id| of_broker(snapshot, id)));
+    for (id, report) in &snapshot.reports {
+        let is_cordoned = BrokerState::of(snapshot, *id) == BrokerState::Cordoned;
         let disks = report.disks.iter().filter_map(|disk| disk_finding(*id, disk));
         found.extend(disks.filter(|finding| finding.is_problem() || !is_cordoned));
     }
     // Skip network failures that a node being down could explain, because such a node already has a finding.
-    let faults = network::findings(&facts.network).into_iter().filter(|fault| !fault.may_be_down);
-    found.extend(faults.map(|fault| Finding::new(Warning, "network", fault.fact).remedy(fault.remedy)));
-    let lacks_disks = facts.reports.values().any(|report| report.denied & part::DISKS != 0);
-    if lacks_disks || matches!(facts.controllers, Controllers::Denied) {
+    let problems = network::findings(&snapshot.network).into_iter().filter(|problem| !problem.may_be_down);
+    found.extend(
+        problems.map(|problem| Finding::new(Warning, "network", problem.evidence).remedy(problem.remedy)),
+    );
+    let lacks_disks = snapshot.reports.values().any(|report| report.denied & part::DISKS != 0);
+    if lacks_disks || matches!(snapshot.controllers, QuorumState::Denied) {
         found.push(hidden("the disks and the quorum", "the cluster"));
     }
-    if facts.layout.as_ref().is_some_and(|layout| layout.hides_topics) {
+    if snapshot.layout.as_ref().is_some_and(|layout| layout.hides_topics) {
         found.push(hidden("some topics", "all topics, and DescribeConfigs"));
     }
     found
@@ -93,58 +95,59 @@ pub(crate) fn hidden(parts: &str, resource: &str) -> Finding {
 }
 
 /// Returns the reasons why the list of groups may be incomplete, apart from brokers that are down.
-pub(crate) fn missing_groups(facts: &Facts) -> Vec<Finding> {
-    let missing = |fact: String| Finding::new(Unknown, "groups unknown", fact);
+pub(crate) fn missing_groups(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+    let missing = |evidence: String| Finding::new(Unknown, "groups unknown", evidence);
     let mut found = Vec::new();
-    for (id, _) in facts.reports.iter().filter(|(_, report)| report.lacks_groups) {
+    for (id, _) in snapshot.reports.iter().filter(|(_, report)| report.lacks_groups) {
         let slow = missing(format!("Some groups of broker {id} do not answer, so groups may be missing."));
         found.push(slow.remedy(
             "The broker is loading them, or waits for a disk or for a replica of __consumer_offsets.",
         ));
     }
-    if facts.reports.values().any(|report| report.lacks_coordinator) {
+    if snapshot.reports.values().any(|report| report.lacks_coordinator) {
         let lost =
             missing("A partition of __consumer_offsets has no leader, so groups may be missing.".into());
         found.push(
             lost.remedy("Its groups can neither join nor commit. Start a broker with an in-sync replica."),
         );
     }
-    for broker in facts.brokers.iter().filter(|broker| broker.is_foreign) {
+    for broker in snapshot.brokers.iter().filter(|broker| broker.is_kafka_only) {
         let foreign = missing(format!("Broker {} gives no report, so groups may be missing.", broker.id));
         found.push(foreign.remedy("If it runs Apache Kafka, check them with kafka-consumer-groups."));
     }
-    if facts.reports.values().any(|report| report.hides_groups) {
+    if snapshot.reports.values().any(|report| report.hides_groups) {
         found.push(hidden("some groups", "all groups"));
     }
     found
 }
 
-fn of_quorum(controllers: &Controllers) -> Vec<Finding> {
+fn of_quorum(controllers: &QuorumState) -> Vec<Finding> {
     let late = |id| {
         Finding::new(Warning, "voter behind", format!("Voter {id} of the quorum is down or behind."))
             .remedy("Start it. Stop no other controller meanwhile.")
     };
     match controllers {
-        Controllers::Known(quorum) => {
+        QuorumState::Known(quorum) => {
             quorum.voters.iter().filter(|it| !it.current).map(|it| late(it.id)).collect()
         }
-        Controllers::Denied => Vec::new(),
-        Controllers::Silent => vec![
+        QuorumState::Denied => Vec::new(),
+        QuorumState::Silent => vec![
             Finding::new(Fault, "no controller", "No active controller answers, so no leader can change.")
                 .remedy("Start a majority of the quorum's voters. If they run, check the network."),
         ],
     }
 }
 
-fn of_broker(facts: &Facts, id: NodeId) -> Option<Finding> {
-    let state = BrokerState::of(facts, id);
-    let found = |fact: &str| Finding::new(state.severity(), state.name(), format!("Broker {id} {fact}."));
-    Some(match (state, facts.replicas_on(id)) {
+fn of_broker(snapshot: &ClusterSnapshot, id: NodeId) -> Option<Finding> {
+    let state = BrokerState::of(snapshot, id);
+    let found =
+        |evidence: &str| Finding::new(state.severity(), state.name(), format!("Broker {id} {evidence}."));
+    Some(match (state, snapshot.replicas_on(id)) {
         (BrokerState::Running, _) => return None,
         (BrokerState::Cordoned, Some(replicas @ 1..)) => {
             let finding = found(&format!("is cordoned, and still has {}", count(replicas, "replica")));
-            match can_drain(facts, id) {
-                true => finding.remedy("A drain moves them away.").step(Step::Drain(id)),
+            match can_drain(snapshot, id) {
+                true => finding.remedy("A drain moves them away.").step(SuggestedAction::Drain(id)),
                 false => finding.remedy("Too few other brokers can take them. Add a broker before a drain."),
             }
         }
@@ -157,25 +160,25 @@ fn of_broker(facts: &Facts, id: NodeId) -> Option<Finding> {
         (BrokerState::Down, Some(0)) => {
             Finding::new(Warning, "drained", format!("Broker {id} is down, and has no replicas."))
                 .remedy("Start it. If it is gone for good, unregister it.")
-                .step(Step::Unregister(id))
+                .step(SuggestedAction::Unregister(id))
         }
-        (BrokerState::Down, _) if !can_drain(facts, id) => found("is down or isolated")
+        (BrokerState::Down, _) if !can_drain(snapshot, id) => found("is down or isolated")
             .remedy("Check its process, its log and its network. If it is gone for good, replace it."),
         (BrokerState::Down, _) => found("is down or isolated")
             .remedy("Check its process, its log and its network. If it is gone for good, drain it.")
-            .step(Step::Drain(id)),
+            .step(SuggestedAction::Drain(id)),
     })
 }
 
 /// True if the other running brokers are enough for the largest replication factor.
-fn can_drain(facts: &Facts, id: NodeId) -> bool {
-    let others = facts.brokers.iter().filter(|broker| broker.id != id && !broker.is_fenced).count();
-    facts.layout.iter().flat_map(|layout| &layout.states).all(|topic| topic.replicas <= others)
+fn can_drain(snapshot: &ClusterSnapshot, id: NodeId) -> bool {
+    let others = snapshot.brokers.iter().filter(|broker| broker.id != id && !broker.is_fenced).count();
+    snapshot.layout.iter().flat_map(|layout| &layout.states).all(|topic| topic.replicas <= others)
 }
 
 /// Returns the worst finding on a log directory of a broker.
 #[must_use]
-pub fn disk_finding(broker: NodeId, disk: &Disk) -> Option<Finding> {
+pub fn disk_finding(broker: NodeId, disk: &LogDirReport) -> Option<Finding> {
     let found = |severity, kind| {
         Finding::new(severity, kind, format!("Log directory {} of broker {broker}: {kind}.", disk.path))
     };
@@ -188,7 +191,9 @@ pub fn disk_finding(broker: NodeId, disk: &Disk) -> Option<Finding> {
     } else if disk.damaged_replicas > 0 {
         found(Warning, "corrupt").remedy("The repair needs other replicas: start them. Check the disk.")
     } else if disk.used().is_some_and(|used| used >= NEARLY_FULL) {
-        found(Warning, "nearly full").remedy("Free space, or balance the cluster.").step(Step::Balance)
+        found(Warning, "nearly full")
+            .remedy("Free space, or balance the cluster.")
+            .step(SuggestedAction::Balance)
     } else if disk.is_cordoned {
         found(Note, "cordoned").remedy("It gets no new replicas while cordoned.log.dirs names it.")
     } else {

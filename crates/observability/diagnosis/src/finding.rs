@@ -27,7 +27,7 @@ impl Severity {
 
 /// The operator's next step. The console shows a link for it, and the terminal a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum SuggestedAction {
     /// Moves the replicas of a broker away.
     Drain(NodeId),
     /// Removes the registration of a broker.
@@ -52,23 +52,23 @@ pub struct Finding {
     /// The name in docs/diagnosis.md, such as `stuck`. Lists show it, and scripts may depend on it.
     pub kind: &'static str,
     /// The evidence, in complete sentences. It can contain names that clients have chosen.
-    pub fact: String,
+    pub evidence: String,
     /// The remedy, in complete sentences. Empty if there is nothing to do.
     pub remedy: String,
     /// The next step.
-    pub step: Option<Step>,
+    pub step: Option<SuggestedAction>,
 }
 
 impl Finding {
-    pub(crate) fn new(severity: Severity, kind: &'static str, fact: impl Into<String>) -> Self {
-        Self { severity, kind, fact: fact.into(), remedy: String::new(), step: None }
+    pub(crate) fn new(severity: Severity, kind: &'static str, evidence: impl Into<String>) -> Self {
+        Self { severity, kind, evidence: evidence.into(), remedy: String::new(), step: None }
     }
 
     pub(crate) fn remedy(self, remedy: &str) -> Self {
         Self { remedy: remedy.into(), ..self }
     }
 
-    pub(crate) fn step(self, step: Step) -> Self {
+    pub(crate) fn step(self, step: SuggestedAction) -> Self {
         Self { step: Some(step), ..self }
     }
 

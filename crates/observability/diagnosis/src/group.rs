@@ -2,26 +2,26 @@
 //! reports one finding per cause.
 
 mod cause;
+mod messages;
 mod position;
-mod words;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use cause::Cause;
-use ottla_report::{GroupLag, Queue, RESEND_PREFIX, progress::Motion};
+use ottla_report::{GroupLag, RESEND_PREFIX, SharePartitionReport, progress::OffsetMovement};
 use ottla_types::{CollectTree as _, SharedSort as _};
 pub use position::{Age, Position};
 
 use crate::{
-    Facts, Finding,
+    ClusterSnapshot, Finding,
     Severity::{Fault, Good, Note, Unknown, Warning},
-    Step, cluster,
+    SuggestedAction, cluster,
     text::{count, duration, number},
 };
 
 /// The diagnosis of one group.
 #[derive(Clone, Debug)]
-pub struct Group {
+pub struct GroupDiagnosis {
     /// Group id.
     pub id: String,
     /// `classic`, `consumer`, `streams` or `share`.
@@ -33,13 +33,13 @@ pub struct Group {
     /// The known part of its lag, in records.
     pub lag: i64,
     /// True if the lag of each partition is known.
-    pub is_lag_whole: bool,
+    pub is_lag_complete: bool,
     /// The age of its oldest waiting record.
     pub age: Age,
     findings: Vec<Finding>,
 }
 
-impl Group {
+impl GroupDiagnosis {
     /// Returns at least one finding, the worst first.
     #[must_use]
     pub fn findings(&self) -> &[Finding] {
@@ -56,32 +56,32 @@ impl Group {
     #[must_use]
     pub fn lag_text(&self) -> String {
         match self.lag {
-            lag if self.is_lag_whole => number(lag),
+            lag if self.is_lag_complete => number(lag),
             0 => "unknown".into(),
             lag => format!("≥ {}", number(lag)),
         }
     }
 }
 
-/// An index of the groups in [`Facts`].
-pub struct Groups<'a> {
-    facts: &'a Facts,
+/// An index of the groups in [`ClusterSnapshot`].
+pub struct GroupIndex<'a> {
+    snapshot: &'a ClusterSnapshot,
     listed: BTreeMap<&'a str, &'a GroupLag>,
     /// Share partitions by group, topic and index. The flag marks those that no leader has reported.
-    queues: HashMap<(&'a str, &'a str, i32), (&'a Queue, bool)>,
+    queues: HashMap<(&'a str, &'a str, i32), (&'a SharePartitionReport, bool)>,
     /// The groups that write dead letters to each topic.
     writers: HashMap<&'a str, HashSet<&'a str>>,
 }
 
-impl<'a> Groups<'a> {
+impl<'a> GroupIndex<'a> {
     /// Builds the index.
     #[must_use]
-    pub fn of(facts: &'a Facts) -> Self {
-        let listed = facts.reports.values().flat_map(|report| &report.groups);
+    pub fn of(snapshot: &'a ClusterSnapshot) -> Self {
+        let listed = snapshot.reports.values().flat_map(|report| &report.groups);
         let listed: BTreeMap<_, _> = listed.map(|group| (group.id.as_str(), group)).collect_tree();
-        let mut groups = Self { facts, listed, queues: HashMap::new(), writers: HashMap::new() };
-        let loaded = facts.reports.values().flat_map(|it| &it.queues).map(|queue| (queue, false));
-        for (queue, is_stored) in facts.stored_queues.iter().map(|queue| (queue, true)).chain(loaded) {
+        let mut groups = Self { snapshot, listed, queues: HashMap::new(), writers: HashMap::new() };
+        let loaded = snapshot.reports.values().flat_map(|it| &it.queues).map(|queue| (queue, false));
+        for (queue, is_stored) in snapshot.stored_queues.iter().map(|queue| (queue, true)).chain(loaded) {
             groups.queues.insert((&queue.group, &queue.topic, queue.partition), (queue, is_stored));
             if let Some(topic) = &queue.dead_letter_topic {
                 groups.writers.entry(topic).or_default().insert(&queue.group);
@@ -100,7 +100,7 @@ impl<'a> Groups<'a> {
     pub fn positions(&self, group: &'a GroupLag) -> Vec<Position<'a>> {
         let mut positions = Vec::new();
         for (topic, places) in &group.places {
-            let logs = self.facts.logs.get(topic);
+            let logs = self.snapshot.logs.get(topic);
             let is_topic_read = places.iter().any(|place| place.is_assigned);
             for mut place in places.iter().copied() {
                 let found = self.queues.get(&(group.id.as_str(), topic.as_str(), place.partition));
@@ -119,7 +119,7 @@ impl<'a> Groups<'a> {
 
     /// Diagnoses a group.
     #[must_use]
-    pub fn judge(&self, group: &'a GroupLag) -> Group {
+    pub fn diagnose(&self, group: &'a GroupLag) -> GroupDiagnosis {
         let positions = self.positions(group);
         let lag = positions.iter().filter_map(Position::lag).fold(0, i64::saturating_add);
         let is_all = !group.hides_topics && !group.lacks_assignment;
@@ -139,12 +139,12 @@ impl<'a> Groups<'a> {
                     .remedy(&format!("Its oldest waiting record is {} old.", duration(age.ms))),
             });
         }
-        Group {
+        GroupDiagnosis {
             id: group.id.clone(),
             kind: group.kind.clone(),
             members: group.members,
             topics: group.places.iter().map(|(topic, _)| topic.clone()).collect(),
-            is_lag_whole: is_all && positions.iter().all(|position| position.lag().is_some()),
+            is_lag_complete: is_all && positions.iter().all(|position| position.lag().is_some()),
             lag,
             age,
             findings,
@@ -156,7 +156,7 @@ impl<'a> Groups<'a> {
         let weight = |position: &Position<'_>| {
             (
                 !position.has_new_record(),
-                position.place.motion == Motion::Still,
+                position.place.motion == OffsetMovement::Still,
                 position.age().ms,
                 position.lag(),
             )
@@ -172,9 +172,9 @@ impl<'a> Groups<'a> {
             }
         }
         let finding = |(cause, (hit, worst)): (Cause, (usize, _))| {
-            let mut finding = words::finding(cause, worst, group, self.facts);
+            let mut finding = messages::finding(cause, worst, group, self.snapshot);
             if hit > 1 {
-                finding.fact += &format!(" This also affects {}.", count(hit - 1, "other partition"));
+                finding.evidence += &format!(" This also affects {}.", count(hit - 1, "other partition"));
             }
             finding
         };
@@ -183,14 +183,14 @@ impl<'a> Groups<'a> {
 
     /// True if several share groups write their dead letters to this topic.
     fn is_shared(&self, topic: &str) -> bool {
-        let mut of_others = self.facts.reports.values().flat_map(|report| &report.other_letter_topics);
+        let mut of_others = self.snapshot.reports.values().flat_map(|report| &report.other_letter_topics);
         self.writers.get(topic).is_some_and(|writers| writers.len() > 1) || of_others.any(|it| it == topic)
     }
 
     /// Returns the share groups for which it is unknown whether any of the pending dead letters are their
     /// own, because other groups use the same dead letter topic. Each comes with that topic.
     #[must_use]
-    pub fn with_unproven_letters(&self) -> Vec<(String, String)> {
+    pub fn with_unattributed_dead_letters(&self) -> Vec<(String, String)> {
         let unproven = |group: &'a GroupLag| {
             let positions = self.positions(group);
             let finding = self.dead_letters(group, &positions)?;
@@ -205,24 +205,24 @@ impl<'a> Groups<'a> {
             return Some(cluster::hidden("the queue's dead letters", "their topic"));
         }
         let topic = positions.iter().find_map(|position| position.queue?.dead_letter_topic.as_deref())?;
-        let Some(&waiting) = self.facts.dead_letters.get(&group.id) else {
-            let fact = format!("The dead letters in {topic} could not be counted.");
+        let Some(&waiting) = self.snapshot.dead_letters.get(&group.id) else {
+            let evidence = format!("The dead letters in {topic} could not be counted.");
             let remedy = format!(
                 "Check its leaders. With ACLs, you also need Describe on the group {RESEND_PREFIX}{}.",
                 group.id
             );
-            return Some(Finding::new(Unknown, "not counted", fact).remedy(&remedy));
+            return Some(Finding::new(Unknown, "not counted", evidence).remedy(&remedy));
         };
         let letters = count(waiting, "dead letter");
-        let (severity, fact) = if self.is_shared(topic) {
+        let (severity, evidence) = if self.is_shared(topic) {
             // A count of 0 proves nothing, because a new leader has not counted the earlier dead letters.
             let has_own = positions.iter().any(|it| it.queue.is_some_and(|queue| queue.dead_letters > 0));
-            let fact = format!("The queue has up to {letters} in {topic}, which other queues use, too.");
-            (if has_own { Warning } else { Unknown }, fact)
+            let evidence = format!("The queue has up to {letters} in {topic}, which other queues use, too.");
+            (if has_own { Warning } else { Unknown }, evidence)
         } else {
             (Warning, format!("The queue has {letters} in {topic}."))
         };
-        let finding = Finding::new(severity, "dead letters", fact)
+        let finding = Finding::new(severity, "dead letters", evidence)
             .remedy(match severity {
                 Unknown => {
                     "They may all belong to other queues. Sending them again skips those. Give each queue \
@@ -230,7 +230,7 @@ impl<'a> Groups<'a> {
                 }
                 _ => "Fix their cause. Then send them again, or discard them.",
             })
-            .step(Step::Resend(group.id.clone()));
+            .step(SuggestedAction::Resend(group.id.clone()));
         (waiting > 0).then_some(finding)
     }
 }
@@ -263,8 +263,8 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
         ),
     };
     let commits = (group.cannot_commit && group.members > 0).then(|| {
-        let fact = "The group's partition of __consumer_offsets is below min.insync.replicas.";
-        Finding::new(Fault, "cannot commit", fact)
+        let evidence = "The group's partition of __consumer_offsets is below min.insync.replicas.";
+        Finding::new(Fault, "cannot commit", evidence)
             .remedy("Commits and joins fail. Start the brokers of the missing replicas.")
     });
     let assignment = group.lacks_assignment.then(|| {
@@ -283,9 +283,9 @@ fn growth(group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
     if !grows || group.members == 0 || positions.iter().filter(is_read).all(|it| it.age().is_young()) {
         return None;
     }
-    let fact = format!("The lag has kept growing for minutes, with {}.", count(group.members, "member"));
+    let evidence = format!("The lag has kept growing for minutes, with {}.", count(group.members, "member"));
     let partitions = group.places.iter().map(|(_, places)| places.len()).max().unwrap_or(0);
-    Some(Finding::new(Warning, "falling behind", fact).remedy(
+    Some(Finding::new(Warning, "falling behind", evidence).remedy(
         if group.is_queue() || group.members < partitions {
             "Check the members and their quotas. If they work, more members can share the load."
         } else {

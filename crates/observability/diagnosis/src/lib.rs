@@ -1,30 +1,30 @@
 //! Diagnoses a cluster, its groups and its queues (share groups). This crate is pure: it has no I/O and no
 //! clock (ADR 0067).
 //!
-//! A driver collects [`Facts`], and [`Diagnosis::of`] returns the findings. The console and
+//! A driver collects [`ClusterSnapshot`], and [`Diagnosis::of`] returns the findings. The console and
 //! `ottla cluster status` only print them. docs/diagnosis.md lists all kinds.
 
 mod cluster;
-mod facts;
 mod finding;
 mod group;
 mod motion;
 mod partitions;
+mod snapshot;
 pub mod text;
 
 use std::cmp::Reverse;
 
 pub use cluster::{BrokerState, disk_finding};
-pub use facts::{Broker, Controllers, Facts};
-pub use finding::{Finding, Severity, Step};
-pub use group::{Age, Group, Groups, Position};
-pub use motion::{Motions, grows, is_left_unread};
+pub use finding::{Finding, Severity, SuggestedAction};
+pub use group::{Age, GroupDiagnosis, GroupIndex, Position};
+pub use motion::{OffsetTracker, grows, is_left_unread};
 use ottla_types::SharedSort as _;
 pub use partitions::Placement;
+pub use snapshot::{Broker, ClusterSnapshot, QuorumState};
 
 /// Milliseconds for which a record may wait before its group counts as behind. It allows for Kafka Connect,
 /// which commits only once a minute.
-pub const PATIENCE_MS: i64 = 120_000;
+pub const LAG_THRESHOLD_MS: i64 = 120_000;
 
 /// All findings. Each list is sorted with the worst first.
 #[derive(Clone, Debug, Default)]
@@ -32,34 +32,34 @@ pub struct Diagnosis {
     /// Findings on nodes, disks and partitions, and on information that is missing.
     pub cluster: Vec<Finding>,
     /// The groups of all types.
-    pub groups: Vec<Group>,
+    pub groups: Vec<GroupDiagnosis>,
 }
 
 impl Diagnosis {
     /// Diagnoses the cluster and all groups.
     #[must_use]
-    pub fn of(facts: &Facts) -> Self {
-        let mut cluster = Self::of_service(facts).cluster;
-        let Self { cluster: gaps, groups } = Self::of_groups(facts);
-        cluster.extend(partitions::racks(facts).into_iter().chain(gaps));
+    pub fn of(snapshot: &ClusterSnapshot) -> Self {
+        let mut cluster = Self::of_service(snapshot).cluster;
+        let Self { cluster: gaps, groups } = Self::of_groups(snapshot);
+        cluster.extend(partitions::racks(snapshot).into_iter().chain(gaps));
         cluster.shared_sort_by_key(|finding| finding.severity);
         Self { cluster, groups }
     }
 
     /// Checks whether all nodes, disks and replicas are in service. Ignores groups and racks.
     #[must_use]
-    pub fn of_service(facts: &Facts) -> Self {
-        let mut cluster = cluster::findings(facts);
-        cluster.extend(partitions::findings(facts));
+    pub fn of_service(snapshot: &ClusterSnapshot) -> Self {
+        let mut cluster = cluster::findings(snapshot);
+        cluster.extend(partitions::findings(snapshot));
         cluster.shared_sort_by_key(|finding| finding.severity);
         Self { cluster, groups: Vec::new() }
     }
 
     /// Diagnoses only the groups. The findings on the cluster say whether groups may be missing.
     #[must_use]
-    pub fn of_groups(facts: &Facts) -> Self {
-        let all = Groups::of(facts);
-        let mut groups: Vec<_> = all.listed().map(|listed| all.judge(listed)).collect();
+    pub fn of_groups(snapshot: &ClusterSnapshot) -> Self {
+        let all = GroupIndex::of(snapshot);
+        let mut groups: Vec<_> = all.listed().map(|listed| all.diagnose(listed)).collect();
         groups.shared_sort_by_key(|it| {
             let verdict = it.verdict();
             // One offline partition affects many abandoned groups, so groups with members are listed before
@@ -70,11 +70,11 @@ impl Diagnosis {
                 Reverse(it.lag),
             )
         });
-        Self { cluster: cluster::missing_groups(facts), groups }
+        Self { cluster: cluster::missing_groups(snapshot), groups }
     }
 
     /// Returns the groups whose verdict is a problem.
-    pub fn troubled(&self) -> impl Iterator<Item = &Group> {
+    pub fn troubled(&self) -> impl Iterator<Item = &GroupDiagnosis> {
         self.groups.iter().filter(|group| group.verdict().is_problem())
     }
 

@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use ottla_report::progress::Motion;
+use ottla_report::progress::OffsetMovement;
 
-use crate::PATIENCE_MS;
+use crate::LAG_THRESHOLD_MS;
 
 /// Maximum number of offsets that a broker tracks, which takes about 4 MB. For further offsets, the motion is
 /// unknown.
@@ -19,10 +19,10 @@ type Key<'a> = (&'a str, &'a str, i32);
 
 /// The watched offsets, by the hashes of their keys. All times are monotonic.
 #[derive(Default)]
-pub struct Motions(HashMap<u64, Seen>);
+pub struct OffsetTracker(HashMap<u64, TrackedOffset>);
 
 /// The last observed value of an offset. All times are in seconds.
-struct Seen {
+struct TrackedOffset {
     offset: i64,
     moved: Option<u32>,
     /// The time since which the offset has been unchanged and behind the end of the log.
@@ -35,7 +35,7 @@ fn hash(key: Key<'_>) -> u64 {
 }
 
 fn is_recent(seconds: u32, now: Duration) -> bool {
-    (now.as_secs() as i64 - i64::from(seconds)) * 1000 < PATIENCE_MS
+    (now.as_secs() as i64 - i64::from(seconds)) * 1000 < LAG_THRESHOLD_MS
 }
 
 /// True if a lag keeps growing. `points` has pairs of a time in seconds and a lag in records, oldest first.
@@ -68,7 +68,7 @@ pub fn is_left_unread(points: &[(u32, f32)]) -> bool {
     points.iter().any(|(_, lag)| *lag < last) && recent.all(|pair| pair[0].1 <= pair[1].1)
 }
 
-impl Motions {
+impl OffsetTracker {
     /// Records a sample of an offset.
     pub fn note(&mut self, key: Key<'_>, offset: i64, has_lag: bool, now: Duration) {
         let key = hash(key);
@@ -76,7 +76,12 @@ impl Motions {
             return;
         }
         let now = now.as_secs() as u32;
-        let seen = self.0.entry(key).or_insert(Seen { offset, moved: None, waits_since: now, sampled: now });
+        let seen = self.0.entry(key).or_insert(TrackedOffset {
+            offset,
+            moved: None,
+            waits_since: now,
+            sampled: now,
+        });
         if seen.offset != offset {
             seen.moved = Some(now);
         }
@@ -94,12 +99,12 @@ impl Motions {
 
     /// Returns the motion of an offset whose current value is `offset`.
     #[must_use]
-    pub fn of(&self, key: Key<'_>, offset: i64, now: Duration) -> Motion {
+    pub fn of(&self, key: Key<'_>, offset: i64, now: Duration) -> OffsetMovement {
         match self.0.get(&hash(key)) {
-            Some(seen) if seen.offset != offset => Motion::Moves,
-            Some(seen) if seen.moved.is_some_and(|moved| is_recent(moved, now)) => Motion::Moves,
-            Some(seen) if !is_recent(seen.waits_since, now) => Motion::Still,
-            _ => Motion::Unknown,
+            Some(seen) if seen.offset != offset => OffsetMovement::Moves,
+            Some(seen) if seen.moved.is_some_and(|moved| is_recent(moved, now)) => OffsetMovement::Moves,
+            Some(seen) if !is_recent(seen.waits_since, now) => OffsetMovement::Still,
+            _ => OffsetMovement::Unknown,
         }
     }
 }

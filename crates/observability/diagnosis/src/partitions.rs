@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, HashSet};
 
 use ottla_balancer_core::RackLoss;
-use ottla_report::{Condition, SHOWN_WAITS};
+use ottla_report::{MAX_LEADERLESS_REPLICAS, PartitionCondition};
 use ottla_types::{FirstFew, UNCLEAN_ELECTION_COMMAND, is_protected_topic};
 
 use crate::{
-    Facts, Finding, Severity,
+    ClusterSnapshot, Finding, Severity,
     Severity::{Fault, Note, Unknown, Warning},
-    Step,
+    SuggestedAction,
     text::{count, number},
 };
 
@@ -32,41 +32,55 @@ pub struct Placement<'a> {
 impl Placement<'_> {
     /// Returns the abnormal conditions of the partition. `minimum` returns `min.insync.replicas`, and is
     /// called only if it is needed.
-    pub fn conditions(&self, minimum: &dyn Fn() -> usize) -> impl Iterator<Item = Condition> + use<> {
+    pub fn conditions(
+        &self,
+        minimum: &dyn Fn() -> usize,
+    ) -> impl Iterator<Item = PartitionCondition> + use<> {
         let service = match self.in_sync {
-            _ if !self.has_leader => Some(Condition::Offline),
+            _ if !self.has_leader => Some(PartitionCondition::Offline),
             in_sync if in_sync >= self.replicas => None,
-            in_sync if in_sync < minimum() => Some(Condition::BelowMinimum),
-            _ => Some(Condition::OutOfSync),
+            in_sync if in_sync < minimum() => Some(PartitionCondition::BelowMinimum),
+            _ => Some(PartitionCondition::OutOfSync),
         };
         // A single replica is not meant to survive any loss.
         let racks = match (self.racks.len() > 1).then(|| RackLoss::of(self.racks, minimum())) {
-            Some(RackLoss::Offline) => Some(Condition::InOneRack),
-            Some(RackLoss::BelowMinimum) => Some(Condition::NeedsRack),
+            Some(RackLoss::Offline) => Some(PartitionCondition::InOneRack),
+            Some(RackLoss::BelowMinimum) => Some(PartitionCondition::NeedsRack),
             Some(RackLoss::Survives) | None => None,
         };
-        [service, racks, self.is_moving.then_some(Condition::Moving)].into_iter().flatten()
+        [service, racks, self.is_moving.then_some(PartitionCondition::Moving)].into_iter().flatten()
     }
 }
 
-pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
-    let Some(layout) = &facts.layout else {
+pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+    let Some(layout) = &snapshot.layout else {
         let unknown = Finding::new(Unknown, "partitions unknown", "No broker describes the partitions.");
         return vec![unknown.remedy("Check the load and the logs of the brokers.")];
     };
-    let offline = all_with(facts, Condition::Offline, Fault, "offline", "without a leader");
-    let blocked =
-        all_with(facts, Condition::BelowMinimum, Fault, "below minimum", "below min.insync.replicas");
-    let behind = all_with(facts, Condition::OutOfSync, Warning, "out of sync", "with a replica out of sync");
-    let moving = all_with(facts, Condition::Moving, Note, "moving", "moving to other brokers");
+    let offline = all_with(snapshot, PartitionCondition::Offline, Fault, "offline", "without a leader");
+    let blocked = all_with(
+        snapshot,
+        PartitionCondition::BelowMinimum,
+        Fault,
+        "below minimum",
+        "below min.insync.replicas",
+    );
+    let behind = all_with(
+        snapshot,
+        PartitionCondition::OutOfSync,
+        Warning,
+        "out of sync",
+        "with a replica out of sync",
+    );
+    let moving = all_with(snapshot, PartitionCondition::Moving, Note, "moving", "moving to other brokers");
     let throttle = (layout.has_throttle && moving.is_none()).then(|| {
         Finding::new(Note, "throttle left", "No reassignment runs, but a throttle of the balancer is set.")
             .remedy("If it stays, balance the cluster. That removes it.")
-            .step(Step::Balance)
+            .step(SuggestedAction::Balance)
     });
     let found = [
         offline.map(|mut it| {
-            it.fact.extend(waits(facts));
+            it.evidence.extend(waits(snapshot));
             it.remedy(&format!(
                 "Reads and writes fail. Start the brokers of their replicas, and restore any files that their logs \
                  report as lost. If a broker or its data is lost for good, `{UNCLEAN_ELECTION_COMMAND}` elects the \
@@ -83,15 +97,15 @@ pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
 
 /// Describes the available logs of the first few partitions without a leader, to show which records an
 /// unclean election would discard. Each sentence begins with a space.
-fn waits(facts: &Facts) -> impl Iterator<Item = String> {
+fn waits(snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
     let mut by_partition = BTreeMap::<_, Vec<_>>::new();
-    for (broker, report) in &facts.reports {
+    for (broker, report) in &snapshot.reports {
         report
             .waits
             .iter()
             .for_each(|wait| by_partition.entry(wait.rank()).or_default().push((broker, wait)));
     }
-    by_partition.into_iter().take(SHOWN_WAITS).map(|((_, topic, index), replicas)| {
+    by_partition.into_iter().take(MAX_LEADERLESS_REPLICAS).map(|((_, topic, index), replicas)| {
         let logs = Vec::from_iter(
             replicas.iter().map(|(broker, it)| format!("the log of broker {broker} {}", it.log)),
         );
@@ -101,15 +115,20 @@ fn waits(facts: &Facts) -> impl Iterator<Item = String> {
 }
 
 /// Finds the placements that would not survive the loss of a rack.
-pub(crate) fn racks(facts: &Facts) -> Vec<Finding> {
-    let racks: HashSet<_> = facts.brokers.iter().map(|broker| &broker.rack).collect();
-    let lost =
-        all_with(facts, Condition::InOneRack, Warning, "one rack", "would go offline if one rack fails");
+pub(crate) fn racks(snapshot: &ClusterSnapshot) -> Vec<Finding> {
+    let racks: HashSet<_> = snapshot.brokers.iter().map(|broker| &broker.rack).collect();
+    let lost = all_with(
+        snapshot,
+        PartitionCondition::InOneRack,
+        Warning,
+        "one rack",
+        "would go offline if one rack fails",
+    );
     // With only two racks, no placement of three replicas does better, so this is only a note.
     let severity = if racks.len() > 2 { Warning } else { Note };
     let state = "would fall below min.insync.replicas if one rack fails";
-    let weak = all_with(facts, Condition::NeedsRack, severity, "needs a rack", state);
-    let without = facts.brokers.iter().filter(|broker| broker.rack.is_none() && !broker.is_fenced);
+    let weak = all_with(snapshot, PartitionCondition::NeedsRack, severity, "needs a rack", state);
+    let without = snapshot.brokers.iter().filter(|broker| broker.rack.is_none() && !broker.is_fenced);
     let without = Vec::from_iter(without.map(|broker| broker.id.to_string())).join(", ");
     let found = [
         (racks.len() > 1 && !without.is_empty()).then(|| {
@@ -121,7 +140,8 @@ pub(crate) fn racks(facts: &Facts) -> Vec<Finding> {
             .remedy("It counts as a further rack, so replicas may depend on one real rack. Set broker.rack.")
         }),
         lost.map(|it| {
-            it.remedy("Balance the cluster, with a usable broker in each rack.").step(Step::Balance)
+            it.remedy("Balance the cluster, with a usable broker in each rack.")
+                .step(SuggestedAction::Balance)
         }),
         weak.map(|it| {
             it.remedy("They need three racks, and more replicas than that minimum. Then balance the cluster.")
@@ -133,13 +153,13 @@ pub(crate) fn racks(facts: &Facts) -> Vec<Finding> {
 /// Returns a finding that counts and names the partitions with a condition. Partitions of user topics come
 /// before internal ones.
 fn all_with(
-    facts: &Facts,
-    condition: Condition,
+    snapshot: &ClusterSnapshot,
+    condition: PartitionCondition,
     severity: Severity,
     kind: &'static str,
     state: &str,
 ) -> Option<Finding> {
-    let hit = facts.layout.as_ref()?.states.iter().filter(|topic| !topic.with(condition).is_empty());
+    let hit = snapshot.layout.as_ref()?.states.iter().filter(|topic| !topic.with(condition).is_empty());
     let (internal, own): (Vec<_>, Vec<_>) = hit.partition(|topic| is_protected_topic(&topic.name));
     let first = own.first().or(internal.first())?;
     let mut names = FirstFew::new(50);
@@ -153,6 +173,6 @@ fn all_with(
         [0, internal] => count(internal, "internal partition"),
         [own, internal] => format!("{} (and {} internal)", count(own, "partition"), number(internal)),
     };
-    let fact = format!("{counted} {state}: {names}.");
-    Some(Finding::new(severity, kind, fact).step(Step::Topic(first.name.clone())))
+    let evidence = format!("{counted} {state}: {names}.");
+    Some(Finding::new(severity, kind, evidence).step(SuggestedAction::Topic(first.name.clone())))
 }

@@ -6,10 +6,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_client_metrics::{ClientMetrics, Counts, Metric};
-use ottla_metrics::{Labels, Text};
+use ottla_metrics::{Labels, MetricsWriter};
 
 /// Writes the page.
-pub(crate) fn write(mut text: Text, clients: &[Arc<ClientMetrics>]) {
+pub(crate) fn write(mut text: MetricsWriter, clients: &[Arc<ClientMetrics>]) {
     let mut about = text.gauge("kafka_client_info", "Software, address and other attributes of a client");
     for client in clients {
         about.sample(&client.labels.and(&client.about), 1);
@@ -35,7 +35,7 @@ pub(crate) fn write(mut text: Text, clients: &[Arc<ClientMetrics>]) {
 }
 
 /// Writes the broker's own metrics about telemetry.
-pub(crate) fn write_counts(text: &mut Text, counts: Counts) {
+pub(crate) fn write_counts(text: &mut MetricsWriter, counts: Counts) {
     text.gauge(
         "kafka_server_client_metrics_instance_count",
         "Clients that ask for subscriptions or push metrics",

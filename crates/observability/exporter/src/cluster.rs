@@ -1,21 +1,21 @@
 //! Metrics about the cluster: Kafka's `KafkaController` metrics, and the state of the metadata quorum.
 
 use ottla_metadata::Image;
-use ottla_metrics::{Channel, Labels, Metrics, Rates, Text};
+use ottla_metrics::{ChannelCounts, Labels, Metrics, MetricsWriter, Rates};
 use ottla_raft::{QuorumView, Status};
 use ottla_types::{Clock, NodeId, Offset};
 
-use crate::running::Running;
+use crate::liveness::BrokerLiveness;
 
 /// Writes a gauge of the quorum under two names: the one from Strimzi's rules, and the one from
 /// jmx_exporter's example configuration.
-fn quorum_gauge(text: &mut Text, name: &str, help: &str, value: &dyn std::fmt::Display) {
+fn quorum_gauge(text: &mut MetricsWriter, name: &str, help: &str, value: &dyn std::fmt::Display) {
     text.gauge(&format!("kafka_server_raftmetrics_{name}"), help).value(value);
     text.gauge(&format!("kafka_server_raft_metrics_{name}"), help).value(value);
 }
 
 /// Writes the metrics of a controller, even if it is not the active one, as in Kafka.
-pub(crate) fn write_controller(text: &mut Text, image: &Image, quorum: &Status, metrics: &Metrics) {
+pub(crate) fn write_controller(text: &mut MetricsWriter, image: &Image, quorum: &Status, metrics: &Metrics) {
     let fenced = image.brokers.values().filter(|broker| broker.fenced).count();
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.iter());
     let offline = partitions().filter(|partition| !partition.has_leader()).count();
@@ -28,11 +28,7 @@ pub(crate) fn write_controller(text: &mut Text, image: &Image, quorum: &Status, 
         ("globalpartitioncount", "Partitions", image.topics.partition_count()),
         ("offlinepartitionscount", "Partitions without a leader", offline),
         ("preferredreplicaimbalancecount", "Partitions whose first replica does not lead", moved),
-        (
-            "newactivecontrollerscount",
-            "Active controllers since startup",
-            metrics.new_leaders.get() as usize,
-        ),
+        ("newactivecontrollerscount", "Active controllers since startup", metrics.new_leaders.get() as usize),
         (
             "metadataerrorcount",
             "Records that this controller cannot read",
@@ -50,7 +46,7 @@ pub(crate) fn write_controller(text: &mut Text, image: &Image, quorum: &Status, 
 
 /// Writes the state of the metadata quorum, under the names of Strimzi and of jmx_exporter's example. `voter`
 /// is this node's id if it is a controller.
-pub(crate) fn write_quorum(text: &mut Text, quorum: &Status, voter: Option<NodeId>) {
+pub(crate) fn write_quorum(text: &mut MetricsWriter, quorum: &Status, voter: Option<NodeId>) {
     let vote = quorum.leader.filter(|leader| Some(*leader) == voter);
     let state = match (quorum.leader, voter) {
         (None, _) => "unattached",
@@ -78,7 +74,7 @@ pub(crate) fn write_quorum(text: &mut Text, quorum: &Status, voter: Option<NodeI
 }
 
 /// Writes the traffic of the connections to other controllers.
-pub(crate) fn write_channel(text: &mut Text, channel: &Channel) {
+pub(crate) fn write_channel(text: &mut MetricsWriter, channel: &ChannelCounts) {
     for (name, help, counter) in [
         ("request", "Requests to other controllers", &channel.requests),
         ("response", "Responses from other controllers", &channel.responses),
@@ -92,13 +88,13 @@ pub(crate) fn write_channel(text: &mut Text, channel: &Channel) {
 }
 
 /// Writes how often this node answered a forwarded change before it had applied the change (ADR 0017).
-pub(crate) fn write_forwarding(text: &mut Text, metrics: &Metrics) {
+pub(crate) fn write_forwarding(text: &mut MetricsWriter, metrics: &Metrics) {
     text.counter("ottla_metadata_catch_up_timeouts_total", "Changes answered before this node applied them")
         .value(metrics.catch_up_timeouts.get());
 }
 
 /// Writes the use of the memory budget for responses (ADR 0029).
-pub(crate) fn write_responses(text: &mut Text, metrics: &Metrics) {
+pub(crate) fn write_responses(text: &mut MetricsWriter, metrics: &Metrics) {
     text.gauge("ottla_unsent_response_bytes", "Memory of large responses that are not sent yet")
         .value(metrics.responses.bytes.get());
     text.counter(
@@ -128,7 +124,7 @@ impl QuorumRates {
         }
     }
 
-    pub(crate) fn write(&self, text: &mut Text) {
+    pub(crate) fn write(&self, text: &mut MetricsWriter) {
         let [appended, fetched] = self.records.map(|(_, rates)| rates.averages()[0]);
         for (name, help, value) in [
             ("append_records_rate", "Records per second that this controller appends as leader", appended),
@@ -140,7 +136,7 @@ impl QuorumRates {
 }
 
 /// Writes the recent commit and election latencies.
-pub(crate) fn write_latencies(text: &mut Text, metrics: &Metrics) {
+pub(crate) fn write_latencies(text: &mut MetricsWriter, metrics: &Metrics) {
     for (name, help, times) in [
         ("commit_latency", "Milliseconds until a command is committed", &metrics.commits),
         ("election_latency", "Milliseconds until this controller finds a leader", &metrics.elections),
@@ -152,14 +148,14 @@ pub(crate) fn write_latencies(text: &mut Text, metrics: &Metrics) {
 }
 
 /// Writes the numbers of voters and observers.
-pub(crate) fn write_members(text: &mut Text, quorum: &QuorumView) {
+pub(crate) fn write_members(text: &mut MetricsWriter, quorum: &QuorumView) {
     quorum_gauge(text, "number_of_voters", "Controllers with a vote", &quorum.voters.len());
     let help = "Nodes that follow the metadata without a vote";
     quorum_gauge(text, "number_of_observers", help, &quorum.observers.len());
 }
 
 /// Writes the finalized features. Labels have Kafka's form of the names, such as `metadataVersion`.
-pub(crate) fn write_features(text: &mut Text, image: &Image) {
+pub(crate) fn write_features(text: &mut MetricsWriter, image: &Image) {
     let name = "kafka_server_metadataloader_finalizedlevel";
     let mut levels = text.gauge(name, "Finalized level of a feature");
     for (feature, level) in image.features.iter() {
@@ -174,7 +170,7 @@ pub(crate) fn write_features(text: &mut Text, image: &Image) {
 }
 
 /// Writes how far a controller has applied the metadata log.
-pub(crate) fn write_applied(text: &mut Text, image: &Image, quorum: &Status, clock: &dyn Clock) {
+pub(crate) fn write_applied(text: &mut MetricsWriter, image: &Image, quorum: &Status, clock: &dyn Clock) {
     let position = image.position;
     // As in Kafka, the active controller has no lag.
     let lag = if quorum.is_active { 0 } else { clock.wall().since(position.timestamp) };
@@ -193,7 +189,12 @@ pub(crate) fn write_applied(text: &mut Text, image: &Image, quorum: &Status, clo
 }
 
 /// Writes how far a broker has applied the metadata log, and kafka_exporter's metrics about brokers.
-pub(crate) fn write_broker(text: &mut Text, image: &Image, node: &crate::Node, running: &Running) {
+pub(crate) fn write_broker(
+    text: &mut MetricsWriter,
+    image: &Image,
+    node: &crate::Node,
+    running: &BrokerLiveness,
+) {
     let crate::Node { id, clock, .. } = node;
     let position = image.position;
     for (name, help, value) in [

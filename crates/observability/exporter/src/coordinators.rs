@@ -1,11 +1,15 @@
 //! Partitions of the coordinators: Kafka's `group-coordinator-metrics`, `transaction-coordinator-metrics` and
 //! `share-coordinator-metrics`.
 
-use ottla_coordinator_manager::{Coordinators, Hosted, ShardState, transactions::Transactions};
-use ottla_metrics::{Labels, RecentTimes, Text};
+use ottla_coordinator_manager::{Coordinators, HostedCoordinator, ShardState, transactions::Transactions};
+use ottla_metrics::{Labels, MetricsWriter, RecentTimes};
 use ottla_share_state::state::ShareStates;
 
-pub(crate) fn write(text: &mut Text, groups: &Coordinators, transactions: &Coordinators<Transactions>) {
+pub(crate) fn write(
+    text: &mut MetricsWriter,
+    groups: &Coordinators,
+    transactions: &Coordinators<Transactions>,
+) {
     write_partitions(text, "group", groups);
     let counts = groups.counts();
     for (name, help, counter) in [
@@ -23,7 +27,7 @@ pub(crate) fn write(text: &mut Text, groups: &Coordinators, transactions: &Coord
     write_times(text, "transaction", transactions.load_times());
 }
 
-pub(crate) fn write_share(text: &mut Text, states: &Coordinators<ShareStates>) {
+pub(crate) fn write_share(text: &mut MetricsWriter, states: &Coordinators<ShareStates>) {
     write_partitions(text, "share", states);
     write_times(text, "share", states.load_times());
     let counts = states.counts();
@@ -35,7 +39,11 @@ pub(crate) fn write_share(text: &mut Text, states: &Coordinators<ShareStates>) {
     }
 }
 
-fn write_partitions<C: Hosted>(text: &mut Text, coordinator: &str, shards: &Coordinators<C>) {
+fn write_partitions<C: HostedCoordinator>(
+    text: &mut MetricsWriter,
+    coordinator: &str,
+    shards: &Coordinators<C>,
+) {
     let name = format!("kafka_server_{coordinator}_coordinator_metrics_num_partitions");
     let help = format!("Partitions of {} that this broker leads", C::TOPIC);
     let mut partitions = text.gauge(&name, &help);
@@ -46,7 +54,7 @@ fn write_partitions<C: Hosted>(text: &mut Text, coordinator: &str, shards: &Coor
     }
 }
 
-fn write_times(text: &mut Text, coordinator: &str, times: &RecentTimes) {
+fn write_times(text: &mut MetricsWriter, coordinator: &str, times: &RecentTimes) {
     for (kind, value) in ["avg", "max"].into_iter().zip(times.average_and_maximum()) {
         let name = format!("kafka_server_{coordinator}_coordinator_metrics_partition_load_time_{kind}");
         text.gauge(&name, "Milliseconds to load a partition").value(value);

@@ -3,7 +3,7 @@
 
 mod assignments;
 mod lags;
-mod places;
+mod positions;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -13,10 +13,10 @@ use std::{
 
 use futures::future::join_all;
 use ottla_coordinator_manager::{
-    Pending,
-    groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch, OffsetFetchAnswer},
+    PendingResponse,
+    groups::{FetchedTopic, GroupType, ListGroups, ListedGroup, OffsetFetch, OffsetFetchResult},
 };
-use ottla_metrics::{Labels, Text};
+use ottla_metrics::{Labels, MetricsWriter};
 use ottla_net::blocking::block_in_place_if;
 use ottla_report::GroupLag;
 use ottla_types::{ErrorCode, Offset, TopicPartition};
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use crate::{
     Broker, Detail,
-    ends::{Ends, Places},
+    watermarks::{CommittedOffsets, PartitionOffsets},
 };
 
 /// Timeout for listing a coordinator's groups, and separately for fetching their offsets. Both can wait for
@@ -67,10 +67,10 @@ pub(crate) struct Groups {
     stale: usize,
     /// True if each coordinator has answered.
     pub(crate) is_complete: bool,
-    ends: Ends,
-    starts: Ends,
+    ends: PartitionOffsets,
+    starts: PartitionOffsets,
     /// The committed offsets after which only transaction markers and aborted records follow.
-    finished: Places,
+    finished: CommittedOffsets,
 }
 
 /// A group with its committed offsets.
@@ -87,7 +87,7 @@ struct Topic {
 }
 
 /// Extracts the offsets from a coordinator's response. `None` if the coordinator is not available.
-fn topics(answer: OffsetFetchAnswer) -> Option<Vec<Topic>> {
+fn topics(answer: OffsetFetchResult) -> Option<Vec<Topic>> {
     let topic = |topic: &FetchedTopic| Topic {
         name: topic.name.clone(),
         offsets: topic.partitions.iter().map(|one| (one.partition, one.offset)).collect(),
@@ -106,16 +106,16 @@ fn offset_count(groups: &[Arc<Group>]) -> usize {
 }
 
 /// The result of [`topics`], now or later.
-type PendingTopics = Pending<Option<Vec<Topic>>>;
+type PendingTopics = PendingResponse<Option<Vec<Topic>>>;
 
 /// The groups of one coordinator.
 type Shard = Vec<Arc<Group>>;
 
 /// The last response of each coordinator on this broker, by partition of `__consumer_offsets`.
 #[derive(Default)]
-pub(crate) struct KnownGroups(Mutex<HashMap<i32, Shard>>);
+pub(crate) struct GroupCache(Mutex<HashMap<i32, Shard>>);
 
-impl KnownGroups {
+impl GroupCache {
     /// Describes all groups or `only` one, sorted by id. A slow coordinator does not affect the others.
     pub(crate) async fn describe(&self, broker: &Broker, only: Option<&str>) -> Groups {
         let mut asked = Vec::new();
@@ -163,9 +163,9 @@ impl KnownGroups {
 /// Returns the groups of one coordinator. `None` if it cannot answer in time. `submit` asks for the offsets
 /// of a group.
 async fn describe_shard(
-    listing: Pending<Vec<ListedGroup>>,
+    listing: PendingResponse<Vec<ListedGroup>>,
     only: Option<&str>,
-    submit: impl Fn(&str, OffsetFetch) -> Pending<OffsetFetchAnswer>,
+    submit: impl Fn(&str, OffsetFetch) -> PendingResponse<OffsetFetchResult>,
 ) -> Option<Shard> {
     let listed = timeout(TIMEOUT, listing.outcome()).await.ok()?.ok()?;
     // Each response waits for all earlier records, so the requests are submitted together and share that
@@ -181,8 +181,10 @@ async fn describe_shard(
         };
         // The full responses are large, so each is reduced to its offsets as soon as possible.
         let offsets = match submit(&group.group_id, fetch) {
-            Pending::Now(outcome) => Pending::Now(outcome.map(topics)),
-            Pending::Later(outcome) => Pending::Later(Box::pin(async { outcome.await.map(topics) })),
+            PendingResponse::Now(outcome) => PendingResponse::Now(outcome.map(topics)),
+            PendingResponse::Later(outcome) => {
+                PendingResponse::Later(Box::pin(async { outcome.await.map(topics) }))
+            }
         };
         asked.push((group, offsets));
     }
@@ -209,7 +211,7 @@ fn partitions(groups: &[Arc<Group>]) -> HashSet<TopicPartition> {
 }
 
 impl Groups {
-    pub(crate) fn write(&self, text: &mut Text, detail: Detail, max_bytes: usize) {
+    pub(crate) fn write(&self, text: &mut MetricsWriter, detail: Detail, max_bytes: usize) {
         self.write_counts(text);
         text.gauge("ottla_stale_groups", "Groups with old values, because their coordinator does not answer")
             .value(self.stale);
@@ -218,7 +220,7 @@ impl Groups {
         }
     }
 
-    fn write_counts(&self, text: &mut Text) {
+    fn write_counts(&self, text: &mut MetricsWriter) {
         let of_type =
             |kind: GroupType| self.groups.iter().filter(move |group| group.listed.group_type == kind);
         let in_state =
@@ -298,9 +300,9 @@ mod tests {
     use super::*;
 
     /// Returns an answer that comes `ms` from now.
-    fn after<A: Send + 'static>(ms: u64, answer: A) -> Pending<A> {
+    fn after<A: Send + 'static>(ms: u64, answer: A) -> PendingResponse<A> {
         let wait = tokio::time::sleep(Duration::from_millis(ms));
-        Pending::Later(Box::pin(async move {
+        PendingResponse::Later(Box::pin(async move {
             wait.await;
             Ok(answer)
         }))
@@ -316,7 +318,7 @@ mod tests {
                 group_type: GroupType::Classic,
                 members: 0,
             };
-            let offsets = || OffsetFetchAnswer { error: ErrorCode::NONE, topics: Vec::new() };
+            let offsets = || OffsetFetchResult { error: ErrorCode::NONE, topics: Vec::new() };
             let shard =
                 describe_shard(after(listing_ms, vec![group]), None, |_, _| after(offsets_ms, offsets()));
             assert_eq!(shard.await.map(|groups| groups.len()), expected);

@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
-use ottla_diagnosis::Motions;
+use ottla_diagnosis::OffsetTracker;
 use ottla_metadata::Image;
-use ottla_metrics::{Flow, Histogram, QUANTILES, Times};
-use ottla_report::{HISTORY_SECONDS, Report, SAMPLE_SECONDS, Sample};
+use ottla_metrics::{Flow, Histogram, QUANTILES, RequestLatencies};
+use ottla_report::{HISTORY_SECONDS, LoadSample, Report, SAMPLE_SECONDS};
 use ottla_service::Task;
 
 use crate::{Broker, Exporter, groups::Groups};
@@ -25,12 +25,12 @@ const MANY_GROUPS: usize = 100;
 /// Samples, oldest first.
 #[derive(Default)]
 pub(crate) struct History {
-    pub(crate) samples: VecDeque<Sample>,
+    pub(crate) samples: VecDeque<LoadSample>,
     /// Time and lag of each group.
     pub(crate) lags: HashMap<String, VecDeque<(u32, f32)>>,
     /// The times at which a part of a group's lag was unknown.
     pub(crate) gaps: HashMap<String, Vec<u32>>,
-    pub(crate) motions: Motions,
+    pub(crate) motions: OffsetTracker,
     is_started: bool,
 }
 
@@ -58,7 +58,7 @@ impl History {
     }
 
     /// Adds a sample. `lags` has all groups, if they were measured. Those in `partial` may have more lag.
-    fn add(&mut self, mut sample: Sample, lags: Option<HashMap<String, i64>>, partial: Vec<String>) {
+    fn add(&mut self, mut sample: LoadSample, lags: Option<HashMap<String, i64>>, partial: Vec<String>) {
         let is_kept = |time: u32| time < sample.time && sample.time - time < HISTORY_SECONDS;
         if let (None, Some(last)) = (&lags, self.samples.back()) {
             sample.lag = last.lag;
@@ -128,18 +128,18 @@ impl Exporter {
         }
     }
 
-    fn sample(&self, time: u32, before: &Counts, now: &Counts) -> Sample {
+    fn sample(&self, time: u32, before: &Counts, now: &Counts) -> LoadSample {
         let seconds = now.at.saturating_sub(before.at).as_secs_f32().max(0.001);
         let [bytes_in, bytes_out] =
             [0, 1].map(|at| now.bytes[at].saturating_sub(before.bytes[at]) as f32 / seconds);
-        let slowest = |at: usize, name, of: fn(&Times) -> &Histogram| {
+        let slowest = |at: usize, name, of: fn(&RequestLatencies) -> &Histogram| {
             let place = QUANTILES.iter().position(|(name, _)| *name == "0.99")?;
             let micros = of(self.node.metrics.requests.api(name).times()?).quantiles()?[place];
             (now.requests[at] > before.requests[at]).then_some(micros as f32 / 1000.0)
         };
         let produce_ms = slowest(0, "Produce", |it| &it.total);
         let fetch_ms = slowest(1, "Fetch", |it| &it.local);
-        Sample { time, bytes_in, bytes_out, produce_ms, fetch_ms, ..Sample::default() }
+        LoadSample { time, bytes_in, bytes_out, produce_ms, fetch_ms, ..LoadSample::default() }
     }
 
     fn note_motions(&self, groups: &Groups, report: &Report) {
@@ -154,7 +154,7 @@ impl Exporter {
 
     /// Returns the lag of this broker's groups, including its share of the lag of share groups, and the
     /// groups whose lag is partly unknown. Records in `sample` whether some groups are missing.
-    async fn lags(&self, broker: &Broker, sample: &mut Sample) -> (HashMap<String, i64>, Vec<String>) {
+    async fn lags(&self, broker: &Broker, sample: &mut LoadSample) -> (HashMap<String, i64>, Vec<String>) {
         let mut report = Report::default();
         let lacks_queues = broker.deliveries.may_lack_queues();
         let mut described = self.add_groups(&mut report, broker, None).await;
@@ -184,7 +184,7 @@ mod tests {
 
     fn add(history: &mut History, time: u32, lags: Option<&[(&str, i64)]>) {
         let lags = lags.map(|lags| lags.iter().map(|(id, lag)| ((*id).to_owned(), *lag)).collect());
-        history.add(Sample { time, ..Sample::default() }, lags, Vec::new());
+        history.add(LoadSample { time, ..LoadSample::default() }, lags, Vec::new());
     }
 
     #[test]
@@ -204,7 +204,7 @@ mod tests {
     fn limits_the_number_of_groups() {
         let mut history = History::default();
         history.add(
-            Sample::default(),
+            LoadSample::default(),
             Some((0..2 * MAX_GROUPS).map(|id| (id.to_string(), 1)).collect()),
             Vec::new(),
         );

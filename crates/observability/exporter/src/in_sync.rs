@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use ottla_metadata::{BrokerRegistration, Partition, directory::WITHDRAWN};
+use ottla_metadata::{BrokerRegistration, Partition, directory::INELIGIBLE};
 
 use crate::Exporter;
 
@@ -80,7 +80,7 @@ fn of_broker(
         return vec!["This broker waits until the active controller has registered and unfenced it.".into()];
     };
     let mut behind = Tally::default();
-    let mut withdrawn = Tally::default();
+    let mut ineligible = Tally::default();
     let mut offline = Tally::default();
     for (topic, index, partition) in partitions {
         let Some(dir) = partition.directory_of(own.id) else { continue };
@@ -91,7 +91,7 @@ fn of_broker(
             continue;
         }
         let tally = match dir {
-            WITHDRAWN => &mut withdrawn,
+            INELIGIBLE => &mut ineligible,
             dir if own.has_online_dir(dir) => &mut behind,
             _ => &mut offline,
         };
@@ -99,7 +99,7 @@ fn of_broker(
     }
     let sentences = [
         behind.sentence("Replicas that still catch up with their leaders"),
-        withdrawn.sentence("Replicas that are being repaired"),
+        ineligible.sentence("Replicas that are being repaired"),
         offline.sentence("Replicas in an offline log directory, which need a new disk or another broker"),
     ];
     sentences.into_iter().flatten().collect()
@@ -206,14 +206,14 @@ mod tests {
 
     #[test]
     fn names_repairs_and_offline_log_dirs() {
-        let [withdrawn, lost] =
-            [WITHDRAWN, LOST].map(|dir| Partition { directories: vec![dir; 3], ..lagging() });
+        let [ineligible, lost] =
+            [INELIGIBLE, LOST].map(|dir| Partition { directories: vec![dir; 3], ..lagging() });
         let expected = [
             BEHIND,
             "Replicas that are being repaired: t-1.",
             "Replicas in an offline log directory, which need a new disk or another broker: t-2.",
         ];
-        assert_eq!(waits(&[lagging(), withdrawn, lost]), expected);
+        assert_eq!(waits(&[lagging(), ineligible, lost]), expected);
     }
 
     #[test]

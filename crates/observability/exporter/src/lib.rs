@@ -26,22 +26,22 @@
 mod clients;
 mod cluster;
 mod coordinators;
-mod ends;
 mod groups;
 mod history;
 mod http;
 mod in_sync;
+mod liveness;
 mod logs;
 mod partitions;
 mod process;
 mod quotas;
 mod report;
 mod requests;
-mod running;
 mod shares;
 mod tiered;
 mod tls;
 mod topics;
+mod watermarks;
 
 use std::{
     sync::{
@@ -51,13 +51,12 @@ use std::{
     time::Duration,
 };
 
-pub use ends::Leaders;
 use futures::future::join;
 use ottla_client_metrics::Telemetry;
 use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
 use ottla_membership::controller::ControllerAddress;
 use ottla_metadata::ImageCell;
-use ottla_metrics::{Labels, Metrics, Rates, Source, Text};
+use ottla_metrics::{Labels, Metrics, MetricsSource, MetricsWriter, Rates};
 use ottla_net::Admission;
 use ottla_raft::{QuorumView, Status};
 use ottla_replica_manager::ReplicaManager;
@@ -74,8 +73,9 @@ use tokio::{
     sync::{Semaphore, mpsc, watch},
 };
 use tracing::{info, warn};
+pub use watermarks::LeaderOffsetClient;
 
-use crate::running::Running;
+use crate::liveness::BrokerLiveness;
 
 /// Number of rate updates between two rotations of the histograms, which makes quantiles cover the last 2.5
 /// to 5 minutes.
@@ -98,7 +98,7 @@ pub struct Exporter {
     controller: OnceLock<Controller>,
     /// Address of the active controller, on a node without the controller role.
     leader: OnceLock<watch::Receiver<Option<ControllerAddress>>>,
-    groups: groups::KnownGroups,
+    groups: groups::GroupCache,
     topic_rates: Mutex<topics::TopicRates>,
     quorum_rates: Mutex<cluster::QuorumRates>,
     /// Busy time of the worker threads, in microseconds.
@@ -110,7 +110,7 @@ pub struct Exporter {
     /// Limits the reports that are collected at a time.
     reporting: Semaphore,
     history: Mutex<history::History>,
-    sources: Mutex<Vec<Arc<dyn Source>>>,
+    sources: Mutex<Vec<Arc<dyn MetricsSource>>>,
 }
 
 /// The components that the exporter reads on every node.
@@ -142,7 +142,7 @@ pub struct Broker {
     /// This broker's deliveries to share groups.
     pub deliveries: Arc<Deliveries>,
     /// Connections to the leaders of other partitions, for the lag of groups.
-    pub leaders: Leaders,
+    pub leaders: LeaderOffsetClient,
     /// Connections of the broker's listeners.
     pub connections: Arc<Admission>,
     /// Use of quotas by clients.
@@ -198,7 +198,7 @@ impl Exporter {
             broker: OnceLock::new(),
             controller: OnceLock::new(),
             leader: OnceLock::new(),
-            groups: groups::KnownGroups::default(),
+            groups: groups::GroupCache::default(),
             topic_rates: Mutex::default(),
             quorum_rates: Mutex::default(),
             busy: Mutex::default(),
@@ -224,29 +224,29 @@ impl Exporter {
     }
 
     /// Creates and registers the counters of a feature, which all later scrapes include.
-    pub fn add_source<S: Source + Default + 'static>(&self) -> Arc<S> {
+    pub fn add_source<S: MetricsSource + Default + 'static>(&self) -> Arc<S> {
         let source = Arc::<S>::default();
-        self.show(source.clone());
+        self.register_source(source.clone());
         source
     }
 
     /// Registers an existing source of metrics.
-    pub fn show(&self, source: Arc<dyn Source>) {
+    pub fn register_source(&self, source: Arc<dyn MetricsSource>) {
         self.sources.lock().push(source);
     }
 
     /// Adds the metrics of a broker.
-    pub fn show_broker(&self, broker: Broker) {
+    pub fn register_broker(&self, broker: Broker) {
         let _ = self.broker.set(broker);
     }
 
     /// Adds the metrics of a controller.
-    pub fn show_controller(&self, controller: Controller) {
+    pub fn register_controller(&self, controller: Controller) {
         let _ = self.controller.set(controller);
     }
 
     /// Adds the state of the metadata quorum on a node without the controller role.
-    pub fn show_leader(&self, leader: watch::Receiver<Option<ControllerAddress>>) {
+    pub fn register_quorum_leader(&self, leader: watch::Receiver<Option<ControllerAddress>>) {
         let _ = self.leader.set(leader);
     }
 
@@ -276,7 +276,7 @@ impl Exporter {
             _ => {}
         }
         let replicas = &self.broker.get()?.replicas;
-        if replicas.is_aside() {
+        if replicas.is_self_fenced() {
             return Some("This broker is isolated from the cluster.");
         }
         replicas.dir_status().iter().any(|dir| dir.hangs).then_some("A disk of this broker hangs.")
@@ -327,7 +327,7 @@ impl Exporter {
                 let (groups, running) = join(self.groups.describe(broker, None), self.running(broker)).await;
                 (Some(groups), running)
             }
-            None => (None, Running::default()),
+            None => (None, BrokerLiveness::default()),
         };
         let queues = match self.broker.get() {
             Some(broker) if detail >= Detail::Topic => {
@@ -340,7 +340,7 @@ impl Exporter {
         // Writing thousands of partitions takes milliseconds, which would block a worker thread.
         tokio::task::spawn_blocking(move || {
             // This fails if the client has closed its connection.
-            let text = Text::new(move |part| sender.blocking_send(part).is_ok());
+            let text = MetricsWriter::new(move |part| sender.blocking_send(part).is_ok());
             exporter.write(text, detail, groups.as_ref(), &queues, &running);
             drop(place);
         });
@@ -348,16 +348,16 @@ impl Exporter {
     }
 
     /// Finds out which brokers run. Sends requests only while this node knows no active controller.
-    async fn running(&self, broker: &Broker) -> Running {
+    async fn running(&self, broker: &Broker) -> BrokerLiveness {
         let has_controller = match self.controller.get() {
             Some(controller) => controller.quorum.borrow().leader.is_some(),
             None => self.leader.get().is_some_and(|leader| leader.borrow().is_some()),
         };
         if has_controller {
-            return Running::default();
+            return BrokerLiveness::default();
         }
         let image = self.node.image.get();
-        Running { unreachable: broker.leaders.unreachable(&image, self.node.id).await }
+        BrokerLiveness { unreachable: broker.leaders.unreachable(&image, self.node.id).await }
     }
 
     /// Begins to write the page of the metrics that clients have pushed.
@@ -368,7 +368,7 @@ impl Exporter {
         let (sender, parts) = mpsc::channel(1);
         tokio::task::spawn_blocking(move || {
             // This fails if the client has closed its connection.
-            clients::write(Text::new(move |part| sender.blocking_send(part).is_ok()), &clients);
+            clients::write(MetricsWriter::new(move |part| sender.blocking_send(part).is_ok()), &clients);
             drop(place);
         });
         parts
@@ -377,11 +377,11 @@ impl Exporter {
     /// Writes the page. A slow client can block this function, so it holds no lock while it writes.
     fn write(
         &self,
-        mut text: Text,
+        mut text: MetricsWriter,
         detail: Detail,
         groups: Option<&groups::Groups>,
         queues: &[QueueStatus],
-        running: &Running,
+        running: &BrokerLiveness,
     ) {
         let Node { id, build, metrics, image, clock } = &self.node;
         let image = image.get();
@@ -432,7 +432,7 @@ impl Exporter {
                 "ottla_broker_self_fenced",
                 "1 while the broker is isolated, and sends its clients elsewhere",
             )
-            .value(u8::from(broker.replicas.is_aside()));
+            .value(u8::from(broker.replicas.is_self_fenced()));
             self.write_idle(&mut text);
             cluster::write_broker(&mut text, &image, &self.node, running);
             partitions::write(&mut text, &broker.replicas, metrics, running, detail);
@@ -466,7 +466,7 @@ impl Exporter {
 
     /// Writes the idle ratio of the worker threads under two names, because Kafka has separate thread pools
     /// for sockets and for request handlers.
-    fn write_idle(&self, text: &mut Text) {
+    fn write_idle(&self, text: &mut MetricsWriter) {
         let [busy, ..] = self.busy.lock().averages();
         let workers = tokio::runtime::Handle::current().metrics().num_workers();
         let idle = (1.0 - busy / 1e6 / workers as f64).clamp(0.0, 1.0);

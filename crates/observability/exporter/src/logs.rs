@@ -1,14 +1,14 @@
 //! Metrics of log directories, log flushes and compaction, including Kafka's `LogFlushStats`, `LogCleaner`
 //! and `LogCleanerManager`.
 
-use ottla_metrics::{Labels, QUANTILES, Text, Timings};
+use ottla_metrics::{Labels, MetricsWriter, QUANTILES, Timings};
 use ottla_replica_manager::{CleanerStatus, DirStatus, DiskCall, ReplicaManager};
 
 /// A metric of a log directory: its name, its help text, and a function that returns its value if it is
 /// known.
-type OfDir = (&'static str, &'static str, fn(&DirStatus) -> Option<f64>);
+type DirMetric = (&'static str, &'static str, fn(&DirStatus) -> Option<f64>);
 
-const OF_DIRS: [OfDir; 10] = [
+const OF_DIRS: [DirMetric; 10] = [
     ("size_bytes", "Size of the volume", |dir| dir.space.map(|(total, _)| total as f64)),
     ("free_bytes", "Free space of the volume", |dir| dir.space.map(|(_, free)| free as f64)),
     ("full", "1 if writes are refused because the disk is full", |dir| Some(dir.is_full.into())),
@@ -17,7 +17,7 @@ const OF_DIRS: [OfDir; 10] = [
     ("scrubbed_bytes_total", "Bytes that the scrub has verified", |dir| Some(dir.scrubbed_bytes as f64)),
     ("scrub_passes_total", "Passes that the scrub has completed", |dir| Some(dir.scrub_passes as f64)),
     ("background_throttle_seconds_total", "Time that background I/O was throttled", |dir| {
-        Some(dir.rested_seconds)
+        Some(dir.throttled_seconds)
     }),
     ("corruption_found_total", "Corrupt ranges that were found", |dir| Some(dir.damage_found as f64)),
     ("corruption_repaired_total", "Corrupt ranges that were repaired", |dir| {
@@ -25,7 +25,7 @@ const OF_DIRS: [OfDir; 10] = [
     }),
 ];
 
-pub(crate) fn write_flushes(text: &mut Text, flushes: &Timings) {
+pub(crate) fn write_flushes(text: &mut MetricsWriter, flushes: &Timings) {
     let name = "kafka_log_logflushstats_logflushrateandtimems";
     let mut times = text.gauge(name, "Milliseconds for the sync of a log");
     for ((quantile, _), micros) in QUANTILES.into_iter().zip(flushes.times.quantiles().into_iter().flatten())
@@ -35,7 +35,7 @@ pub(crate) fn write_flushes(text: &mut Text, flushes: &Timings) {
     text.counter(&format!("{name}_count"), "Syncs of logs").value(flushes.count.get());
 }
 
-pub(crate) fn write_dirs(text: &mut Text, replicas: &ReplicaManager) {
+pub(crate) fn write_dirs(text: &mut MetricsWriter, replicas: &ReplicaManager) {
     let name = "kafka_log_logmanager_logdirectoryoffline";
     let mut family = text.gauge(name, "1 if the log directory has failed");
     for path in &replicas.config().dirs.log_dirs {
@@ -57,7 +57,7 @@ pub(crate) fn write_dirs(text: &mut Text, replicas: &ReplicaManager) {
         .value(dirs.iter().map(|dir| dir.damaged_replicas).sum::<usize>());
 }
 
-fn write_slow_calls(text: &mut Text, dirs: &[DirStatus]) {
+fn write_slow_calls(text: &mut MetricsWriter, dirs: &[DirStatus]) {
     let slow = || {
         dirs.iter().flat_map(|dir| {
             let labels = |call: DiskCall| {
@@ -76,7 +76,7 @@ fn write_slow_calls(text: &mut Text, dirs: &[DirStatus]) {
     }
 }
 
-pub(crate) fn write_cleaner(text: &mut Text, status: &CleanerStatus) {
+pub(crate) fn write_cleaner(text: &mut MetricsWriter, status: &CleanerStatus) {
     let percent = |ratio: f64| (100.0 * ratio).floor();
     let seconds = status.last_duration.as_secs();
     let cleaner = "kafka_log_logcleaner";

@@ -4,20 +4,20 @@
 use std::sync::Arc;
 
 use ottla_metadata::{Image, Partition};
-use ottla_metrics::{Labels, Metrics, Text};
-use ottla_replica_manager::{Replica, ReplicaManager, View};
+use ottla_metrics::{Labels, Metrics, MetricsWriter};
+use ottla_replica_manager::{PartitionView, Replica, ReplicaManager};
 use ottla_types::{NO_LEADER, NodeId};
 
-use crate::{Detail, running::Running};
+use crate::{Detail, liveness::BrokerLiveness};
 
 /// A snapshot of a replica on this broker.
-struct Held {
+struct ReplicaSnapshot {
     labels: Labels,
     node: NodeId,
     assigned: Arc<Partition>,
     /// Number of in-sync replicas on running brokers.
     in_sync: usize,
-    view: View,
+    view: PartitionView,
     size: u64,
     segments: usize,
     min_isr: usize,
@@ -28,7 +28,7 @@ struct Held {
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> i64);
 
 /// Metrics of every replica.
-const OF_REPLICAS: [Gauge<Held>; 10] = [
+const OF_REPLICAS: [Gauge<ReplicaSnapshot>; 10] = [
     ("kafka_log_log_size", "Bytes of all segments", |held| held.size as i64),
     ("kafka_log_log_numlogsegments", "Number of segments", |held| held.segments as i64),
     ("kafka_log_log_logstartoffset", "First offset of the log", |held| held.view.log_start),
@@ -54,7 +54,7 @@ const OF_REPLICAS: [Gauge<Held>; 10] = [
 ];
 
 /// Metrics of kafka_exporter. Only the leader exports them, so that sums over all brokers are correct.
-const OF_LEADERS: [Gauge<Held>; 6] = [
+const OF_LEADERS: [Gauge<ReplicaSnapshot>; 6] = [
     ("kafka_topic_partition_current_offset", "High watermark", |held| held.view.high_watermark),
     ("kafka_topic_partition_oldest_offset", "First offset", |held| held.view.log_start),
     ("kafka_topic_partition_leader_is_preferred", "1 if the preferred replica leads", |held| {
@@ -68,7 +68,7 @@ const OF_LEADERS: [Gauge<Held>; 6] = [
 ];
 
 /// Metrics of the whole broker: sums over its replicas.
-const OF_BROKER: [Gauge<Held>; 5] = [
+const OF_BROKER: [Gauge<ReplicaSnapshot>; 5] = [
     ("leadercount", "Partitions that this broker leads", |held| held.on_leader(1)),
     ("underreplicatedpartitions", "Leader partitions with an out-of-sync replica", |held| {
         held.is_under_replicated().into()
@@ -85,8 +85,8 @@ const OF_BROKER: [Gauge<Held>; 5] = [
     }),
 ];
 
-impl Held {
-    fn new(replica: &Replica, assigned: &Arc<Partition>, node: NodeId, running: &Running) -> Self {
+impl ReplicaSnapshot {
+    fn new(replica: &Replica, assigned: &Arc<Partition>, node: NodeId, running: &BrokerLiveness) -> Self {
         let name = replica.name();
         Self {
             labels: Labels::new(&[("topic", &name.topic), ("partition", &name.partition)]),
@@ -123,15 +123,17 @@ impl Held {
     }
 
     fn effective_min_isr(&self) -> usize {
-        self.min_isr.min(self.assigned.replicas.len().saturating_sub(self.assigned.newcomers().count()))
+        self.min_isr.min(
+            self.assigned.replicas.len().saturating_sub(self.assigned.adding_replicas_catching_up().count()),
+        )
     }
 }
 
 pub(crate) fn write(
-    text: &mut Text,
+    text: &mut MetricsWriter,
     replicas: &ReplicaManager,
     metrics: &Metrics,
-    running: &Running,
+    running: &BrokerLiveness,
     detail: Detail,
 ) {
     let image = replicas.image();
@@ -146,7 +148,7 @@ pub(crate) fn write(
             held.extend(
                 replica
                     .filter(|replica| !replica.is_offline())
-                    .map(|replica| Held::new(replica, assigned, node, running)),
+                    .map(|replica| ReplicaSnapshot::new(replica, assigned, node, running)),
             );
         }
     }
@@ -185,7 +187,13 @@ pub(crate) fn write(
 /// running broker with the lowest id exports the offline ones. An isolated broker sees only itself and
 /// therefore exports -1 as the leader of all other brokers' partitions, so queries must take the maximum for
 /// each partition.
-fn write_leaders(text: &mut Text, image: &Image, node: NodeId, running: &Running, detail: Detail) {
+fn write_leaders(
+    text: &mut MetricsWriter,
+    image: &Image,
+    node: NodeId,
+    running: &BrokerLiveness,
+    detail: Detail,
+) {
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
     text.gauge("ottla_offline_partitions", "Partitions of the cluster without a running leader")
         .value(partitions.filter(|partition| running.is_offline(partition)).count());
@@ -217,9 +225,9 @@ fn write_leaders(text: &mut Text, image: &Image, node: NodeId, running: &Running
 }
 
 fn write_each<'a>(
-    text: &mut Text,
-    gauges: impl IntoIterator<Item = Gauge<Held>>,
-    held: impl Iterator<Item = &'a Held> + Clone,
+    text: &mut MetricsWriter,
+    gauges: impl IntoIterator<Item = Gauge<ReplicaSnapshot>>,
+    held: impl Iterator<Item = &'a ReplicaSnapshot> + Clone,
 ) {
     for (name, help, value) in gauges {
         let mut family = text.gauge(name, help);

@@ -2,13 +2,13 @@
 
 use std::{fs, path::Path, sync::OnceLock};
 
-use ottla_metrics::{Labels, Text};
+use ottla_metrics::{Labels, MetricsWriter};
 use ottla_types::Clock;
 
 /// Clock ticks per second in `/proc/self/stat`. Linux has the same value on all its platforms.
 const TICKS: f64 = 100.0;
 
-pub(crate) fn write(text: &mut Text, clock: &dyn Clock) {
+pub(crate) fn write(text: &mut MetricsWriter, clock: &dyn Clock) {
     let process = Path::new("/proc/self");
     let read = |file: &str| fs::read_to_string(process.join(file)).unwrap_or_default();
     // Computed only once, because the wall clock and the monotonic clock drift apart, and an alert counts

@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use ottla_metrics::{Labels, Text};
-use ottla_security_core::quotas::{Group, QuotaType, Quotas, Usage};
+use ottla_metrics::{Labels, MetricsWriter};
+use ottla_security_core::quotas::{QuotaGroup, QuotaType, Quotas, Usage};
 use ottla_types::Millis;
 
-pub(crate) fn write(text: &mut Text, quotas: &Quotas, now: Millis) {
+pub(crate) fn write(text: &mut MetricsWriter, quotas: &Quotas, now: Millis) {
     if quotas.generation() == 0 {
         return;
     }
@@ -32,12 +32,12 @@ pub(crate) fn write(text: &mut Text, quotas: &Quotas, now: Millis) {
     let help = "Average milliseconds that clients had to wait because of their quotas";
     let mut family = text.gauge("kafka_server_quota_throttle_time", help);
     for (_, labels, usage) in &used {
-        family.sample(labels, usage.throttle_time(now));
+        family.sample(labels, usage.average_throttle_ms(now));
     }
 }
 
 /// Returns the labels of a quota group. As in Kafka's MBeans, an empty user or client id is omitted.
-fn labels(kind: QuotaType, group: &Group) -> Labels {
+fn labels(kind: QuotaType, group: &QuotaGroup) -> Labels {
     let mut labels = Labels::new(&[("resource", &format_args!("{kind:?}"))]);
     for (name, value) in [("user", &group.user), ("clientId", &group.client_id)] {
         if !value.is_empty() {

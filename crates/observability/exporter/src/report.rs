@@ -7,12 +7,14 @@ use std::{collections::HashSet, sync::Arc};
 
 use futures::future::BoxFuture;
 use ottla_replica_manager::{HostedTopic, ReplicaManager, WaitingReplica};
-use ottla_report::{Disk, Report, SHOWN_WAITS, TopicUse, Wait, part, progress::Probe};
+use ottla_report::{
+    LeaderlessReplica, LogDirReport, MAX_LEADERLESS_REPLICAS, Report, TopicUsage, part, progress::Probe,
+};
 pub(crate) use states::is_below_minimum;
 
 use crate::{
     Broker, Exporter,
-    groups::{Groups, KnownGroups},
+    groups::{GroupCache, Groups},
     shares,
 };
 
@@ -35,10 +37,10 @@ impl Exporter {
             let _place = self.reporting.acquire().await;
             if wants(part::GROUPS) {
                 let groups = self.add_groups(&mut report, broker, name.as_deref()).await;
-                if wants(part::PLACES) {
+                if wants(part::POSITIONS) {
                     // A node without a console only starts sampling when the first diagnosis is requested.
                     self.start_history();
-                    groups.add_places(&mut report, broker).await;
+                    groups.add_positions(&mut report, broker).await;
                 }
             }
             if wants(part::SAMPLES) {
@@ -61,11 +63,11 @@ impl Exporter {
                 if wants(part::TOPICS) {
                     report.topics = exporter.topics(broker, name.as_deref());
                 }
-                if wants(part::UNDECIDED) {
-                    report.undecided = undecided(&broker.replicas);
+                if wants(part::OPEN_TRANSACTIONS) {
+                    report.undecided = partitions_with_open_transactions(&broker.replicas);
                 }
                 if wants(part::GROUPS) {
-                    exporter.add_past(&mut report, name.as_deref());
+                    exporter.add_history(&mut report, name.as_deref());
                 }
                 report.logs = probes::answer(&broker.replicas, &probes, &*exporter.node.clock);
                 Some(report)
@@ -78,7 +80,7 @@ impl Exporter {
     pub(crate) async fn add_groups(&self, report: &mut Report, broker: &Broker, id: Option<&str>) -> Groups {
         // The offsets are not cached between reports, because they would occupy memory even when nobody uses
         // the console.
-        let groups = KnownGroups::default().describe(broker, id).await;
+        let groups = GroupCache::default().describe(broker, id).await;
         report.groups = groups.lags();
         let queues = shares::describe(&broker.deliveries).await;
         report.lacks_groups = !groups.is_complete || queues.is_none();
@@ -94,7 +96,7 @@ impl Exporter {
     }
 
     /// Adds the lag history and the trends of the report's groups and share partitions.
-    fn add_past(&self, report: &mut Report, name: Option<&str>) {
+    fn add_history(&self, report: &mut Report, name: Option<&str>) {
         let now = self.node.clock.monotonic();
         let history = self.history.lock();
         report.lag_history.extend(name.and_then(|id| history.lags.get(id)).into_iter().flatten());
@@ -115,13 +117,13 @@ impl Exporter {
         }
     }
 
-    fn topics(&self, broker: &Broker, name: Option<&str>) -> Vec<TopicUse> {
+    fn topics(&self, broker: &Broker, name: Option<&str>) -> Vec<TopicUsage> {
         let (hosted, _) = broker.replicas.traffic();
         let tiered = broker.tiering.as_ref().map(|tiering| tiering.progress()).unwrap_or_default();
         let topic = |topic: &HostedTopic| {
             let [bytes_in, bytes_out] = self.topic_rates.lock().bytes(&topic.name);
             let led = topic.replicas().filter(|replica| name.is_some() && replica.view().is_leader);
-            TopicUse {
+            TopicUsage {
                 name: topic.name.to_string(),
                 bytes: topic.replicas().map(|replica| replica.size()).sum(),
                 tiered_bytes: tiered.get(&topic.name).map_or(0, |progress| progress.remote.bytes),
@@ -134,28 +136,28 @@ impl Exporter {
     }
 }
 
-fn waits(replicas: &ReplicaManager) -> Vec<Wait> {
-    let reported = |WaitingReplica { name, absent, log }| Wait {
+fn waits(replicas: &ReplicaManager) -> Vec<LeaderlessReplica> {
+    let reported = |WaitingReplica { name, absent, log }| LeaderlessReplica {
         topic: name.topic.to_string(),
         partition: name.partition,
         absent,
         log,
     };
-    let mut waits: Vec<_> = replicas.waiting().into_iter().map(reported).collect();
-    waits.sort_by_cached_key(Wait::rank);
-    waits.truncate(SHOWN_WAITS);
+    let mut waits: Vec<_> = replicas.leaderless_replicas().into_iter().map(reported).collect();
+    waits.sort_by_cached_key(LeaderlessReplica::rank);
+    waits.truncate(MAX_LEADERLESS_REPLICAS);
     waits
 }
 
-fn disks(replicas: &ReplicaManager) -> Vec<Disk> {
+fn disks(replicas: &ReplicaManager) -> Vec<LogDirReport> {
     let config = replicas.config();
     let known = replicas.dir_status();
     let disk = |path: &String| {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
         let is_offline = replicas.is_dir_offline(&path);
-        let disk = Disk { path: path.display().to_string(), is_offline, ..Disk::default() };
+        let disk = LogDirReport { path: path.display().to_string(), is_offline, ..LogDirReport::default() };
         let Some(dir) = known.iter().find(|dir| dir.path == path) else { return disk };
-        Disk {
+        LogDirReport {
             space: dir.space,
             is_full: dir.is_full,
             hangs: dir.hangs,
@@ -170,7 +172,7 @@ fn disks(replicas: &ReplicaManager) -> Vec<Disk> {
     config.dirs.log_dirs.iter().map(disk).collect()
 }
 
-fn undecided(replicas: &ReplicaManager) -> Vec<(String, i32)> {
+fn partitions_with_open_transactions(replicas: &ReplicaManager) -> Vec<(String, i32)> {
     let mut found = Vec::new();
     replicas.each(|replica| {
         let view = replica.view();

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use ottla_metrics::{
-    Counter, FetchSessionCounts, Histogram, Labels, LoginCounts, QUANTILES, RequestMetrics, SoftwareCounts,
-    Text, Times,
+    AuthCounts, Counter, FetchSessionCounts, Histogram, Labels, MetricsWriter, QUANTILES, RequestLatencies,
+    RequestMetrics, SoftwareCounts,
 };
 use ottla_net::Admission;
 use ottla_types::ErrorCode;
 
-type TimeOf = fn(&Times) -> &Histogram;
+type TimeOf = fn(&RequestLatencies) -> &Histogram;
 
 /// Request latencies: the suffix of the metric's name, its help text, and the histogram.
 const TIMES: [(&str, &str, TimeOf); 3] = [
@@ -18,21 +18,29 @@ const TIMES: [(&str, &str, TimeOf); 3] = [
     ("remotetimems", "Milliseconds of waiting for records, disks or other brokers", |times| &times.remote),
 ];
 
-type CounterOf = fn(&LoginCounts) -> &Counter;
+type CounterOf = fn(&AuthCounts) -> &Counter;
 
 /// Authentication counters: the suffix of the metric's name, its help text, and the counter.
-const LOGINS: [(&str, &str, CounterOf); 5] = [
-    ("successful_authentication_total", "Authenticated clients", |logins| &logins.first.successful),
-    ("failed_authentication_total", "Failed SASL and TLS handshakes", |logins| &logins.first.failed),
-    ("successful_reauthentication_total", "Reauthentications", |logins| &logins.repeated.successful),
-    ("failed_reauthentication_total", "Failed reauthentications", |logins| &logins.repeated.failed),
-    ("expired_connections_killed_count", "Connections that outlived their session", |logins| &logins.expired),
+const AUTH_COUNTERS: [(&str, &str, CounterOf); 5] = [
+    ("successful_authentication_total", "Authenticated clients", |auth_counts| &auth_counts.first.successful),
+    ("failed_authentication_total", "Failed SASL and TLS handshakes", |auth_counts| {
+        &auth_counts.first.failed
+    }),
+    ("successful_reauthentication_total", "Reauthentications", |auth_counts| {
+        &auth_counts.reauthentications.successful
+    }),
+    ("failed_reauthentication_total", "Failed reauthentications", |auth_counts| {
+        &auth_counts.reauthentications.failed
+    }),
+    ("expired_connections_killed_count", "Connections that outlived their session", |auth_counts| {
+        &auth_counts.expired
+    }),
 ];
 
 /// Requests that Kafka lets wait in a "purgatory", for records or for other replicas.
 const WAITING: [&str; 3] = ["Produce", "Fetch", "DeleteRecords"];
 
-pub(crate) fn write(text: &mut Text, requests: &RequestMetrics) {
+pub(crate) fn write(text: &mut MetricsWriter, requests: &RequestMetrics) {
     let used = requests.used();
     let mut family =
         text.counter("kafka_network_requestmetrics_requests_total", "Requests by API and version");
@@ -75,7 +83,10 @@ pub(crate) fn write(text: &mut Text, requests: &RequestMetrics) {
     }
 }
 
-pub(crate) fn write_connections<'a>(text: &mut Text, admissions: impl Iterator<Item = &'a Arc<Admission>>) {
+pub(crate) fn write_connections<'a>(
+    text: &mut MetricsWriter,
+    admissions: impl Iterator<Item = &'a Arc<Admission>>,
+) {
     let mut listeners: Vec<_> = admissions.flat_map(|admission| admission.connections()).collect();
     listeners.sort_by(|a, b| a.0.cmp(&b.0));
     // Kafka has a series per network thread. Here, all listeners share one pool of threads, with number 0.
@@ -90,26 +101,26 @@ pub(crate) fn write_connections<'a>(text: &mut Text, admissions: impl Iterator<I
     for (listener, count) in &listeners {
         family.sample(&labels(listener), count.accepted);
     }
-    for (kind, help, counter) in LOGINS {
+    for (kind, help, counter) in AUTH_COUNTERS {
         let name = format!("kafka_server_socket_server_metrics_{kind}");
         let mut family = text.counter(&name, help);
         for (listener, count) in &listeners {
-            family.sample(&labels(listener), counter(&count.logins).get());
+            family.sample(&labels(listener), counter(&count.auth_counts).get());
         }
     }
-    let expired: u64 = listeners.iter().map(|(_, count)| count.logins.expired.get()).sum();
+    let expired: u64 = listeners.iter().map(|(_, count)| count.auth_counts.expired.get()).sum();
     let name = "kafka_network_socketserver_expiredconnectionskilledcount";
     text.gauge(name, "Connections that outlived their session, on all listeners").value(expired);
 }
 
 /// Writes the number of requests with a version that this node does not serve.
-pub(crate) fn write_unsupported(text: &mut Text, requests: u64) {
+pub(crate) fn write_unsupported(text: &mut MetricsWriter, requests: u64) {
     let help = "Requests whose connection was closed, because their version is not served";
     text.counter("ottla_unsupported_version_requests_total", help).value(requests);
 }
 
 /// Writes the connection counts of clients that have reported their software name and version.
-pub(crate) fn write_software(text: &mut Text, software: &SoftwareCounts) {
+pub(crate) fn write_software(text: &mut MetricsWriter, software: &SoftwareCounts) {
     let name = "kafka_server_socket_server_metrics_connections_software";
     let mut family = text.gauge(name, "Open connections by the software of the client");
     for ((listener, software), count) in software.connections() {
@@ -124,7 +135,7 @@ pub(crate) fn write_software(text: &mut Text, software: &SoftwareCounts) {
 }
 
 /// Writes the number of delayed requests, which Kafka keeps in "purgatories".
-pub(crate) fn write_waiting(text: &mut Text, requests: &RequestMetrics) {
+pub(crate) fn write_waiting(text: &mut MetricsWriter, requests: &RequestMetrics) {
     let waiting = WAITING.map(|name| (name, requests.api(name).waiting()));
     for name in ["purgatorysize", "numdelayedoperations"] {
         let name = format!("kafka_server_delayedoperationpurgatory_{name}");
@@ -135,7 +146,7 @@ pub(crate) fn write_waiting(text: &mut Text, requests: &RequestMetrics) {
     }
 }
 
-pub(crate) fn write_sessions(text: &mut Text, counts: &FetchSessionCounts) {
+pub(crate) fn write_sessions(text: &mut MetricsWriter, counts: &FetchSessionCounts) {
     let prefix = "kafka_server_fetchsessioncache";
     text.gauge(&format!("{prefix}_numincrementalfetchsessions"), "Fetch sessions")
         .value(counts.sessions.get());

@@ -3,10 +3,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_metrics::{Labels, Text};
-use ottla_report::{BlockingKey, Queue, QueueLimit};
-use ottla_share_core::delivery::{Limit, Obstacles};
-use ottla_share_manager::{Backlog, Deliveries, Progress, QueueStatus};
+use ottla_metrics::{Labels, MetricsWriter};
+use ottla_report::{BlockingKey, QueueLimit, SharePartitionReport};
+use ottla_share_core::delivery::{DeliveryDiagnostics, WindowLimit};
+use ottla_share_manager::{Backlog, Deliveries, QueueProgress, QueueStatus};
 use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::Detail;
@@ -38,10 +38,10 @@ fn order(queue: &QueueStatus) -> (&str, &str, i32) {
 }
 
 /// Converts the status of a share partition to its form in a report.
-pub(crate) fn reported(queue: QueueStatus) -> Queue {
-    let Backlog { progress, start, lag, oldest_ms, undecided_from } = queue.backlog;
-    let Progress { settings, numbers, obstacles, dead_letter_error, write_error, .. } = progress;
-    Queue {
+pub(crate) fn reported(queue: QueueStatus) -> SharePartitionReport {
+    let Backlog { progress, start, lag, oldest_ms, open_transaction_offset: undecided_from } = queue.backlog;
+    let QueueProgress { settings, numbers, obstacles, dead_letter_error, write_error, .. } = progress;
+    SharePartitionReport {
         group: queue.key.group.to_string(),
         topic: queue.topic.to_string(),
         partition: queue.key.partition.partition,
@@ -60,10 +60,10 @@ pub(crate) fn reported(queue: QueueStatus) -> Queue {
         start,
         oldest_ms,
         full: obstacles.limit.map(|limit| match limit {
-            Limit::Span => QueueLimit::Span,
-            Limit::Locks => QueueLimit::Locks,
-            Limit::Waiting => QueueLimit::Waiting,
-            Limit::Memory => QueueLimit::Memory,
+            WindowLimit::Span => QueueLimit::Span,
+            WindowLimit::Locks => QueueLimit::Locks,
+            WindowLimit::Waiting => QueueLimit::Waiting,
+            WindowLimit::Memory => QueueLimit::Memory,
         }),
         undecided_from,
         dead_letter_topic: settings.dead_letters.as_ref().map(|letters| letters.topic.to_string()),
@@ -71,12 +71,12 @@ pub(crate) fn reported(queue: QueueStatus) -> Queue {
         dead_letter_error,
         write_error: write_error.map(|code| code.to_string()),
         load_error: queue.load_error.map(|code| code.to_string()),
-        ..Queue::default()
+        ..SharePartitionReport::default()
     }
 }
 
 /// Writes the broker-wide metrics.
-pub(crate) fn write_counts(text: &mut Text, deliveries: &Deliveries) {
+pub(crate) fn write_counts(text: &mut MetricsWriter, deliveries: &Deliveries) {
     let counts = deliveries.counts();
     let name = "kafka_server_sharegroupmetrics_recordacknowledgements_total";
     let mut acknowledged = text.counter(name, "Records that share consumers have acknowledged");
@@ -137,7 +137,12 @@ pub(crate) fn write_counts(text: &mut Text, deliveries: &Deliveries) {
 
 /// Writes the per-group metrics. `queues` come from [`describe`], and `max_bytes` limits the total size of
 /// the per-partition lines.
-pub(crate) fn write_queues(text: &mut Text, queues: &[QueueStatus], detail: Detail, max_bytes: usize) {
+pub(crate) fn write_queues(
+    text: &mut MetricsWriter,
+    queues: &[QueueStatus],
+    detail: Detail,
+    max_bytes: usize,
+) {
     write_topics(text, queues);
     if detail >= Detail::Partition {
         let left = |room: &mut usize, queue| {
@@ -151,7 +156,7 @@ pub(crate) fn write_queues(text: &mut Text, queues: &[QueueStatus], detail: Deta
     }
 }
 
-fn write_topics(text: &mut Text, queues: &[QueueStatus]) {
+fn write_topics(text: &mut MetricsWriter, queues: &[QueueStatus]) {
     let all = || queues.chunk_by(|one, other| one.key.group == other.key.group && one.topic == other.topic);
     let name = "ottla_share_stalled_partitions";
     let mut stalled = text.gauge(name, "Share partitions that cannot load, or have too many waiting records");
@@ -192,11 +197,12 @@ fn write_topics(text: &mut Text, queues: &[QueueStatus]) {
 /// True if no consumer holds records or can acquire any. Reaching a limit is not sufficient, because a busy
 /// queue with few keys also reaches the limits.
 fn is_stalled(queue: &QueueStatus) -> bool {
-    let Obstacles { limit, held, .. } = queue.backlog.progress.obstacles;
-    queue.load_error.is_some() || (held == 0 && matches!(limit, Some(Limit::Waiting | Limit::Memory)))
+    let DeliveryDiagnostics { limit, held, .. } = queue.backlog.progress.obstacles;
+    queue.load_error.is_some()
+        || (held == 0 && matches!(limit, Some(WindowLimit::Waiting | WindowLimit::Memory)))
 }
 
-fn write_partitions(text: &mut Text, queues: &[QueueStatus]) {
+fn write_partitions(text: &mut MetricsWriter, queues: &[QueueStatus]) {
     let of_partition = |queue: &QueueStatus| labels(queue).with("partition", queue.key.partition.partition);
     let name = "kafka_server_sharepartitionmetrics_inflightmessagecount";
     let mut offsets = text.gauge(name, "Offsets from the start offset to the end of the delivered records");

@@ -1,7 +1,7 @@
 //! Metrics of tiered storage: uploads, remote reads, deletions, and their lag.
 
-use ottla_metrics::{Labels, Text};
-use ottla_tiered_manager::{Counts, Progress, Tiering};
+use ottla_metrics::{Labels, MetricsWriter};
+use ottla_tiered_manager::{Progress, Tiering, TieringMetrics};
 
 use crate::Detail;
 
@@ -52,7 +52,7 @@ const MEASURES: [Measure; 8] = [
 ];
 
 /// Writes all metrics of tiered storage. Samples without a topic cover the whole broker.
-pub(crate) fn write(text: &mut Text, tiering: &Tiering, detail: Detail) {
+pub(crate) fn write(text: &mut MetricsWriter, tiering: &Tiering, detail: Detail) {
     let counts = tiering.counts();
     let has_topics = detail >= Detail::Topic;
     let total = counts.total();
@@ -82,7 +82,7 @@ pub(crate) fn write(text: &mut Text, tiering: &Tiering, detail: Detail) {
         .value(bucket.repeated_writes());
 }
 
-fn write_reader(text: &mut Text, counts: &Counts) {
+fn write_reader(text: &mut MetricsWriter, counts: &TieringMetrics) {
     let queue = "kafka_log_remote_remotestoragethreadpool_remotelogreadertaskqueuesize";
     for (name, help, gauge) in [
         (queue, "Queued downloads", &counts.pending_reads),
@@ -91,7 +91,7 @@ fn write_reader(text: &mut Text, counts: &Counts) {
         (
             "ottla_remote_pending_leaders",
             "Pending leaders that have not compared their log with remote storage yet",
-            &counts.held_partitions,
+            &counts.pending_leaders,
         ),
         ("ottla_remote_missing_segments", "Needed segments that the bucket lacks", &counts.missing_segments),
         ("ottla_remote_running_reads", "Downloads in progress", &counts.running_reads),
@@ -99,7 +99,7 @@ fn write_reader(text: &mut Text, counts: &Counts) {
         (
             "ottla_remote_deletions_suspended",
             "1 if deletions are suspended because of a cloned disk or rolled-back metadata",
-            &counts.deletions_held,
+            &counts.deletions_suspended,
         ),
         (
             "ottla_remote_unverified_partitions",
@@ -128,7 +128,7 @@ fn write_reader(text: &mut Text, counts: &Counts) {
         ),
         ("ottla_remote_cache_hits_total", "Remote reads from the cache", &counts.cache_hits),
         ("ottla_remote_cache_misses_total", "Remote reads that needed a download", &counts.cache_misses),
-        ("ottla_remote_corrupt_objects_total", "Objects found missing or corrupt", &counts.damaged),
+        ("ottla_remote_corrupt_objects_total", "Objects found missing or corrupt", &counts.corrupt),
         (
             "ottla_remote_throttled_fetches_total",
             "Remote reads above the fetch quota",

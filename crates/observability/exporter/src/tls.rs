@@ -1,9 +1,9 @@
 //! Metrics of the listeners' certificate revocation lists.
 
-use ottla_metrics::{RevocationState, Text};
+use ottla_metrics::{MetricsWriter, RevocationState};
 use ottla_types::Clock;
 
-pub(crate) fn write(text: &mut Text, lists: &RevocationState, clock: &dyn Clock) {
+pub(crate) fn write(text: &mut MetricsWriter, lists: &RevocationState, clock: &dyn Clock) {
     let remaining = match lists.expiry.get() {
         0 => "+Inf".to_owned(),
         expiry => (expiry - clock.wall().0 / 1000).to_string(),

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_metrics::{Flow, Labels, Rates, Text, Traffic};
+use ottla_metrics::{Flow, Labels, MetricsWriter, Rates, Traffic};
 use ottla_replica_manager::ReplicaManager;
 
 use crate::Detail;
@@ -48,7 +48,7 @@ impl TopicRates {
         self.topics.get(topic).map_or([0.0; 2], |rates| [0, 1].map(|at| rates[at].averages()[0] as f32))
     }
 
-    pub(crate) fn write(&self, text: &mut Text, replicas: &ReplicaManager, detail: Detail) {
+    pub(crate) fn write(&self, text: &mut MetricsWriter, replicas: &ReplicaManager, detail: Detail) {
         let (mut topics, all) = replicas.traffic();
         topics.retain(|_| detail >= Detail::Topic);
         topics.sort_by(|a, b| a.name.cmp(&b.name));

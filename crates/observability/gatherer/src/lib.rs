@@ -3,18 +3,18 @@
 //! The console and `ottla cluster status` both call [`gather`]. If a request gets no response, its data is
 //! missing from the result, and `ottla-diagnosis` reports that.
 
-mod foreign;
+mod kafka_brokers;
 mod logs;
 mod queues;
 
 use std::{collections::BTreeMap, time::Duration};
 
-pub use foreign::add_foreign;
 use futures::future::{LocalBoxFuture, join_all};
+pub use kafka_brokers::add_kafka_brokers;
 use ottla_balancer_manager::{CALL_TIMEOUT, watch_voters};
-use ottla_client::{Client, Error, Node, To, text};
+use ottla_client::{Client, Destination, Error, Node, text};
 use ottla_codec::messages::OttlaReportRequest;
-use ottla_diagnosis::{Broker, Controllers, Facts};
+use ottla_diagnosis::{Broker, ClusterSnapshot, QuorumState};
 use ottla_report::{Report, part};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _};
 use tokio::time::timeout;
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 /// The report sections needed for findings about nodes, disks and partitions.
 pub const CLUSTER: i32 = part::STATES | part::DISKS;
 /// The report sections needed for findings about groups.
-pub const GROUPS: i32 = part::GROUPS | part::PLACES;
+pub const GROUPS: i32 = part::GROUPS | part::POSITIONS;
 
 /// Timeout for a step that needs a controller or a coordinator. If it expires, the step's data stays unknown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub fn gather<'a>(
     client: &'a Client,
     parts: i32,
     name: Option<&'a str>,
-) -> LocalBoxFuture<'a, Result<(Vec<Node>, Facts), Error>> {
+) -> LocalBoxFuture<'a, Result<(Vec<Node>, ClusterSnapshot), Error>> {
     Box::pin(async move {
         let mut nodes = client.cluster_with_fenced().await?.nodes;
         nodes.shared_sort_by_key(|node| node.id);
@@ -45,40 +45,48 @@ pub fn gather<'a>(
             reports(client, &nodes, parts & !part::STATES, name),
             client.network(if wants_layout { &nodes[..] } else { &[] }),
         );
-        let broker =
-            |it: &Node| Broker { id: it.id, rack: it.rack.clone(), is_fenced: it.fenced, is_foreign: false };
-        let mut facts =
-            Facts { brokers: nodes.iter().map(broker).collect(), reports, network, ..Facts::default() };
+        let broker = |it: &Node| Broker {
+            id: it.id,
+            rack: it.rack.clone(),
+            is_fenced: it.fenced,
+            is_kafka_only: false,
+        };
+        let mut snapshot = ClusterSnapshot {
+            brokers: nodes.iter().map(broker).collect(),
+            reports,
+            network,
+            ..ClusterSnapshot::default()
+        };
         if wants_layout {
-            facts.layout = layout(client, &facts).await;
+            snapshot.layout = layout(client, &snapshot).await;
         }
-        if parts & part::PLACES != 0 {
-            queues::add_stored(client, &mut facts, name.is_some()).await;
-            logs::add(client, &mut facts).await;
-            if name.is_some() && queues::drop_outdated(&mut facts) {
-                logs::add(client, &mut facts).await;
+        if parts & part::POSITIONS != 0 {
+            queues::add_stored(client, &mut snapshot, name.is_some()).await;
+            logs::add(client, &mut snapshot).await;
+            if name.is_some() && queues::drop_outdated(&mut snapshot) {
+                logs::add(client, &mut snapshot).await;
             }
-            logs::name_transactions(client, &mut facts).await;
-            queues::count_dead_letters(client, &mut facts).await;
-            queues::drop_foreign_letters(client, &mut facts).await;
+            logs::name_transactions(client, &mut snapshot).await;
+            queues::count_dead_letters(client, &mut snapshot).await;
+            queues::exclude_other_groups_dead_letters(client, &mut snapshot).await;
         }
-        foreign::mark(&mut facts);
-        Ok((nodes, facts))
+        kafka_brokers::mark(&mut snapshot);
+        Ok((nodes, snapshot))
     })
 }
 
 /// Queries the active controller for the state of the quorum. Call it last, because if there is no active
 /// controller, later requests queue up behind this one.
-pub async fn controllers(client: &Client) -> Controllers {
+pub async fn controllers(client: &Client) -> QuorumState {
     let first = match timeout(STEP_TIMEOUT, client.quorum()).await {
         Ok(Ok(quorum)) => quorum,
         Ok(Err(error)) if error.code() == ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            return Controllers::Denied;
+            return QuorumState::Denied;
         }
-        _ => return Controllers::Silent,
+        _ => return QuorumState::Silent,
     };
     let watched = timeout(CALL_TIMEOUT, watch_voters(client, first)).await;
-    watched.ok().and_then(Result::ok).map_or(Controllers::Silent, Controllers::Known)
+    watched.ok().and_then(Result::ok).map_or(QuorumState::Silent, QuorumState::Known)
 }
 
 async fn reports(
@@ -89,18 +97,18 @@ async fn reports(
 ) -> BTreeMap<NodeId, Report> {
     let asked = nodes.iter().filter(|node| !node.fenced).map(async |node| {
         let request = OttlaReportRequest { parts, name: name.map(text), ..Default::default() };
-        Some((node.id, client.report(To::Node(node.id), request, CALL_TIMEOUT).await?))
+        Some((node.id, client.report(Destination::Node(node.id), request, CALL_TIMEOUT).await?))
     });
     join_all(asked).await.into_iter().flatten().collect_tree()
 }
 
 /// Requests the states of all topics. It prefers the broker that listed the nodes, so that both responses are
 /// based on the same metadata.
-async fn layout(client: &Client, facts: &Facts) -> Option<Report> {
+async fn layout(client: &Client, snapshot: &ClusterSnapshot) -> Option<Report> {
     let request = OttlaReportRequest { parts: part::STATES, ..Default::default() };
     let ask = |to| client.report(to, request.clone(), CALL_TIMEOUT);
-    match ask(To::Any).await {
-        None => ask(To::Node(*facts.reports.keys().next()?)).await,
+    match ask(Destination::Any).await {
+        None => ask(Destination::Node(*snapshot.reports.keys().next()?)).await,
         found => found,
     }
 }

@@ -8,27 +8,27 @@ use std::{
 
 use futures::future::join_all;
 use ottla_balancer_manager::CALL_TIMEOUT;
-use ottla_client::{Client, To};
+use ottla_client::{Client, Destination};
 use ottla_codec::messages::ListTransactionsRequest;
-use ottla_diagnosis::{Facts, Groups, PATIENCE_MS};
-use ottla_report::progress::{Log, MAX_PROBES, Next};
+use ottla_diagnosis::{ClusterSnapshot, GroupIndex, LAG_THRESHOLD_MS};
+use ottla_report::progress::{MAX_PROBES, NextRecord, ProbeResult};
 use ottla_types::NodeId;
 
 use crate::STEP_TIMEOUT;
 
 type Probe<'a> = (&'a str, i32, i64);
-type Logs = HashMap<String, HashMap<(i32, i64), Log>>;
+type Logs = HashMap<String, HashMap<(i32, i64), ProbeResult>>;
 
-pub(crate) async fn add(client: &Client, facts: &mut Facts) {
-    let groups = Groups::of(facts);
+pub(crate) async fn add(client: &Client, snapshot: &mut ClusterSnapshot) {
+    let groups = GroupIndex::of(snapshot);
     let logs = RefCell::new(tables_for(&groups));
-    join_all(facts.reports.keys().map(|leader| ask(client, *leader, &groups, &logs))).await;
-    facts.logs = logs.into_inner();
+    join_all(snapshot.reports.keys().map(|leader| ask(client, *leader, &groups, &logs))).await;
+    snapshot.logs = logs.into_inner();
 }
 
 /// Returns empty tables with enough capacity for all results, because a table that has to grow takes twice
 /// the memory.
-fn tables_for(groups: &Groups<'_>) -> Logs {
+fn tables_for(groups: &GroupIndex<'_>) -> Logs {
     let mut counts: HashMap<&str, usize> = HashMap::new();
     for (topic, places) in groups.listed().flat_map(|group| &group.places) {
         *counts.entry(topic).or_default() += places.len();
@@ -38,7 +38,7 @@ fn tables_for(groups: &Groups<'_>) -> Logs {
 
 /// Returns the probes for a leader, including duplicates. They are generated lazily, because a full list
 /// would take as much memory as the results.
-fn probes<'a>(groups: &Groups<'a>, leader: NodeId) -> impl Iterator<Item = Probe<'a>> {
+fn probes<'a>(groups: &GroupIndex<'a>, leader: NodeId) -> impl Iterator<Item = Probe<'a>> {
     // The leader may run out of time before it has handled all probes, so groups with members come first.
     let active = groups.listed().filter(|group| group.members > 0);
     let idle = groups.listed().filter(|group| group.members == 0);
@@ -48,7 +48,7 @@ fn probes<'a>(groups: &Groups<'a>, leader: NodeId) -> impl Iterator<Item = Probe
 }
 
 /// Takes the probes for the next request, skipping duplicates and those that already have a result.
-fn next_part<'a>(probes: impl Iterator<Item = Probe<'a>>, logs: &Logs) -> Vec<Probe<'a>> {
+fn next_batch<'a>(probes: impl Iterator<Item = Probe<'a>>, logs: &Logs) -> Vec<Probe<'a>> {
     let has_answer = |&(topic, partition, offset): &Probe<'_>| {
         logs.get(topic).is_some_and(|table| table.contains_key(&(partition, offset)))
     };
@@ -56,10 +56,10 @@ fn next_part<'a>(probes: impl Iterator<Item = Probe<'a>>, logs: &Logs) -> Vec<Pr
     probes.filter(|probe| !has_answer(probe) && seen.insert(*probe)).take(MAX_PROBES).collect()
 }
 
-async fn ask(client: &Client, leader: NodeId, groups: &Groups<'_>, logs: &RefCell<Logs>) {
+async fn ask(client: &Client, leader: NodeId, groups: &GroupIndex<'_>, logs: &RefCell<Logs>) {
     let mut probes = probes(groups, leader);
     loop {
-        let part = next_part(&mut probes, &logs.borrow());
+        let part = next_batch(&mut probes, &logs.borrow());
         if part.is_empty() {
             return;
         }
@@ -74,9 +74,9 @@ async fn ask(client: &Client, leader: NodeId, groups: &Groups<'_>, logs: &RefCel
 }
 
 /// Finds the transactional ids of the long-running transactions that block groups.
-pub(crate) async fn name_transactions(client: &Client, facts: &mut Facts) {
-    let producers = facts.logs.values().flat_map(HashMap::values).filter_map(|log| match log.next {
-        Next::Record { producer, age_ms: None | Some(PATIENCE_MS..), .. } => producer,
+pub(crate) async fn name_transactions(client: &Client, snapshot: &mut ClusterSnapshot) {
+    let producers = snapshot.logs.values().flat_map(HashMap::values).filter_map(|log| match log.next {
+        NextRecord::Record { producer, age_ms: None | Some(LAG_THRESHOLD_MS..), .. } => producer,
         _ => None,
     });
     let producers: HashSet<i64> = producers.collect();
@@ -87,9 +87,11 @@ pub(crate) async fn name_transactions(client: &Client, facts: &mut Facts) {
         ListTransactionsRequest::default()
             .with_producer_id_filters(producers.iter().map(|id| (*id).into()).collect())
     };
-    let asked =
-        facts.reports.keys().map(|id| client.once("listTransactions", To::Node(*id), STEP_TIMEOUT, request));
+    let asked = snapshot
+        .reports
+        .keys()
+        .map(|id| client.once("listTransactions", Destination::Node(*id), STEP_TIMEOUT, request));
     let listed =
         join_all(asked).await.into_iter().flatten().flat_map(|(_, answer)| answer.transaction_states);
-    facts.transactions = listed.map(|it| (it.producer_id.0, it.transactional_id.to_string())).collect();
+    snapshot.transactions = listed.map(|it| (it.producer_id.0, it.transactional_id.to_string())).collect();
 }

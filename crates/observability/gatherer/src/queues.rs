@@ -3,11 +3,11 @@
 use std::collections::{HashMap, HashSet};
 
 use ottla_client::{
-    Client, Spec,
-    dead_letters::{Access, Choice, DeadLetters},
+    Client, OffsetSpec,
+    dead_letters::{DeadLetterFilter, DeadLetters, ReadContext},
 };
-use ottla_diagnosis::{Facts, Groups};
-use ottla_report::Queue;
+use ottla_diagnosis::{ClusterSnapshot, GroupIndex};
+use ottla_report::SharePartitionReport;
 use ottla_types::{ErrorCode, TopicPartition};
 use tokio::time::timeout;
 
@@ -21,62 +21,64 @@ const READ_BYTES: usize = 1 << 20;
 ///
 /// A leader can take up to a minute to notice an offset reset. The stored progress is therefore always
 /// queried if a single group was requested (`is_named`) and it has no members.
-pub(crate) async fn add_stored(client: &Client, facts: &mut Facts, is_named: bool) {
-    let groups = Groups::of(facts);
+pub(crate) async fn add_stored(client: &Client, snapshot: &mut ClusterSnapshot, is_named: bool) {
+    let groups = GroupIndex::of(snapshot);
     let may_be_reset = is_named && groups.listed().all(|group| group.members == 0);
     let unloaded = groups.listed().filter(|group| group.is_queue()).filter(|group| {
         may_be_reset
             || groups
                 .positions(group)
                 .iter()
-                .any(|it| it.queue.is_none() && facts.reports.contains_key(&it.place.leader))
+                .any(|it| it.queue.is_none() && snapshot.reports.contains_key(&it.place.leader))
     });
     let mut stored = Vec::new();
     // A client has only one connection to coordinators, so the requests are sent one after another.
     let asked = async {
         for group in unloaded {
             for (at, progress) in client.share_progress(&group.id).await.unwrap_or_default() {
-                stored.extend(progress.start_offset.zip(progress.lag).map(|(start, lag)| Queue {
-                    group: group.id.clone(),
-                    topic: at.topic.to_string(),
-                    partition: at.partition,
-                    start,
-                    lag,
-                    ..Queue::default()
+                stored.extend(progress.start_offset.zip(progress.lag).map(|(start, lag)| {
+                    SharePartitionReport {
+                        group: group.id.clone(),
+                        topic: at.topic.to_string(),
+                        partition: at.partition,
+                        start,
+                        lag,
+                        ..SharePartitionReport::default()
+                    }
                 }));
             }
         }
     };
     _ = timeout(STEP_TIMEOUT, asked).await;
-    facts.stored_queues = stored;
+    snapshot.stored_queues = stored;
 }
 
 /// Removes the leaders' reports on share partitions whose start offset differs from the stored one. Returns
 /// true if it removed any.
-pub(crate) fn drop_outdated(facts: &mut Facts) -> bool {
-    if facts.reports.values().flat_map(|report| &report.groups).any(|group| group.members > 0) {
+pub(crate) fn drop_outdated(snapshot: &mut ClusterSnapshot) -> bool {
+    if snapshot.reports.values().flat_map(|report| &report.groups).any(|group| group.members > 0) {
         return false;
     }
     let starts: HashMap<_, _> =
-        facts.stored_queues.iter().map(|it| ((&*it.topic, it.partition), it.start)).collect();
-    let is_outdated = |queue: &mut Queue| {
-        let log = facts.logs.get(&queue.topic).and_then(|logs| logs.get(&(queue.partition, queue.start)));
+        snapshot.stored_queues.iter().map(|it| ((&*it.topic, it.partition), it.start)).collect();
+    let is_outdated = |queue: &mut SharePartitionReport| {
+        let log = snapshot.logs.get(&queue.topic).and_then(|logs| logs.get(&(queue.partition, queue.start)));
         let stored = starts.get(&(&*queue.topic, queue.partition));
         stored.zip(log).is_some_and(|(stored, log)| log.start.max(*stored) != queue.start)
     };
-    facts.reports.values_mut().flat_map(|report| report.queues.extract_if(.., is_outdated)).count() > 0
+    snapshot.reports.values_mut().flat_map(|report| report.queues.extract_if(.., is_outdated)).count() > 0
 }
 
 /// Counts the dead letters of each queue. A request per group is only needed if the dead letter topic has
 /// records.
-pub(crate) async fn count_dead_letters(client: &Client, facts: &mut Facts) {
-    let queues = facts.reports.values().flat_map(|report| &report.queues);
+pub(crate) async fn count_dead_letters(client: &Client, snapshot: &mut ClusterSnapshot) {
+    let queues = snapshot.reports.values().flat_map(|report| &report.queues);
     let topics: HashMap<_, _> =
         queues.filter_map(|it| Some((&it.group, it.dead_letter_topic.as_deref()?))).collect();
     if topics.is_empty() {
         return;
     }
-    let counts = &mut facts.dead_letters;
+    let counts = &mut snapshot.dead_letters;
     let asked = async {
         let names: HashSet<&str> = topics.values().copied().collect();
         let filled = have_records(client, &Vec::from_iter(names)).await;
@@ -93,18 +95,19 @@ pub(crate) async fn count_dead_letters(client: &Client, facts: &mut Facts) {
 }
 
 /// Sets the count of a queue to 0 if all dead letters in its topic belong to other queues.
-pub(crate) async fn drop_foreign_letters(client: &Client, facts: &mut Facts) {
-    let unsure = Groups::of(facts).with_unproven_letters();
-    let access = Access { client, fetcher: client, record_limit: READ_BYTES, stops: &|| false };
+pub(crate) async fn exclude_other_groups_dead_letters(client: &Client, snapshot: &mut ClusterSnapshot) {
+    let unsure = GroupIndex::of(snapshot).with_unattributed_dead_letters();
+    let access = ReadContext { client, fetcher: client, record_limit: READ_BYTES, should_stop: &|| false };
     let asked = async {
         for (group, topic) in unsure {
-            let choice = Choice { group: group.clone(), topic: Some(topic), ..Choice::default() };
+            let choice =
+                DeadLetterFilter { group: group.clone(), topic: Some(topic), ..DeadLetterFilter::default() };
             if let Ok(mut letters) = DeadLetters::open(access, choice).await
                 && let Ok(count) = letters.count(READ_BYTES, &mut |_, _, _| {}).await
                 && count.is_complete
                 && count.total() == 0
             {
-                facts.dead_letters.insert(group, 0);
+                snapshot.dead_letters.insert(group, 0);
             }
         }
     };
@@ -132,8 +135,8 @@ async fn have_records(client: &Client, names: &[&str]) -> HashMap<String, bool> 
         filled.insert(topic.name, false);
     }
     let (starts, ends) = futures::join!(
-        client.offsets_at(leaders.clone(), Spec::EARLIEST),
-        client.offsets_at(leaders, Spec::LATEST)
+        client.offsets_at(leaders.clone(), OffsetSpec::EARLIEST),
+        client.offsets_at(leaders, OffsetSpec::LATEST)
     );
     for (at, start) in starts {
         match (start, ends.get(&at), filled.get_mut(&*at.topic)) {

@@ -11,7 +11,7 @@ use crate::{DecodeError, StrBytes, api, text};
 
 /// The header of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RequestHead {
+pub struct ParsedRequestHeader {
     /// The API key.
     pub key: i16,
     /// The version of the body.
@@ -51,7 +51,7 @@ pub fn peek_client_id(frame: &Bytes) -> Result<Option<StrBytes>, DecodeError> {
 ///
 /// # Errors
 /// Returns an error if the key or version is unknown, or the header is truncated or malformed.
-pub fn parse(frame: &mut Bytes) -> Result<RequestHead, DecodeError> {
+pub fn parse(frame: &mut Bytes) -> Result<ParsedRequestHeader, DecodeError> {
     let (key, version, correlation_id) = peek(frame)?;
     let api = api::by_key(key).ok_or(DecodeError::UnknownKey(key))?;
     if !api.has(version) {
@@ -63,7 +63,7 @@ pub fn parse(frame: &mut Bytes) -> Result<RequestHead, DecodeError> {
         let len = guard::tag_section_len(frame, &Limits::KAFKA)?;
         frame.advance(len);
     }
-    Ok(RequestHead { key, version, correlation_id, client_id })
+    Ok(ParsedRequestHeader { key, version, correlation_id, client_id })
 }
 
 fn client_id(frame: &mut Bytes) -> Result<Option<StrBytes>, DecodeError> {

@@ -149,7 +149,7 @@ fn limits_allocations_when_a_byte_of_a_request_changes() {
 }
 
 #[test]
-fn limits_allocations_when_a_response_is_damaged() {
+fn limits_allocations_when_a_response_is_corrupt() {
     for (key, version) in all_versions() {
         let body = samples::response(key, version, Fill::Some, &mut numbers(13)).expect("a sample");
         disturb(&body, |changed| drop(bounded("response", decode_response, key, version, changed)));
@@ -253,8 +253,8 @@ fn refuses_a_huge_array_in_five_bytes() {
     assert!(matches!(result, Err(DecodeError::Guard(_))), "{result:?}");
 }
 
-fn fault(key: i16, version: i16, body: &[u8]) -> Option<BodyError> {
-    guard::check(key, version, body, &Limits::KAFKA).err().map(|e| e.fault)
+fn error(key: i16, version: i16, body: &[u8]) -> Option<BodyError> {
+    guard::check(key, version, body, &Limits::KAFKA).err().map(|e| e.error)
 }
 
 /// Returns a Metadata v1 body, which is an array of topic names.
@@ -266,8 +266,8 @@ fn topics(count: u32) -> Vec<u8> {
 
 #[test]
 fn refuses_more_than_a_million_elements() {
-    assert_eq!(fault(api::METADATA, 1, &topics(1_000_000)), None);
-    assert_eq!(fault(api::METADATA, 1, &topics(1_000_001)), Some(BodyError::TooManyElements(1_000_001)));
+    assert_eq!(error(api::METADATA, 1, &topics(1_000_000)), None);
+    assert_eq!(error(api::METADATA, 1, &topics(1_000_001)), Some(BodyError::TooManyElements(1_000_001)));
 }
 
 /// Tests CreatePartitions v0 with five topics of 900,000 empty assignments each.
@@ -281,7 +281,7 @@ fn counts_the_elements_of_the_whole_body() {
     let mut body = 5_u32.to_be_bytes().to_vec();
     (0..5).for_each(|_| topic(&mut body));
     body.extend([0; 5]);
-    assert_eq!(fault(api::CREATE_PARTITIONS, 0, &body), Some(BodyError::TooManyElements(4_500_005)));
+    assert_eq!(error(api::CREATE_PARTITIONS, 0, &body), Some(BodyError::TooManyElements(4_500_005)));
 }
 
 /// Returns a Metadata v12 body without topics, with `count` unknown tags.
@@ -305,10 +305,10 @@ fn uvarint(out: &mut Vec<u8>, mut value: u32) {
 
 #[test]
 fn refuses_more_than_ten_thousand_tags() {
-    assert_eq!(fault(api::METADATA, 12, &tags(10_000)), None);
-    assert_eq!(fault(api::METADATA, 12, &tags(10_001)), Some(BodyError::TooManyTags(10_001)));
+    assert_eq!(error(api::METADATA, 12, &tags(10_000)), None);
+    assert_eq!(error(api::METADATA, 12, &tags(10_001)), Some(BodyError::TooManyTags(10_001)));
     // This body only claims its tags, their bytes are missing.
-    assert_eq!(fault(api::METADATA, 12, &[1, 1, 0, 0x91, 0x4e]), Some(BodyError::TooManyTags(10_001)));
+    assert_eq!(error(api::METADATA, 12, &[1, 1, 0, 0x91, 0x4e]), Some(BodyError::TooManyTags(10_001)));
     bounded("tags", decode_request, api::METADATA, 12, tags(10_000)).expect("Kafka accepts them, too");
 }
 
@@ -324,7 +324,7 @@ fn counts_the_unknown_tags_of_the_whole_body() {
         body.extend([1, 5, 0]); // one tag, number 5, empty
     }
     body.extend([1, 0, 0]);
-    assert_eq!(fault(api::METADATA, 12, &body), Some(BodyError::TooManyTags(10_001)));
+    assert_eq!(error(api::METADATA, 12, &body), Some(BodyError::TooManyTags(10_001)));
 }
 
 #[test]
@@ -336,8 +336,8 @@ fn limits_strings_as_kafka_does() {
         body.extend([0, 1, 0, 0, 0]);
         body
     };
-    assert_eq!(fault(api::METADATA, 9, &named(32_767)), None);
-    assert_eq!(fault(api::METADATA, 9, &named(32_768)), Some(BodyError::StringTooLong(32_768)));
+    assert_eq!(error(api::METADATA, 9, &named(32_767)), None);
+    assert_eq!(error(api::METADATA, 9, &named(32_768)), Some(BodyError::StringTooLong(32_768)));
 }
 
 /// Tests strings of one malformed byte each. These need the most memory for corrections per byte.
@@ -364,23 +364,23 @@ fn limits_malformed_strings_after_their_correction() {
         body.resize(body.len() + usize::from(len), 0xff);
         body
     };
-    assert_eq!(fault(api::METADATA, 1, &named(10_922)), None);
-    assert_eq!(fault(api::METADATA, 1, &named(10_923)), Some(BodyError::StringTooLong(32_769)));
+    assert_eq!(error(api::METADATA, 1, &named(10_922)), None);
+    assert_eq!(error(api::METADATA, 1, &named(10_923)), Some(BodyError::StringTooLong(32_769)));
 }
 
 #[test]
 fn refuses_null_where_kafka_does() {
     // Metadata v9 with one topic whose name is null. Null is allowed since v10.
-    assert_eq!(fault(api::METADATA, 9, &[2, 0, 0, 1, 1, 1, 0]), Some(BodyError::Null));
+    assert_eq!(error(api::METADATA, 9, &[2, 0, 0, 1, 1, 1, 0]), Some(BodyError::Null));
     // Metadata v0 requests all topics with an empty array, not with null.
-    assert_eq!(fault(api::METADATA, 0, &[0xff; 4]), Some(BodyError::Null));
-    assert_eq!(fault(api::METADATA, 1, &[0xff; 4]), None);
+    assert_eq!(error(api::METADATA, 0, &[0xff; 4]), Some(BodyError::Null));
+    assert_eq!(error(api::METADATA, 1, &[0xff; 4]), None);
     // Every negative length is null.
-    assert_eq!(fault(api::METADATA, 1, &[0xff, 0xff, 0xff, 0xfb]), None);
-    assert_eq!(fault(api::METADATA, 0, &[0xff, 0xff, 0xff, 0xfb]), Some(BodyError::Null));
-    assert_eq!(fault(api::METADATA, 12, &[0xff, 0xff, 0xff, 0xff, 0x0f, 1, 1, 0]), None);
+    assert_eq!(error(api::METADATA, 1, &[0xff, 0xff, 0xff, 0xfb]), None);
+    assert_eq!(error(api::METADATA, 0, &[0xff, 0xff, 0xff, 0xfb]), Some(BodyError::Null));
+    assert_eq!(error(api::METADATA, 12, &[0xff, 0xff, 0xff, 0xff, 0x0f, 1, 1, 0]), None);
     assert_eq!(
-        fault(api::METADATA, 9, &[2, 0xff, 0xff, 0xff, 0xff, 0x0f, 0, 1, 1, 1, 0]),
+        error(api::METADATA, 9, &[2, 0xff, 0xff, 0xff, 0xff, 0x0f, 0, 1, 1, 1, 0]),
         Some(BodyError::Null)
     );
 }
@@ -388,11 +388,11 @@ fn refuses_null_where_kafka_does() {
 #[test]
 fn refuses_varints_of_more_than_five_bytes() {
     assert_eq!(
-        fault(api::METADATA, 9, &[0x81, 0x80, 0x80, 0x80, 0x80, 0, 1, 1, 1, 0]),
+        error(api::METADATA, 9, &[0x81, 0x80, 0x80, 0x80, 0x80, 0, 1, 1, 1, 0]),
         Some(BodyError::Varint)
     );
     // Kafka also drops the bits that do not fit into 32 bits.
-    assert_eq!(fault(api::METADATA, 9, &[0x81, 0x80, 0x80, 0x80, 0x10, 1, 1, 1, 0]), None);
+    assert_eq!(error(api::METADATA, 9, &[0x81, 0x80, 0x80, 0x80, 0x10, 1, 1, 1, 0]), None);
 }
 
 #[test]
@@ -427,9 +427,9 @@ fn checks_the_deepest_arrays() {
 
 #[test]
 fn refuses_unknown_keys_and_versions() {
-    assert_eq!(fault(-1, 0, &[]), Some(BodyError::UnknownKey(-1)));
-    assert_eq!(fault(i16::MAX, 0, &[]), Some(BodyError::UnknownKey(i16::MAX)));
-    assert_eq!(fault(4, 0, &[]), Some(BodyError::UnknownKey(4)));
-    assert_eq!(fault(api::PRODUCE, 2, &[]), Some(BodyError::UnsupportedVersion(2)));
-    assert_eq!(fault(api::API_VERSIONS, 99, &[]), Some(BodyError::UnsupportedVersion(99)));
+    assert_eq!(error(-1, 0, &[]), Some(BodyError::UnknownKey(-1)));
+    assert_eq!(error(i16::MAX, 0, &[]), Some(BodyError::UnknownKey(i16::MAX)));
+    assert_eq!(error(4, 0, &[]), Some(BodyError::UnknownKey(4)));
+    assert_eq!(error(api::PRODUCE, 2, &[]), Some(BodyError::UnsupportedVersion(2)));
+    assert_eq!(error(api::API_VERSIONS, 99, &[]), Some(BodyError::UnsupportedVersion(99)));
 }

@@ -8,7 +8,7 @@ use crate::{
     error::BatchError,
     header::{BatchHeader, NO_SEQUENCE, TRANSACTIONAL},
     records::{Entries, Records, record_limit},
-    stamp::Stamped,
+    stamp::StampedBatch,
 };
 
 /// A complete batch of format 2. Clones share the bytes.
@@ -95,9 +95,9 @@ impl Batch {
 
     /// Returns the batch with its offset in the log and its leader epoch. Writes 61 bytes and shares the
     /// payload.
-    pub fn stamp(&self, base_offset: i64, leader_epoch: i32) -> Stamped {
+    pub fn stamp(&self, base_offset: i64, leader_epoch: i32) -> StampedBatch {
         let header = BatchHeader { base_offset, partition_leader_epoch: leader_epoch, ..self.header };
-        Stamped::new(header, self.bytes.slice(BatchHeader::LEN.min(self.bytes.len())..))
+        StampedBatch::new(header, self.bytes.slice(BatchHeader::LEN.min(self.bytes.len())..))
     }
 
     /// Appends the batch to `out` as if its producer were neither idempotent nor transactional.
@@ -116,7 +116,7 @@ impl Batch {
     }
 
     /// Returns the batch with its existing offset and leader epoch, as a follower writes it.
-    pub fn stamped(&self) -> Stamped {
+    pub fn stamped(&self) -> StampedBatch {
         self.stamp(self.header.base_offset, self.header.partition_leader_epoch)
     }
 }
@@ -201,7 +201,7 @@ mod tests {
         let bytes = raw(&[record(0)]).build();
         let batch = Batch::parse(&bytes, 0).expect("a batch");
         let stamped = batch.stamp(1 << 40, 9);
-        assert_eq!(stamped.rest.as_ptr(), bytes[61..].as_ptr());
+        assert_eq!(stamped.payload.as_ptr(), bytes[61..].as_ptr());
         assert_eq!(stamped.size_in_bytes(), bytes.len());
         let written = stamped.to_batch();
         assert_eq!(written.verify_crc(), Ok(()));

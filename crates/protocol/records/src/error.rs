@@ -4,7 +4,7 @@ use crate::compression::{Codec, DecompressError};
 
 /// An error in the bytes of a batch of format 2.
 ///
-/// In a producer's batch, the error becomes a [`crate::Refusal`]. In a log file, it is a storage error of the
+/// In a producer's batch, the error becomes a [`crate::BatchRejection`]. In a log file, it is a storage error of the
 /// log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
@@ -37,12 +37,12 @@ pub enum BatchError {
     #[error("a batch cannot have {0} records")]
     Count(i32),
     /// A record is malformed.
-    #[error("record {index} of the batch: {fault}")]
+    #[error("record {index} of the batch: {error}")]
     Record {
         /// Index of the record in the batch, from 0.
         index: i32,
         /// The error in the record.
-        fault: RecordFault,
+        error: RecordError,
     },
     /// The batch has fewer records than its header says.
     #[error("the batch ends after {found} of {announced} records")]
@@ -59,12 +59,12 @@ pub enum BatchError {
         announced: i32,
     },
     /// The payload cannot be decompressed.
-    #[error("{codec} payload: {fault}")]
+    #[error("{codec} payload: {error}")]
     Decompress {
         /// Codec of the payload.
         codec: Codec,
         /// Error of the decompressor.
-        fault: DecompressError,
+        error: DecompressError,
     },
     /// The decompressed payload exceeds the caller's limit.
     #[error("the payload decompresses to more than {limit} bytes")]
@@ -82,7 +82,7 @@ pub enum BatchError {
 
 /// An error in the bytes of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RecordFault {
+pub enum RecordError {
     /// The length of the record, or a length inside it, exceeds the available bytes.
     #[error("a length exceeds the remaining bytes")]
     PastEnd,

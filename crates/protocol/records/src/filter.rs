@@ -11,7 +11,7 @@ use crate::{
 
 /// Result of [`BatchFilter::choose`]: how many records of a batch are retained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Choice {
+pub struct FilterCounts {
     /// Number of retained records.
     pub kept: i32,
     /// Number of records that are removed.
@@ -49,10 +49,10 @@ impl BatchFilter {
         limit: usize,
         mut note: impl FnMut(&RecordView<'_>) -> T,
         mut keep: impl FnMut(&[T]) -> u64,
-    ) -> Result<Choice, BatchError> {
+    ) -> Result<FilterCounts, BatchError> {
         verify(header, payload)?;
         self.kept.clear();
-        let mut choice = Choice::default();
+        let mut choice = FilterCounts::default();
         let mut group = Vec::with_capacity(GROUP);
         let mut tombstones = 0;
         let mut decide = |group: &mut Vec<T>, tombstones: u64| {
@@ -65,7 +65,7 @@ impl BatchFilter {
         };
         let mut cursor = Cursor::new(header, payload, u64::MAX, limit)?;
         each_body(&mut cursor, limit, |base, index, body| {
-            let fields = record::parse(body).map_err(|fault| BatchError::Record { index, fault })?;
+            let fields = record::parse(body).map_err(|error| BatchError::Record { index, error })?;
             tombstones |= u64::from(fields.value.is_none()) << group.len();
             group.push(note(&base.view(fields)));
             if group.len() == GROUP {
@@ -113,7 +113,7 @@ impl BatchFilter {
             }
             let mut at = 1;
             let delta =
-                varint::read_i64(body, &mut at).map_err(|fault| BatchError::Record { index, fault })?;
+                varint::read_i64(body, &mut at).map_err(|error| BatchError::Record { index, error })?;
             latest = latest.max(base.timestamp(delta));
             count += 1;
             // Only the delta may change, so the rest is copied as it is.

@@ -6,7 +6,7 @@
 //! * [`Batch`] is a view of one batch. [`batches`] iterates over several, and [`Batch::records`] over their
 //!   records.
 //! * [`validate::check_produce`] decides if a client's batch may be appended, with Kafka's error codes.
-//! * [`Stamped`] is a batch with its final offset and leader epoch. It copies the header and shares the
+//! * [`StampedBatch`] is a batch with its final offset and leader epoch. It copies the header and shares the
 //!   payload.
 //! * [`BatchBuilder`] writes batches, [`BatchFilter`] removes records from them, and [`compression`] has the
 //!   codecs.
@@ -36,11 +36,11 @@ mod varint;
 pub use batch::{Batch, Batches, batches, batches_lenient};
 pub use builder::{BatchBuilder, Producer};
 pub use compression::Codec;
-pub use error::{BatchError, RecordFault};
-pub use filter::{BatchFilter, Choice, kept_bits, write_empty};
+pub use error::{BatchError, RecordError};
+pub use filter::{BatchFilter, FilterCounts, kept_bits, write_empty};
 pub use header::{BatchHeader, MAGIC, NO_SEQUENCE, NO_TIMESTAMP, TimestampType};
 pub use record::{Header, Headers, RecordView};
 pub use records::{DEFAULT_RECORD_LIMIT, Entries, Entry, Records, record_limit};
-pub use search::Room;
-pub use stamp::Stamped;
-pub use validate::{ProduceRules, Refusal, Validated, check_produce};
+pub use search::ReserveMemory;
+pub use stamp::StampedBatch;
+pub use validate::{BatchRejection, ProduceRules, ValidatedBatch, check_produce};

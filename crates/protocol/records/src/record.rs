@@ -1,6 +1,6 @@
 //! A view of one record. Its fields are slices of the batch.
 
-use crate::{error::RecordFault, varint};
+use crate::{error::RecordError, varint};
 
 /// A record, borrowed from the batch or from a decompressed chunk of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,8 +88,8 @@ pub(crate) struct Fields<'a> {
 
 /// Parses a record without its length field. `body` must contain nothing else.
 #[inline(always)]
-pub(crate) fn parse(body: &[u8]) -> Result<Fields<'_>, RecordFault> {
-    let attributes = *body.first().ok_or(RecordFault::PastEnd)?;
+pub(crate) fn parse(body: &[u8]) -> Result<Fields<'_>, RecordError> {
+    let attributes = *body.first().ok_or(RecordError::PastEnd)?;
     let mut at = 1;
     let timestamp_delta = varint::read_i64(body, &mut at)?;
     let offset_delta = varint::read_i32(body, &mut at)?;
@@ -102,36 +102,36 @@ pub(crate) fn parse(body: &[u8]) -> Result<Fields<'_>, RecordFault> {
 
 /// Reads a length and that many bytes. A negative length means null.
 #[inline(always)]
-fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, RecordFault> {
+fn field<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<&'a [u8]>, RecordError> {
     let Ok(len) = usize::try_from(varint::read_i32(bytes, at)?) else {
         return Ok(None);
     };
-    let field = bytes.get(*at..).and_then(|rest| rest.get(..len)).ok_or(RecordFault::PastEnd)?;
+    let field = bytes.get(*at..).and_then(|rest| rest.get(..len)).ok_or(RecordError::PastEnd)?;
     *at += len;
     Ok(Some(field))
 }
 
 /// Checks that `bytes` consist of exactly `count` headers.
 #[inline(always)]
-fn headers(bytes: &[u8], count: i32) -> Result<Headers<'_>, RecordFault> {
+fn headers(bytes: &[u8], count: i32) -> Result<Headers<'_>, RecordError> {
     if count == 0 {
-        return if bytes.is_empty() { Ok(Headers::default()) } else { Err(RecordFault::Size) };
+        return if bytes.is_empty() { Ok(Headers::default()) } else { Err(RecordError::Size) };
     }
     walk_headers(bytes, count)
 }
 
-fn walk_headers(bytes: &[u8], count: i32) -> Result<Headers<'_>, RecordFault> {
-    let left = u32::try_from(count).map_err(|_| RecordFault::HeaderCount)?;
+fn walk_headers(bytes: &[u8], count: i32) -> Result<Headers<'_>, RecordError> {
+    let left = u32::try_from(count).map_err(|_| RecordError::HeaderCount)?;
     // A header has at least two bytes.
     if left as usize > bytes.len() / 2 {
-        return Err(RecordFault::HeaderCount);
+        return Err(RecordError::HeaderCount);
     }
     let mut at = 0;
     for _ in 0..left {
         if field(bytes, &mut at)?.is_none() {
-            return Err(RecordFault::HeaderKey);
+            return Err(RecordError::HeaderKey);
         }
         field(bytes, &mut at)?;
     }
-    if at == bytes.len() { Ok(Headers { bytes, left }) } else { Err(RecordFault::Size) }
+    if at == bytes.len() { Ok(Headers { bytes, left }) } else { Err(RecordError::Size) }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     batch::Batch,
-    error::{BatchError, RecordFault},
+    error::{BatchError, RecordError},
     record::{self, RecordView},
     skip,
     source::{Base, Cursor, Source},
@@ -80,7 +80,7 @@ impl<'a> Records<'a> {
             return Err(BatchError::TooLarge { limit: self.limit as u64 });
         };
         let fields =
-            record::parse(self.cursor.take(at, len)).map_err(|fault| BatchError::Record { index, fault })?;
+            record::parse(self.cursor.take(at, len)).map_err(|error| BatchError::Record { index, error })?;
         Ok(Some(self.base.view(fields)))
     }
 
@@ -117,7 +117,7 @@ pub struct Entry {
 
 impl Entry {
     #[inline(always)]
-    fn new(base: Base, shape: skip::Shape) -> Self {
+    fn new(base: Base, shape: skip::RecordSummary) -> Self {
         Self {
             offset: base.offset(shape.offset_delta),
             offset_delta: shape.offset_delta,
@@ -165,8 +165,8 @@ impl<'a> Entries<'a> {
             Some((at, len)) => {
                 let fields = record::parse(self.cursor.take(at, len));
                 fields
-                    .map(|fields| skip::Shape::of(&fields, len))
-                    .map_err(|fault| self.fault(index, fault))?
+                    .map(|fields| skip::RecordSummary::of(&fields, len))
+                    .map_err(|error| self.error(index, error))?
             }
             None => skip::large_record(&mut self.cursor)?,
         };
@@ -183,7 +183,7 @@ impl<'a> Entries<'a> {
             let base = self.base;
             // Reads all records that are complete in the payload or in the decompressed chunk.
             self.cursor.whole_records(|index, fields, size| {
-                each(index, Entry::new(base, skip::Shape::of(fields, size)));
+                each(index, Entry::new(base, skip::RecordSummary::of(fields, size)));
             })?;
             // The next record continues in the next chunk, or is malformed, or does not exist.
             let index = self.cursor.index;
@@ -204,7 +204,11 @@ impl<'a> Entries<'a> {
         let base = self.base;
         loop {
             self.cursor.whole_records(|index, fields, size| {
-                each(index, Entry::new(base, skip::Shape::of(fields, size)), Some(&base.view(*fields)));
+                each(
+                    index,
+                    Entry::new(base, skip::RecordSummary::of(fields, size)),
+                    Some(&base.view(*fields)),
+                );
             })?;
             let index = self.cursor.index;
             if index == self.cursor.count {
@@ -218,8 +222,8 @@ impl<'a> Entries<'a> {
     }
 
     #[cold]
-    fn fault(&self, index: i32, fault: RecordFault) -> BatchError {
-        BatchError::Record { index, fault }
+    fn error(&self, index: i32, error: RecordError) -> BatchError {
+        BatchError::Record { index, error }
     }
 }
 

@@ -14,12 +14,12 @@ const GROWTH: usize = 8;
 
 /// A callback that receives the total bytes that a search is about to use, and returns true to allow it. If
 /// it returns false, the search takes its result from the batch header.
-pub type Room<'a> = dyn FnMut(usize) -> bool + 'a;
+pub type ReserveMemory<'a> = dyn FnMut(usize) -> bool + 'a;
 
 impl BatchHeader {
     /// Approximates the result of [`Batch::first_at`] from the header alone. The offset may be too low, but
     /// is never too high.
-    pub fn first_at_most(&self, from: i64) -> (i64, i64) {
+    pub fn approximate_first_at(&self, from: i64) -> (i64, i64) {
         (self.base_offset.max(from), self.max_timestamp)
     }
 }
@@ -34,7 +34,7 @@ impl Batch {
         &self,
         timestamp: i64,
         from: i64,
-        room: &mut Room<'_>,
+        room: &mut ReserveMemory<'_>,
     ) -> Result<Option<(i64, i64)>, BatchError> {
         let mut found = None;
         let had_room = self.search(room, |entry| {
@@ -42,14 +42,14 @@ impl Batch {
                 .then_some((entry.offset, entry.timestamp));
             found.is_none()
         })?;
-        Ok(if had_room { found } else { Some(self.header.first_at_most(from)) })
+        Ok(if had_room { found } else { Some(self.header.approximate_first_at(from)) })
     }
 
     /// Returns the largest timestamp among the records whose offset is at least `from`.
     ///
     /// # Errors
     /// As [`Batch::records`], and if a record is malformed.
-    pub fn max_timestamp_from(&self, from: i64, room: &mut Room<'_>) -> Result<i64, BatchError> {
+    pub fn max_timestamp_from(&self, from: i64, room: &mut ReserveMemory<'_>) -> Result<i64, BatchError> {
         let mut max = NO_TIMESTAMP;
         let had_room = self.search(room, |entry| {
             if entry.offset >= from {
@@ -60,11 +60,11 @@ impl Batch {
         Ok(if had_room { max } else { self.header.max_timestamp })
     }
 
-    /// Passes entries to `goes_on` until it returns false. A retry with more memory passes the same entries
+    /// Passes entries to `should_continue` until it returns false. A retry with more memory passes the same entries
     /// again. Returns false if `room` refused the memory.
     fn search(
         &self,
-        room: &mut Room<'_>,
+        room: &mut ReserveMemory<'_>,
         mut goes_on: impl FnMut(Entry) -> bool,
     ) -> Result<bool, BatchError> {
         let codec = self.compression()?;

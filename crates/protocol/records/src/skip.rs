@@ -1,7 +1,7 @@
 //! Reads a large record field by field, without keeping it in memory.
 
 use crate::{
-    error::{BatchError, RecordFault},
+    error::{BatchError, RecordError},
     record::Fields,
     source::{Cursor, Source, Stream},
     varint::{self, MAX_VARLONG},
@@ -13,14 +13,14 @@ const HEADER_COST: u64 = 32;
 
 /// The small fields of a record, without key, value and headers.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct RecordSummary {
     pub(crate) timestamp_delta: i64,
     pub(crate) offset_delta: i32,
     pub(crate) has_key: bool,
     pub(crate) size: usize,
 }
 
-impl Shape {
+impl RecordSummary {
     #[inline(always)]
     pub(crate) fn of(fields: &Fields<'_>, size: usize) -> Self {
         Self {
@@ -34,14 +34,14 @@ impl Shape {
 
 /// Skips the next record of a compressed batch. Keeps at most one chunk in memory, and makes the same checks
 /// as [`crate::record::parse`].
-pub(crate) fn large_record(cursor: &mut Cursor<'_>) -> Result<Shape, BatchError> {
+pub(crate) fn large_record(cursor: &mut Cursor<'_>) -> Result<RecordSummary, BatchError> {
     let index = cursor.index;
     let Source::Stream(stream) = &mut cursor.source else {
         unreachable!("uncompressed records need no skipping");
     };
     let mut reader = Reader { stream, left: usize::MAX, index };
     let size = reader.number(varint::read_i32)?;
-    reader.left = usize::try_from(size).map_err(|_| reader.fault(RecordFault::PastEnd))?;
+    reader.left = usize::try_from(size).map_err(|_| reader.error(RecordError::PastEnd))?;
     let size = reader.left;
     let shape = reader.body(size)?;
     cursor.index += 1;
@@ -56,7 +56,7 @@ struct Reader<'r, 'a> {
 }
 
 impl Reader<'_, '_> {
-    fn body(&mut self, size: usize) -> Result<Shape, BatchError> {
+    fn body(&mut self, size: usize) -> Result<RecordSummary, BatchError> {
         self.skip(1)?;
         let timestamp_delta = self.number(varint::read_i64)?;
         let offset_delta = self.number(varint::read_i32)?;
@@ -64,29 +64,29 @@ impl Reader<'_, '_> {
         self.field()?;
         let headers = self.number(varint::read_i32)?;
         if usize::try_from(headers).map_or(true, |headers| headers > self.left / 2) {
-            return Err(self.fault(RecordFault::HeaderCount));
+            return Err(self.error(RecordError::HeaderCount));
         }
         self.stream.spend(u64::from(headers.unsigned_abs()) * HEADER_COST)?;
         for _ in 0..headers {
             if !self.field()? {
-                return Err(self.fault(RecordFault::HeaderKey));
+                return Err(self.error(RecordError::HeaderKey));
             }
             self.field()?;
         }
         if self.left == 0 {
-            Ok(Shape { timestamp_delta, offset_delta, has_key, size })
+            Ok(RecordSummary { timestamp_delta, offset_delta, has_key, size })
         } else {
-            Err(self.fault(RecordFault::Size))
+            Err(self.error(RecordError::Size))
         }
     }
 
     /// Reads a number. First decompresses enough bytes for the longest possible number.
-    fn number<N>(&mut self, read: fn(&[u8], &mut usize) -> Result<N, RecordFault>) -> Result<N, BatchError> {
+    fn number<N>(&mut self, read: fn(&[u8], &mut usize) -> Result<N, RecordError>) -> Result<N, BatchError> {
         while self.stream.window.bytes().len() < MAX_VARLONG.min(self.left) && self.stream.more()? {}
         let bytes = self.stream.window.bytes();
         let bytes = &bytes[..bytes.len().min(self.left)];
         let mut at = 0;
-        let number = read(bytes, &mut at).map_err(|fault| BatchError::Record { index: self.index, fault })?;
+        let number = read(bytes, &mut at).map_err(|error| BatchError::Record { index: self.index, error })?;
         self.stream.window.consume(at);
         self.left -= at;
         Ok(number)
@@ -101,7 +101,7 @@ impl Reader<'_, '_> {
     }
 
     fn skip(&mut self, mut len: usize) -> Result<(), BatchError> {
-        self.left = self.left.checked_sub(len).ok_or_else(|| self.fault(RecordFault::PastEnd))?;
+        self.left = self.left.checked_sub(len).ok_or_else(|| self.error(RecordError::PastEnd))?;
         loop {
             let there = self.stream.window.bytes().len().min(len);
             self.stream.window.consume(there);
@@ -110,12 +110,12 @@ impl Reader<'_, '_> {
                 return Ok(());
             }
             if !self.stream.more()? {
-                return Err(self.fault(RecordFault::PastEnd));
+                return Err(self.error(RecordError::PastEnd));
             }
         }
     }
 
-    fn fault(&self, fault: RecordFault) -> BatchError {
-        BatchError::Record { index: self.index, fault }
+    fn error(&self, error: RecordError) -> BatchError {
+        BatchError::Record { index: self.index, error }
     }
 }

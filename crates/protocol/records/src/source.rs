@@ -2,7 +2,7 @@
 
 use crate::{
     compression::{Buffer, Codec, Decoder, DecompressError},
-    error::{BatchError, RecordFault},
+    error::{BatchError, RecordError},
     header::{BatchHeader, TimestampType},
     record::{self, Fields, RecordView},
     varint,
@@ -37,7 +37,7 @@ impl Stream<'_> {
     pub(crate) fn more(&mut self) -> Result<bool, BatchError> {
         self.window.compact();
         let before = self.window.bytes().len();
-        let more = self.decoder.fill(&mut self.window).map_err(|fault| self.fault(fault))?;
+        let more = self.decoder.fill(&mut self.window).map_err(|error| self.error(error))?;
         self.spend((self.window.bytes().len() - before) as u64)?;
         Ok(more)
     }
@@ -49,12 +49,12 @@ impl Stream<'_> {
         Ok(())
     }
 
-    fn fault(&self, fault: DecompressError) -> BatchError {
-        match fault {
+    fn error(&self, error: DecompressError) -> BatchError {
+        match error {
             DecompressError::TooLarge(limit) if limit == self.block_limit => {
                 BatchError::TooLarge { limit: limit as u64 }
             }
-            fault => BatchError::Decompress { codec: self.codec, fault },
+            error => BatchError::Decompress { codec: self.codec, error },
         }
     }
 }
@@ -110,8 +110,8 @@ impl<'a> Cursor<'a> {
     }
 
     #[cold]
-    pub(crate) fn record_fault(&self, fault: RecordFault) -> BatchError {
-        BatchError::Record { index: self.index, fault }
+    pub(crate) fn record_error(&self, error: RecordError) -> BatchError {
+        BatchError::Record { index: self.index, error }
     }
 
     /// Checks that no bytes follow the last record.
@@ -142,9 +142,9 @@ impl<'a> Cursor<'a> {
                 let mut at = 0;
                 match varint::read_i32(rest, &mut at).map(usize::try_from) {
                     Ok(Ok(len)) if len <= rest.len() - at => Ok(Some((at, len))),
-                    Ok(_) => Err(self.record_fault(RecordFault::PastEnd)),
+                    Ok(_) => Err(self.record_error(RecordError::PastEnd)),
                     Err(_) if rest.is_empty() => Err(self.too_few()),
-                    Err(fault) => Err(self.record_fault(fault)),
+                    Err(error) => Err(self.record_error(error)),
                 }
             }
             Source::Stream(_) => self.locate_in_stream(hold),
@@ -161,18 +161,18 @@ impl<'a> Cursor<'a> {
             match varint::read_i32(bytes, &mut at).map(usize::try_from) {
                 Ok(Ok(len)) if len <= bytes.len() - at => return Ok(Some((at, len))),
                 Ok(Ok(len)) if len > hold => return Ok(None),
-                Ok(Ok(_)) | Err(RecordFault::PastEnd) => {
+                Ok(Ok(_)) | Err(RecordError::PastEnd) => {
                     let empty = bytes.is_empty();
                     if !stream.more()? {
                         return Err(if empty {
                             self.too_few()
                         } else {
-                            self.record_fault(RecordFault::PastEnd)
+                            self.record_error(RecordError::PastEnd)
                         });
                     }
                 }
-                Ok(Err(_)) => return Err(self.record_fault(RecordFault::PastEnd)),
-                Err(fault) => return Err(self.record_fault(fault)),
+                Ok(Err(_)) => return Err(self.record_error(RecordError::PastEnd)),
+                Err(error) => return Err(self.record_error(error)),
             }
         }
     }
@@ -199,7 +199,7 @@ impl<'a> Cursor<'a> {
             else {
                 break;
             };
-            let fields = record::parse(body).map_err(|fault| BatchError::Record { index, fault })?;
+            let fields = record::parse(body).map_err(|error| BatchError::Record { index, error })?;
             each(index, &fields, body.len());
             next = at + body.len();
             index += 1;

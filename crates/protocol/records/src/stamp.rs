@@ -7,33 +7,33 @@ use crate::{
     header::{BatchHeader, TimestampType},
 };
 
-/// A batch that is ready for the log. Write `head` and `rest` with one vectored write.
+/// A batch that is ready for the log. Write `head` and `payload` with one vectored write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stamped {
+pub struct StampedBatch {
     /// The parsed header.
     pub header: BatchHeader,
     /// The header as bytes.
     pub head: [u8; BatchHeader::LEN],
     /// The bytes after the header, shared with the received request.
-    pub rest: Bytes,
+    pub payload: Bytes,
 }
 
-impl Stamped {
+impl StampedBatch {
     /// Combines a header and a payload. Does not compute the checksum.
     pub fn new(header: BatchHeader, rest: Bytes) -> Self {
-        Self { header, head: header.to_bytes(), rest }
+        Self { header, head: header.to_bytes(), payload: rest }
     }
 
     /// Returns the size of the whole batch in bytes.
     pub fn size_in_bytes(&self) -> usize {
-        self.head.len() + self.rest.len()
+        self.head.len() + self.payload.len()
     }
 
     /// Returns the batch as contiguous bytes. Copies the payload.
     pub fn to_bytes(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(self.size_in_bytes());
         out.extend_from_slice(&self.head);
-        out.extend_from_slice(&self.rest);
+        out.extend_from_slice(&self.payload);
         out.freeze()
     }
 

@@ -1,6 +1,6 @@
 //! Kafka's variable-length numbers: zigzag encoding in groups of 7 bits, least significant group first.
 
-use crate::error::RecordFault;
+use crate::error::RecordError;
 
 /// Maximum encoded length of a 32-bit number, in bytes.
 const MAX_VARINT: usize = 5;
@@ -9,7 +9,7 @@ pub(crate) const MAX_VARLONG: usize = 10;
 
 /// Reads a 64-bit number at `*at` and advances `*at` past it.
 #[inline(always)]
-pub(crate) fn read_i64(bytes: &[u8], at: &mut usize) -> Result<i64, RecordFault> {
+pub(crate) fn read_i64(bytes: &[u8], at: &mut usize) -> Result<i64, RecordError> {
     // Nearly all lengths and deltas have one or two bytes.
     match bytes.get(*at) {
         Some(&b) if b < 0x80 => {
@@ -23,14 +23,14 @@ pub(crate) fn read_i64(bytes: &[u8], at: &mut usize) -> Result<i64, RecordFault>
             }
             _ => read_long(bytes, at, MAX_VARLONG),
         },
-        None => Err(RecordFault::PastEnd),
+        None => Err(RecordError::PastEnd),
     }
 }
 
 /// Reads a 32-bit number at `*at` and advances `*at` past it. As in Kafka, bits above 32 in the fifth byte
 /// are ignored.
 #[inline(always)]
-pub(crate) fn read_i32(bytes: &[u8], at: &mut usize) -> Result<i32, RecordFault> {
+pub(crate) fn read_i32(bytes: &[u8], at: &mut usize) -> Result<i32, RecordError> {
     match bytes.get(*at) {
         Some(&b) if b < 0x80 => {
             *at += 1;
@@ -43,30 +43,30 @@ pub(crate) fn read_i32(bytes: &[u8], at: &mut usize) -> Result<i32, RecordFault>
             }
             _ => read_int(bytes, at),
         },
-        None => Err(RecordFault::PastEnd),
+        None => Err(RecordError::PastEnd),
     }
 }
 
-fn read_int(bytes: &[u8], at: &mut usize) -> Result<i32, RecordFault> {
+fn read_int(bytes: &[u8], at: &mut usize) -> Result<i32, RecordError> {
     let raw = read_raw(bytes, at, MAX_VARINT)? as u32;
     Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
 }
 
-fn read_long(bytes: &[u8], at: &mut usize, max: usize) -> Result<i64, RecordFault> {
+fn read_long(bytes: &[u8], at: &mut usize, max: usize) -> Result<i64, RecordError> {
     read_raw(bytes, at, max).map(zigzag)
 }
 
-fn read_raw(bytes: &[u8], at: &mut usize, max: usize) -> Result<u64, RecordFault> {
+fn read_raw(bytes: &[u8], at: &mut usize, max: usize) -> Result<u64, RecordError> {
     let mut value = 0u64;
     for i in 0..max {
-        let b = *bytes.get(*at + i).ok_or(RecordFault::PastEnd)?;
+        let b = *bytes.get(*at + i).ok_or(RecordError::PastEnd)?;
         value |= u64::from(b & 0x7f) << (7 * i);
         if b < 0x80 {
             *at += i + 1;
             return Ok(value);
         }
     }
-    Err(RecordFault::Varint)
+    Err(RecordError::Varint)
 }
 
 #[inline(always)]
@@ -126,11 +126,11 @@ mod tests {
     }
 
     #[test]
-    fn refuses_numbers_that_are_too_long_or_cut() {
-        assert_eq!(read_i32(&[0xff; 6], &mut 0), Err(RecordFault::Varint));
-        assert_eq!(read_i64(&[0xff; 11], &mut 0), Err(RecordFault::Varint));
-        assert_eq!(read_i32(&[0xff; 3], &mut 0), Err(RecordFault::PastEnd));
-        assert_eq!(read_i64(&[], &mut 0), Err(RecordFault::PastEnd));
+    fn refuses_numbers_that_are_too_long_or_truncated() {
+        assert_eq!(read_i32(&[0xff; 6], &mut 0), Err(RecordError::Varint));
+        assert_eq!(read_i64(&[0xff; 11], &mut 0), Err(RecordError::Varint));
+        assert_eq!(read_i32(&[0xff; 3], &mut 0), Err(RecordError::PastEnd));
+        assert_eq!(read_i64(&[], &mut 0), Err(RecordError::PastEnd));
     }
 
     proptest! {

@@ -4,7 +4,7 @@
 //! broker's heartbeat, so that the controller can elect the most complete log.
 
 use bytes::{Buf, BufMut, Bytes};
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
@@ -31,7 +31,7 @@ pub struct LogReport {
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// What an incomplete replica has lost. A salvaged log is reported as closed, because its gap means that
     /// it is not a prefix of the partition.
-    pub loss: Option<Loss>,
+    pub loss: Option<LogLoss>,
 }
 
 impl LogReport {
@@ -64,7 +64,7 @@ impl LogReport {
         out.put_i32(self.leader_epoch);
         out.put_i64(self.start);
         out.put_i64(self.end);
-        Loss::write(self.loss, out);
+        LogLoss::write(self.loss, out);
         out.put_u8(u8::try_from(self.epochs.len()).expect("a report has few epochs"));
         for (epoch, start) in &self.epochs {
             out.put_i32(*epoch);
@@ -77,7 +77,7 @@ impl LogReport {
             leader_epoch: bytes.try_get_i32().ok()?,
             start: bytes.try_get_i64().ok()?,
             end: bytes.try_get_i64().ok()?,
-            loss: Loss::read(bytes)?,
+            loss: LogLoss::read(bytes)?,
             epochs: (0..bytes.try_get_u8().ok()?)
                 .map(|_| Some((bytes.try_get_i32().ok()?, bytes.try_get_i64().ok()?)))
                 .collect::<Option<_>>()?,
@@ -118,8 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn decodes_its_encoding_and_rejects_cut_bytes() {
-        let lost = LogReport { loss: Some(Loss::End), ..report(&[], 0) };
+    fn decodes_its_encoding_and_rejects_truncated_bytes() {
+        let lost = LogReport { loss: Some(LogLoss::End), ..report(&[], 0) };
         for report in [report(&[(1, 0), (4, 7)], 12), lost] {
             let reports = vec![(TopicPartitionId { topic: TopicId::METADATA, partition: 3 }, report)];
             let bytes = encode_reports(&reports);

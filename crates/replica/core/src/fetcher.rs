@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_types::{Backoff, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use backlog::Backlog;
-pub use backlog::Limits;
+pub use backlog::FetchLimits;
 use session::Session;
 pub use session::{PartitionFetch, SessionRequest};
 
@@ -28,15 +28,15 @@ const THROTTLE_MS: i64 = 100;
 const MAX_INTERRUPTING_FAILURES: u32 = 6;
 /// Minimum size in bytes of a response whose appends are handed to other tasks. For a smaller response,
 /// waking those tasks costs more than it saves.
-const HANDED_OVER_MIN: usize = 1 << 20;
+const MIN_PARALLEL_APPEND_BYTES: usize = 1 << 20;
 
 /// The log start offset that a replica sends in its Fetch if it may have to resync. Kafka treats it like -1,
 /// an unknown log start.
-pub(crate) const START_BEFORE_REFILL: Offset = -2;
+pub(crate) const START_BEFORE_RESYNC: Offset = -2;
 
 /// End and start of a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct LogPosition {
     /// Offset of the first record.
     pub log_start: Offset,
     /// Offset of the next record.
@@ -45,7 +45,7 @@ pub struct Position {
     pub last_epoch: LeaderEpoch,
     /// True if the replica may have to discard its log when the leader responds. It must not join the ISR
     /// before that is decided.
-    pub must_refill: bool,
+    pub must_resync: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,14 +58,14 @@ enum Stage {
     /// requested first.
     OutOfRange,
     /// The partition pauses until this time.
-    Paused(Millis, Pause),
+    Paused(Millis, PauseReason),
     /// The partition is not fetched until it is assigned again.
     Failed,
 }
 
 /// Reason why a partition pauses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Pause {
+enum PauseReason {
     /// An error.
     Error,
     /// An error, and the log end is still not in the leader's log.
@@ -75,11 +75,11 @@ enum Pause {
 }
 
 #[derive(Clone, Debug)]
-struct Partition {
+struct FetchedPartition {
     leader_epoch: LeaderEpoch,
     /// The position that requests report. The leader relies on the reported log start, so the log start
     /// advances here only after it has been synced.
-    position: Position,
+    position: LogPosition,
     stage: Stage,
     /// Errors since the last progress.
     failures: u32,
@@ -87,11 +87,11 @@ struct Partition {
     lag: i64,
 }
 
-impl Partition {
+impl FetchedPartition {
     /// Adopts `position`, but does not advance the log start. Returns the previous position.
-    fn move_to(&mut self, position: Position) -> Position {
+    fn move_to(&mut self, position: LogPosition) -> LogPosition {
         let log_start = position.log_start.min(self.position.log_start);
-        std::mem::replace(&mut self.position, Position { log_start, ..position })
+        std::mem::replace(&mut self.position, LogPosition { log_start, ..position })
     }
 
     fn fetch(&self) -> Option<PartitionFetch> {
@@ -99,7 +99,7 @@ impl Partition {
             leader_epoch: self.leader_epoch,
             offset: self.position.log_end,
             last_epoch: self.position.last_epoch,
-            log_start: if self.position.must_refill { START_BEFORE_REFILL } else { self.position.log_start },
+            log_start: if self.position.must_resync { START_BEFORE_RESYNC } else { self.position.log_start },
         })
     }
 }
@@ -110,8 +110,8 @@ pub enum Step {
     /// Wait for a new partition, for the end of the awaited appends, or until this time.
     Wait(Option<Millis>),
     /// Request the start and end of the leader's logs of these partitions.
-    Locate(Vec<(TopicPartitionId, LeaderEpoch)>),
-    /// Sync the logs of these partitions, and wait for it. Report each failure with [`Core::sync_failed`].
+    ListOffsets(Vec<(TopicPartitionId, LeaderEpoch)>),
+    /// Sync the logs of these partitions, and wait for it. Report each failure with [`FetcherCore::sync_failed`].
     Sync(Vec<TopicPartitionId>),
     /// Fetch.
     Fetch(SessionRequest),
@@ -119,7 +119,7 @@ pub enum Step {
 
 /// What to do with one partition of a Fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ResponseAction {
     /// Ignore the partition: its data is for an earlier assignment, or the core handles its error.
     Ignore,
     /// Apply the partition's data, which answers this fetch.
@@ -128,8 +128,8 @@ pub enum Verdict {
 
 /// State of one fetcher. All its partitions have the same leader.
 #[derive(Debug)]
-pub struct Core {
-    partitions: BTreeMap<TopicPartitionId, Partition>,
+pub struct FetcherCore {
+    partitions: BTreeMap<TopicPartitionId, FetchedPartition>,
     session: Session,
     /// Number of partitions in [`Stage::Ready`].
     ready: usize,
@@ -138,12 +138,12 @@ pub struct Core {
     /// Partitions that must be synced before a request reports their position. `None` if requests may report
     /// unsynced records.
     unsynced: Option<BTreeSet<TopicPartitionId>>,
-    limits: Limits,
+    limits: FetchLimits,
     backlog: Backlog,
     /// Partitions in [`Stage::Appending`] that the next request waits for.
-    awaited: BTreeSet<TopicPartitionId>,
+    awaited_appends: BTreeSet<TopicPartitionId>,
     /// Partitions in [`Stage::Appending`] that the next request leaves out.
-    passed_over: BTreeSet<TopicPartitionId>,
+    unawaited_appends: BTreeSet<TopicPartitionId>,
     backoff: Backoff,
     /// No request goes to the leader before this time.
     wait_until: Option<Millis>,
@@ -151,13 +151,13 @@ pub struct Core {
     failures: u32,
     /// True if a partition that is missing from the current request has become ready, and justifies
     /// interrupting the long poll.
-    left_out: bool,
+    wants_interrupt: bool,
     interrupted: Millis,
     last_request: Millis,
     last_response: Millis,
 }
 
-impl Core {
+impl FetcherCore {
     /// Creates a fetcher without partitions. Pauses after errors last at most `backoff_max_ms`.
     pub fn new(backoff_max_ms: i64) -> Self {
         Self {
@@ -167,14 +167,14 @@ impl Core {
             out_of_range: BTreeSet::new(),
             paused: BTreeSet::new(),
             unsynced: None,
-            limits: Limits::KAFKA,
+            limits: FetchLimits::KAFKA,
             backlog: Backlog::default(),
-            awaited: BTreeSet::new(),
-            passed_over: BTreeSet::new(),
+            awaited_appends: BTreeSet::new(),
+            unawaited_appends: BTreeSet::new(),
             backoff: Backoff::from_millis(FIRST_BACKOFF_MS, backoff_max_ms.max(1)),
             wait_until: None,
             failures: 0,
-            left_out: false,
+            wants_interrupt: false,
             interrupted: Millis(i64::MIN / 2),
             last_request: Millis(i64::MIN / 2),
             last_response: Millis(i64::MIN / 2),
@@ -184,12 +184,12 @@ impl Core {
     /// If `always` is true, requests report only records that are synced to disk. This matters because the
     /// leader counts a record as replicated as soon as a request reports it.
     #[must_use]
-    pub fn syncing(self, always: bool) -> Self {
+    pub fn with_sync(self, always: bool) -> Self {
         Self { unsynced: always.then(BTreeSet::new), ..self }
     }
 
     /// Sets the limits of later requests.
-    pub fn set_limits(&mut self, limits: Limits) {
+    pub fn set_limits(&mut self, limits: FetchLimits) {
         self.limits = limits;
     }
 
@@ -199,10 +199,10 @@ impl Core {
     }
 
     /// Follows a partition from `position` on. Replaces its earlier state.
-    pub fn assign(&mut self, key: TopicPartitionId, leader_epoch: LeaderEpoch, position: Position) {
+    pub fn assign(&mut self, key: TopicPartitionId, leader_epoch: LeaderEpoch, position: LogPosition) {
         self.remove(&key);
         let stage = Stage::Failed;
-        self.partitions.insert(key, Partition { leader_epoch, position, stage, failures: 0, lag: -1 });
+        self.partitions.insert(key, FetchedPartition { leader_epoch, position, stage, failures: 0, lag: -1 });
         self.enter(key, Stage::Ready);
     }
 
@@ -238,8 +238,8 @@ impl Core {
         match partition.stage {
             Stage::Ready => self.ready -= 1,
             Stage::Appending => {
-                self.awaited.remove(&key);
-                self.passed_over.remove(&key);
+                self.awaited_appends.remove(&key);
+                self.unawaited_appends.remove(&key);
             }
             Stage::OutOfRange => {
                 self.out_of_range.remove(&key);
@@ -252,17 +252,17 @@ impl Core {
         // A partition whose throttling ends waits for the next request instead of interrupting the current
         // one. So does a partition whose append has finished, because a request that leaves it out is
         // answered without waiting.
-        let patient = matches!(partition.stage, Stage::Paused(_, Pause::Throttled) | Stage::Appending);
+        let patient = matches!(partition.stage, Stage::Paused(_, PauseReason::Throttled) | Stage::Appending);
         partition.stage = stage;
         match stage {
             Stage::Ready => {
                 self.ready += 1;
-                self.left_out |= partition.failures < MAX_INTERRUPTING_FAILURES && !patient;
+                self.wants_interrupt |= partition.failures < MAX_INTERRUPTING_FAILURES && !patient;
                 self.needs_sync(key);
             }
             Stage::OutOfRange => {
                 self.out_of_range.insert(key);
-                self.left_out |= partition.failures < MAX_INTERRUPTING_FAILURES;
+                self.wants_interrupt |= partition.failures < MAX_INTERRUPTING_FAILURES;
             }
             Stage::Paused(until, _) => {
                 self.paused.insert((until, key));
@@ -277,7 +277,8 @@ impl Core {
         while let Some(&(until, key)) = self.paused.first()
             && until <= now
         {
-            let out_of_range = matches!(self.partitions[&key].stage, Stage::Paused(_, Pause::OutOfRange));
+            let out_of_range =
+                matches!(self.partitions[&key].stage, Stage::Paused(_, PauseReason::OutOfRange));
             self.enter(key, if out_of_range { Stage::OutOfRange } else { Stage::Ready });
         }
     }
@@ -289,7 +290,7 @@ impl Core {
         let lagging = self.partitions.iter().filter(|(_, one)| one.stage == Stage::Ready && one.lag != 0);
         let throttled: Vec<_> = lagging.map(|(key, _)| *key).filter(|key| is_throttled(key)).collect();
         for key in throttled {
-            self.enter(key, Stage::Paused(now.plus(THROTTLE_MS), Pause::Throttled));
+            self.enter(key, Stage::Paused(now.plus(THROTTLE_MS), PauseReason::Throttled));
         }
     }
 
@@ -322,10 +323,10 @@ impl Core {
         if self.awaits_appends() {
             return Step::Wait(None);
         }
-        self.left_out = false;
+        self.wants_interrupt = false;
         if !self.out_of_range.is_empty() {
             let keys = self.out_of_range.iter().map(|key| (*key, self.partitions[key].leader_epoch));
-            return Step::Locate(keys.collect());
+            return Step::ListOffsets(keys.collect());
         }
         if let Some(unsynced) = self.unsynced.as_mut().filter(|unsynced| !unsynced.is_empty()) {
             return Step::Sync(std::mem::take(unsynced).into_iter().collect());
@@ -344,9 +345,9 @@ impl Core {
         let request = self.session.next(all, |key| partitions.get(key)?.fetch());
         let limit = |(key, _): &(_, _)| self.backlog.max_bytes(&self.limits, key);
         let partition_max_bytes = request.partitions.iter().map(limit).collect();
-        let is_ahead = !self.passed_over.is_empty();
+        let is_ahead = !self.unawaited_appends.is_empty();
         // The following request waits for these appends, so that at most two responses are in memory.
-        self.awaited.append(&mut self.passed_over);
+        self.awaited_appends.append(&mut self.unawaited_appends);
         SessionRequest { partition_max_bytes, max_bytes: self.limits.response(), is_ahead, ..request }
     }
 
@@ -358,7 +359,7 @@ impl Core {
         is_throttled: impl Fn(&TopicPartitionId) -> bool,
     ) -> bool {
         self.backlog.note(&self.limits, sizes, self.last_response.since(self.last_request), is_throttled);
-        let is_large = sizes.iter().map(|(_, bytes)| bytes).sum::<usize>() >= HANDED_OVER_MIN;
+        let is_large = sizes.iter().map(|(_, bytes)| bytes).sum::<usize>() >= MIN_PARALLEL_APPEND_BYTES;
         is_large && (self.fetches_ahead() || self.limits.appenders.min(sizes.len()) > 1)
     }
 
@@ -377,13 +378,13 @@ impl Core {
         }
         self.enter(*key, Stage::Appending);
         let is_awaited = !(self.fetches_ahead() && self.backlog.contains(key));
-        (if is_awaited { &mut self.awaited } else { &mut self.passed_over }).insert(*key);
+        (if is_awaited { &mut self.awaited_appends } else { &mut self.unawaited_appends }).insert(*key);
         is_awaited
     }
 
     /// True if the next request must wait for an append.
     pub fn awaits_appends(&self) -> bool {
-        !self.awaited.is_empty()
+        !self.awaited_appends.is_empty()
     }
 
     /// Returns the time at which the current long poll may be interrupted in order to add a partition. `None`
@@ -391,15 +392,15 @@ impl Core {
     pub fn interrupt_at(&mut self, now: Millis) -> Option<Millis> {
         self.resume(now);
         let earliest = self.interrupted.plus(INTERRUPT_MS).max(now);
-        if self.left_out {
+        if self.wants_interrupt {
             return Some(earliest);
         }
         self.paused.first().map(|(until, _)| earliest.max(*until))
     }
 
     /// True if a partition that is missing from the current long poll justifies interrupting it.
-    pub fn is_left_out(&self) -> bool {
-        self.left_out
+    pub fn wants_interrupt(&self) -> bool {
+        self.wants_interrupt
     }
 
     /// Records that the current long poll was interrupted.
@@ -409,7 +410,7 @@ impl Core {
     }
 
     /// Records that the leader sent no valid response, and backs off before the next request.
-    pub fn unanswered(&mut self, now: Millis) {
+    pub fn request_failed(&mut self, now: Millis) {
         self.session.reset();
         self.back_off(now);
     }
@@ -440,21 +441,21 @@ impl Core {
     }
 
     /// Decides whether to apply one partition of a response, and handles its error code.
-    pub fn check(&mut self, key: &TopicPartitionId, error: ErrorCode, now: Millis) -> Verdict {
-        let Some(partition) = self.partitions.get(key) else { return Verdict::Ignore };
+    pub fn check(&mut self, key: &TopicPartitionId, error: ErrorCode, now: Millis) -> ResponseAction {
+        let Some(partition) = self.partitions.get(key) else { return ResponseAction::Ignore };
         let sent = self.session.remembered(key).copied();
         let Some(sent) = sent.filter(|sent| partition.fetch() == Some(*sent)) else {
-            self.session.ask_again(*key);
-            return Verdict::Ignore;
+            self.session.request_offsets_again(*key);
+            return ResponseAction::Ignore;
         };
         let is_outside =
             matches!(error, ErrorCode::OFFSET_OUT_OF_RANGE | ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
         match error {
-            ErrorCode::NONE => return Verdict::Apply(sent),
+            ErrorCode::NONE => return ResponseAction::Apply(sent),
             _ if is_outside && partition.failures == 0 => self.enter(*key, Stage::OutOfRange),
             _ => self.pause(key, is_outside, now),
         }
-        Verdict::Ignore
+        ResponseAction::Ignore
     }
 
     /// Pauses a partition after an error.
@@ -463,18 +464,18 @@ impl Core {
         partition.failures = partition.failures.saturating_add(1);
         let failures = partition.failures - 1;
         let until = now.plus(self.backoff.wait_ms(failures));
-        let reason = if out_of_range { Pause::OutOfRange } else { Pause::Error };
-        self.session.ask_again(*key);
+        let reason = if out_of_range { PauseReason::OutOfRange } else { PauseReason::Error };
+        self.session.request_offsets_again(*key);
         self.enter(*key, Stage::Paused(until, reason));
     }
 
     /// Pauses a partition whose response could not be applied, or only in part. The backoff is reset only if
     /// the log has grown, because otherwise a repeated error would always count as the first one.
-    pub fn stuck(
+    pub fn apply_failed(
         &mut self,
         key: &TopicPartitionId,
         leader_epoch: LeaderEpoch,
-        position: Position,
+        position: LogPosition,
         now: Millis,
     ) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
@@ -491,7 +492,7 @@ impl Core {
     }
 
     /// Records the replica's position after it has applied a response from this leader epoch.
-    pub fn progressed(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, position: Position) {
+    pub fn progressed(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch, position: LogPosition) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
         partition.failures = 0;
         let before = partition.move_to(position);
@@ -502,17 +503,17 @@ impl Core {
             self.needs_sync(*key);
         }
         if position.log_end < before.log_end {
-            self.session.ask_again(*key);
+            self.session.request_offsets_again(*key);
         }
     }
 
     /// Records the replica's position after a response has told it to truncate. Returns true if the log end
     /// has changed.
-    pub fn corrected(
+    pub fn truncated(
         &mut self,
         key: &TopicPartitionId,
         sent: &PartitionFetch,
-        to: Position,
+        to: LogPosition,
         now: Millis,
     ) -> bool {
         let has_moved = to.log_end != sent.offset;
@@ -520,7 +521,7 @@ impl Core {
             self.progressed(key, sent.leader_epoch, to);
         } else {
             // An immediate retry would get the same response.
-            self.stuck(key, sent.leader_epoch, to, now);
+            self.apply_failed(key, sent.leader_epoch, to, now);
         }
         has_moved
     }
@@ -534,11 +535,11 @@ impl Core {
 
     /// Records the replica's position after its log was adjusted to the leader's offset range. If the
     /// position has not changed, the partition pauses.
-    pub fn located(
+    pub fn range_adjusted(
         &mut self,
         key: &TopicPartitionId,
         leader_epoch: LeaderEpoch,
-        position: Position,
+        position: LogPosition,
         now: Millis,
     ) {
         let Some(partition) = self.in_epoch(key, leader_epoch) else { return };
@@ -553,7 +554,11 @@ impl Core {
     }
 
     /// Returns the partition, unless it has since been assigned with another leader epoch.
-    fn in_epoch(&mut self, key: &TopicPartitionId, leader_epoch: LeaderEpoch) -> Option<&mut Partition> {
+    fn in_epoch(
+        &mut self,
+        key: &TopicPartitionId,
+        leader_epoch: LeaderEpoch,
+    ) -> Option<&mut FetchedPartition> {
         self.partitions.get_mut(key).filter(|partition| partition.leader_epoch == leader_epoch)
     }
 }

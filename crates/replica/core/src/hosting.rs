@@ -11,7 +11,7 @@ use crate::Partition;
 
 /// The reason why a replica is removed from this broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Removal {
+pub enum RemovalReason {
     /// Its topic was deleted.
     Deleted,
     /// A later partition epoch assigns the partition to other brokers.
@@ -21,7 +21,7 @@ pub enum Removal {
     Absent,
 }
 
-impl Removal {
+impl RemovalReason {
     /// Returns the reason why `image` removes a replica from `node`, or `None` if the replica stays. `before`
     /// is its topic in the previous image.
     pub fn of(
@@ -80,20 +80,20 @@ pub fn has_replaced(partition: &Partition, is_eligible: bool, old: EpochEnd) -> 
 /// What to do with a future log, the unfinished copy of a move between log directories, that is found at
 /// startup (KIP-113).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FoundCopy {
+pub enum FutureLogAction {
     /// Continue the move.
     Continue,
     /// Keep the copy as a stray directory, because it may have the records that the log has lost.
-    PutAside,
+    KeepAsStray,
     /// Delete the copy, because the move cannot continue with it and the log has all records.
     Delete,
 }
 
-impl FoundCopy {
+impl FutureLogAction {
     /// Decides what to do with the copy. `is_of_log` is true if the copy has the log's topic id.
     pub fn of(log_has_loss: bool, copy_has_loss: bool, is_of_log: bool, is_in_other_dir: bool) -> Self {
         match (log_has_loss, is_of_log && is_in_other_dir && !copy_has_loss) {
-            (true, _) => Self::PutAside,
+            (true, _) => Self::KeepAsStray,
             (false, true) => Self::Continue,
             (false, false) => Self::Delete,
         }
@@ -120,8 +120,8 @@ pub fn first_difference(
 #[cfg(test)]
 mod tests {
     use ottla_codec::persisted::metadata::{PartitionRecord, RemoveTopicRecord, TopicRecord};
-    use ottla_metadata::Fact;
-    use ottla_storage_core::{LeaderEpochs, recovery::Loss};
+    use ottla_metadata::MetadataEntry;
+    use ottla_storage_core::{LeaderEpochs, recovery::LogLoss};
     use ottla_types::TopicId;
 
     use super::*;
@@ -140,18 +140,25 @@ mod tests {
             ..Default::default()
         };
         let mut image = Image::new();
-        image.apply(&Fact::at_level(TopicRecord { name: "t".into(), topic_id, ..Default::default() }, 33));
-        image.apply(&Fact::at_level(partition, 33));
+        image.apply(&MetadataEntry::at_level(
+            TopicRecord { name: "t".into(), topic_id, ..Default::default() },
+            33,
+        ));
+        image.apply(&MetadataEntry::at_level(partition, 33));
         image
     }
 
     #[test]
     fn deletes_a_log_only_when_the_image_has_evidence() {
         let before = placed(1, 5);
-        let deletes =
-            |image| Removal::of(1, ID, before.topic_by_id(ID.topic), &image).map(Removal::deletes_log);
+        let deletes = |image| {
+            RemovalReason::of(1, ID, before.topic_by_id(ID.topic), &image).map(RemovalReason::deletes_log)
+        };
         let mut deleted = before.clone();
-        deleted.apply(&Fact::at_level(RemoveTopicRecord { topic_id: ID.topic.0, ..Default::default() }, 33));
+        deleted.apply(&MetadataEntry::at_level(
+            RemoveTopicRecord { topic_id: ID.topic.0, ..Default::default() },
+            33,
+        ));
         assert_eq!(deletes(placed(1, 6)), None);
         assert_eq!([deleted, placed(2, 6)].map(deletes), [Some(true); 2]);
         assert_eq!([Image::new(), placed(2, 5)].map(deletes), [Some(false); 2]);
@@ -179,16 +186,17 @@ mod tests {
         let verdicts = [(0, 5), (1, 10), (1, 11), (4, 21)].map(|end| has_replaced(&log, true, old(end)));
         assert_eq!(verdicts, [true, true, false, false].map(Some));
         assert_eq!(has_replaced(&log, false, old((1, 10))), None);
-        let refilling = log.after_restart(true, Some(Loss::End));
-        assert_eq!(has_replaced(&refilling, true, old((1, 10))), None);
+        let resyncing = log.after_restart(true, Some(LogLoss::End));
+        assert_eq!(has_replaced(&resyncing, true, old((1, 10))), None);
     }
 
     #[test]
     fn deletes_a_useless_copy_only_when_the_log_is_whole() {
-        assert_eq!(FoundCopy::of(false, false, true, true), FoundCopy::Continue);
+        assert_eq!(FutureLogAction::of(false, false, true, true), FutureLogAction::Continue);
         for [has_loss, is_of_log, is_apart] in [[true; 3], [false, false, true], [false, true, false]] {
-            let fates = [false, true].map(|is_lost| FoundCopy::of(is_lost, has_loss, is_of_log, is_apart));
-            assert_eq!(fates, [FoundCopy::Delete, FoundCopy::PutAside]);
+            let fates =
+                [false, true].map(|is_lost| FutureLogAction::of(is_lost, has_loss, is_of_log, is_apart));
+            assert_eq!(fates, [FutureLogAction::Delete, FutureLogAction::KeepAsStray]);
         }
     }
 

@@ -6,6 +6,7 @@
 //! `ottla-storage-core`.
 
 mod acks;
+pub mod connectivity;
 pub mod election;
 pub mod fetcher;
 pub mod hosting;
@@ -16,18 +17,18 @@ pub mod refused;
 pub mod repair;
 mod replication;
 pub mod requests;
-pub mod standing;
 mod verifications;
 mod view;
 
 pub use acks::WaitingAcks;
 pub use machine::{
-    Admitted, AppendRefusal, CopiedLog, Doubt, Effects, Event, HeldLog, Partition, Role, Rules,
+    Admitted, AppendRefusal, Effects, Event, MirroredLog, Partition, PartitionSettings, PendingLeaderLog,
+    RemoteCheckReason, Role,
 };
 pub use perform::ReplicaLog;
 pub use replication::{
-    BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,
+    BrokerRegistration, Brokers, FollowerFetch, IsrOutcome, IsrProposal, IsrResponse, LeaderTerm,
     NO_BROKER_EPOCH, RemoteReplica,
 };
 pub use verifications::Verifications;
-pub use view::{FetchPosition, View};
+pub use view::{FetchPosition, PartitionView};

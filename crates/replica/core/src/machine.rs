@@ -6,32 +6,32 @@
 //! - `comparison`: finding where a follower's log diverges from the leader's.
 //! - `restart`: a replica that has crashed or lost records.
 //! - `remote`: a log whose older records are in remote storage.
-//! - `held`: a pending leader, which compares its log with remote storage before it serves clients.
-//! - `mirrored`, `switch`: a mirrored partition, and its cutover.
+//! - `pending_leader`: a pending leader, which compares its log with remote storage before it serves clients.
+//! - `mirrored`, `cutover`: a mirrored partition, and its cutover.
 
 use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NO_PRODUCER_ID, NodeId, Offset, ProducerEpoch, ProducerId,
 };
 
 pub use self::{
-    held::{Doubt, HeldLog},
-    messages::{Admitted, AppendRefusal, Effects, Event, Role, Rules},
-    mirrored::CopiedLog,
+    messages::{Admitted, AppendRefusal, Effects, Event, PartitionSettings, Role},
+    mirrored::MirroredLog,
+    pending_leader::{PendingLeaderLog, RemoteCheckReason},
 };
 use ottla_storage_core::{
-    BatchInfo, LeaderEpochs, Origin, ProducerTable, TransactionEnd, Verdict, recovery::Loss,
+    AppendDecision, BatchInfo, LeaderEpochs, Origin, ProducerTable, TransactionEnd, recovery::LogLoss,
 };
 
 use crate::{FollowerFetch, LeaderTerm, Verifications, on_demand::OnDemand, replication::Leader};
 
 mod comparison;
-mod held;
+mod cutover;
 mod messages;
 mod mirrored;
+mod pending_leader;
 mod queries;
 mod remote;
 mod restart;
-mod switch;
 
 /// Role of the replica, with the state that it needs.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ enum State {
 #[derive(Clone, Debug)]
 pub struct Partition {
     node: NodeId,
-    rules: Rules,
+    rules: PartitionSettings,
     state: State,
     log_start: Offset,
     /// First offset on disk. Records from the log start to this offset are only in remote storage.
@@ -58,12 +58,12 @@ pub struct Partition {
     unclean: bool,
     /// True if the replica has caught up, has started from a remote prefix that its leader chose, or has led
     /// since it was opened.
-    is_proven: bool,
+    has_caught_up: bool,
     /// True while the disk may still record a loss that this replica has already recovered from.
     awaits_store: bool,
     /// A follower's records before this offset [match those of its leader](Self::matches_leader).
     matched_end: Offset,
-    loss: Option<Box<Loss>>,
+    loss: Option<Box<LogLoss>>,
 }
 
 impl Partition {
@@ -71,7 +71,7 @@ impl Partition {
     /// the checkpoint.
     pub fn new(
         node: NodeId,
-        rules: Rules,
+        rules: PartitionSettings,
         (log_start, log_end): (Offset, Offset),
         high_watermark: Offset,
         epochs: LeaderEpochs,
@@ -91,7 +91,7 @@ impl Partition {
             producers: producers.into(),
             verifications: OnDemand::default(),
             unclean: false,
-            is_proven: false,
+            has_caught_up: false,
             awaits_store: false,
             matched_end: 0,
             loss: None,
@@ -125,7 +125,7 @@ impl Partition {
         let leader = self.leader().ok_or(AppendRefusal::NotLeader)?;
         self.check_mirror_admits(batch)?;
         let in_sync = leader.isr.len();
-        let required = self.required(leader);
+        let required = self.effective_min_isr(leader);
         if all_acks && in_sync < required {
             return Err(AppendRefusal::NotEnoughReplicas { in_sync, required });
         }
@@ -134,16 +134,18 @@ impl Partition {
             if leader.has_truncated {
                 return Err(refusal);
             }
-            leader.inherited.get().find_behind(batch, refusal).ok_or(refusal)
+            leader.earlier_term_batches.get().find_older_duplicate(batch, refusal).ok_or(refusal)
         });
         Ok(match verdict? {
-            Verdict::Append if batch.transactional && !batch.control && !self.is_in_transaction(batch) => {
+            AppendDecision::Append
+                if batch.transactional && !batch.control && !self.is_in_transaction(batch) =>
+            {
                 return Err(AppendRefusal::NotInTransaction);
             }
-            Verdict::Append => {
+            AppendDecision::Append => {
                 Admitted::Append { base_offset: self.log_end, leader_epoch: leader.leader_epoch }
             }
-            Verdict::Duplicate { base_offset, last_offset, timestamp } => {
+            AppendDecision::Duplicate { base_offset, last_offset, timestamp } => {
                 Admitted::Duplicate { base_offset, last_offset, timestamp }
             }
         })
@@ -154,7 +156,7 @@ impl Partition {
     /// appended.
     pub fn verify(&mut self, producer: ProducerId, epoch: ProducerEpoch) -> Option<u64> {
         let is_new = self.leader().is_some() && !self.has_open_transaction(producer, epoch);
-        is_new.then(|| self.verifications.make().begin(producer, epoch))
+        is_new.then(|| self.verifications.get_or_allocate().begin(producer, epoch))
     }
 
     fn has_open_transaction(&self, producer: ProducerId, epoch: ProducerEpoch) -> bool {
@@ -199,14 +201,14 @@ impl Partition {
             && let Some(known) = self.producers.get().get(batch.producer_id)
             && let State::Leader(leader) = &mut self.state
         {
-            leader.inherited.make().insert(batch.producer_id, &known);
+            leader.earlier_term_batches.get_or_allocate().insert(batch.producer_id, &known);
         }
         match end {
             Some(end) => {
-                self.producers.make().record_end(batch, end, wall);
+                self.producers.get_or_allocate().record_end(batch, end, wall);
             }
             None if batch.producer_id == NO_PRODUCER_ID => {}
-            None => self.producers.make().record(batch, wall),
+            None => self.producers.get_or_allocate().record(batch, wall),
         }
         if let Origin::Marker { transaction_version, .. } = origin
             && let Some(verifications) = self.verifications.get_mut()
@@ -214,8 +216,8 @@ impl Partition {
             verifications.transaction_ended(batch, transaction_version);
         }
         self.log_end = batch.last_offset + 1;
-        self.advance(now);
-        out.moved = true;
+        self.advance_high_watermark(now);
+        out.view_changed = true;
     }
 
     /// Records that a follower has appended a batch of its leader. `epoch` is the batch's leader epoch, and
@@ -236,12 +238,14 @@ impl Partition {
     /// Handles an event that has no method of its own.
     pub fn on(&mut self, now: Millis, event: Event, out: &mut Effects) {
         match event {
-            Event::Hold { leader_epoch, recovering } => self.hold(leader_epoch, recovering, out),
+            Event::BecomePendingLeader { leader_epoch, recovering } => {
+                self.become_pending_leader(leader_epoch, recovering, out)
+            }
             Event::BehindRemote(head) => self.behind_remote(head, out),
-            Event::Refilled { log_start } => self.refilled(log_start, out),
+            Event::RestoredFromBackup { log_start } => self.restored(log_start, out),
             Event::Lead(term) => self.lead(now, term, out),
             Event::Follow { leader, leader_epoch } => self.follow(leader, leader_epoch, out),
-            Event::RulesChanged(rules) => {
+            Event::SettingsChanged(rules) => {
                 self.rules = rules;
                 self.drop_unused_epoch(out);
                 self.publish_if_advanced(now, out);
@@ -253,7 +257,7 @@ impl Partition {
                 }
             }
             Event::FollowerFetched(fetch) => self.follower_fetched(now, &fetch, out),
-            Event::IsrAnswered { asked, answer } => {
+            Event::IsrAnswered { proposal: asked, answer } => {
                 if let State::Leader(leader) = &mut self.state {
                     leader.answered(&asked, answer);
                     self.publish_if_advanced(now, out);
@@ -265,7 +269,7 @@ impl Partition {
                 }
             }
             Event::LeaderAnswered { log_start } => self.leader_answered(log_start, out),
-            Event::StartOver => self.start_over(out),
+            Event::Resync => self.begin_resync(out),
             Event::LeaderProgress { high_watermark, log_start } => {
                 self.leader_progress(high_watermark, log_start, out)
             }
@@ -274,7 +278,7 @@ impl Partition {
                 self.out_of_range(leader_start, leader_end, out)
             }
             Event::Truncated { end, producers } => self.truncated(end, *producers, out),
-            Event::StartedOver { at } => self.started_over(at, out),
+            Event::TruncatedFully { at } => self.on_log_reset(at, out),
             Event::LogStartMoved { to } => self.log_start_moved(to, out),
             Event::Offloaded { to } => self.local_start_moved(to, out),
             Event::MovedToRemote(head) => self.moved_to_remote(head, out),
@@ -306,7 +310,7 @@ impl Partition {
     /// Unlike in Kafka, the replicas that a reassignment is still adding do not count toward that number, so
     /// that a reassignment does not block writes. Eligible leader replicas do count, because nothing may be
     /// committed without them (KIP-966).
-    fn required(&self, leader: &Leader) -> usize {
+    fn effective_min_isr(&self, leader: &Leader) -> usize {
         self.rules.min_insync_replicas.min(leader.remotes.iter().filter(|it| !it.is_newcomer).count() + 1)
     }
 
@@ -341,22 +345,22 @@ impl Partition {
         match self.gap() {
             // A mirrored partition must be a prefix of its source, from which the records after the gap are
             // fetched again.
-            Some(gap) if self.must_be_prefix() => self.cut_back(gap, out),
-            Some(gap) if !self.remotes().is_empty() => out.restamp_from = Some(gap),
-            _ => self.trusted(out),
+            Some(gap) if self.must_be_prefix() => self.truncate_diverged(gap, out),
+            Some(gap) if !self.remotes().is_empty() => out.rewrite_epoch_from = Some(gap),
+            _ => self.mark_caught_up(out),
         }
         if let State::Leader(leader) = &mut self.state {
             out.propose_isr = if recovering { leader.recovered() } else { leader.report_sync() };
         }
-        self.advance(now);
-        out.moved = true;
+        self.advance_high_watermark(now);
+        out.view_changed = true;
     }
 
     /// Starts the leader's epoch at the log end. The leader of a mirrored partition does not, because its
     /// batches keep the source's epochs.
     fn begin_epoch(&mut self, out: &mut Effects) {
         if let Some(epoch) = self.leads()
-            && !self.leads_copy()
+            && !self.leads_mirror()
             && self.epochs.assign(epoch, self.log_end)
         {
             out.assign_epoch = Some((epoch, self.log_end));
@@ -365,7 +369,7 @@ impl Partition {
 
     fn follow(&mut self, leader: NodeId, leader_epoch: LeaderEpoch, out: &mut Effects) {
         out.resigned = self.leader().is_some();
-        out.moved = true;
+        out.view_changed = true;
         if self.role() != (Role::Follower { leader, leader_epoch }) {
             self.begin_comparison(leader_epoch);
         }
@@ -374,9 +378,9 @@ impl Partition {
         if let Some(verifications) = self.verifications.get_mut() {
             verifications.clear();
         }
-        if self.epochs.entries().is_empty() && self.log_end > self.high_watermark && !self.must_refill() {
+        if self.epochs.entries().is_empty() && self.log_end > self.high_watermark && !self.must_resync() {
             // Logs without epochs cannot be compared. Keep only the records that are known to be replicated.
-            self.cut_back(self.high_watermark, out);
+            self.truncate_diverged(self.high_watermark, out);
         }
     }
 
@@ -393,24 +397,24 @@ impl Partition {
     }
 
     fn leader_progress(&mut self, high_watermark: Offset, log_start: Offset, out: &mut Effects) {
-        if self.leader().is_some() || self.must_refill() {
+        if self.leader().is_some() || self.must_resync() {
             return;
         }
         if high_watermark <= self.log_end {
-            self.trusted(out);
+            self.mark_caught_up(out);
         }
         let reached = high_watermark.clamp(self.local_start, self.log_end);
         if reached > self.high_watermark || (reached < self.high_watermark && self.may_be_copied_again()) {
             self.high_watermark = reached;
             self.high_watermark_moved(reached);
-            out.moved = true;
+            out.view_changed = true;
         }
         if log_start > self.log_start && log_start <= self.log_end {
             out.advance_log_start = Some(log_start);
         }
     }
 
-    fn started_over(&mut self, at: Offset, out: &mut Effects) {
+    fn on_log_reset(&mut self, at: Offset, out: &mut Effects) {
         if let (Some(_), State::Leader(leader)) = (self.gap(), &mut self.state) {
             leader.has_truncated = true;
             leader.term_start = at;
@@ -424,7 +428,7 @@ impl Partition {
         self.producers = OnDemand::default();
         self.matched_end = Offset::MAX;
         self.became_prefix(out);
-        out.moved = true;
+        out.view_changed = true;
     }
 
     fn truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
@@ -442,7 +446,7 @@ impl Partition {
         if self.gap() == Some(end) {
             self.became_prefix(out);
         }
-        out.moved = true;
+        out.view_changed = true;
     }
 
     fn log_start_moved(&mut self, to: Offset, out: &mut Effects) {
@@ -452,7 +456,7 @@ impl Partition {
         self.log_start = to;
         self.epochs.advance_start(to);
         self.local_start_moved(to, out);
-        out.moved = true;
+        out.view_changed = true;
     }
 
     fn local_start_moved(&mut self, to: Offset, out: &mut Effects) {
@@ -465,18 +469,20 @@ impl Partition {
         if let Some(producers) = self.producers.get_mut() {
             producers.log_start_moved(to);
         }
-        out.moved = true;
+        out.view_changed = true;
     }
 
     fn publish_if_advanced(&mut self, now: Millis, out: &mut Effects) {
-        out.moved |= self.advance(now);
+        out.view_changed |= self.advance_high_watermark(now);
     }
 
     /// Advances the high watermark to the offset that all in-sync replicas have reached. It never moves back,
     /// and it does not advance while fewer replicas are in sync than `min.insync.replicas` (KIP-966).
-    fn advance(&mut self, now: Millis) -> bool {
+    fn advance_high_watermark(&mut self, now: Millis) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        if leader.isr.len() < self.required(leader) || (self.awaits_store && !leader.remotes.is_empty()) {
+        if leader.isr.len() < self.effective_min_isr(leader)
+            || (self.awaits_store && !leader.remotes.is_empty())
+        {
             return false;
         }
         let reached = leader.replicated_to(self.complete_end(), now, self.rules.replica_lag_time_max_ms);

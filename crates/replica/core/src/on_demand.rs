@@ -44,7 +44,7 @@ impl<T: Blank> OnDemand<T> {
     }
 
     /// Returns mutable access to the value, and allocates it if necessary.
-    pub(crate) fn make(&mut self) -> &mut T {
+    pub(crate) fn get_or_allocate(&mut self) -> &mut T {
         self.0.get_or_insert_default()
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     fn takes_memory_after_the_first_change() {
         let mut producers = OnDemand::from(ProducerTable::default());
         assert!(producers.get().is_empty() && producers.get_mut().is_none());
-        producers.make();
+        producers.get_or_allocate();
         assert!(producers.get_mut().is_some());
         producers.expire(Millis(0), 1);
         assert!(producers.get_mut().is_none(), "no state is left");

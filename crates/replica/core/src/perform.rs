@@ -1,6 +1,6 @@
 //! Carries out the effects that change a log. The broker and the simulation both run this code.
 
-use ottla_storage_core::{ProducerTable, RemoteHead};
+use ottla_storage_core::{ProducerTable, RemotePrefix};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use crate::{Effects, Event, Partition};
@@ -9,15 +9,15 @@ use crate::{Effects, Event, Partition};
 /// and a result of `None` means that the change has failed.
 pub trait ReplicaLog {
     /// Moves all segments to a `-stray` directory, and stores that the log is being resynced.
-    fn set_aside(&mut self, partition: &Partition) -> Option<()>;
+    fn move_to_stray(&mut self, partition: &Partition) -> Option<()>;
     /// Gives all batches from the offset `from` on another leader epoch.
     fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()>;
     /// Truncates the log, and returns the producers of the remaining records.
     fn truncate_to(&mut self, partition: &Partition, end: Offset) -> Option<ProducerTable>;
     /// Removes all records, and continues at the offset `at`.
-    fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()>;
+    fn reset_to(&mut self, partition: &Partition, at: Offset) -> Option<()>;
     /// Removes all records, and continues after the remote ones.
-    fn start_from(&mut self, partition: &Partition, head: &RemoteHead) -> Option<()>;
+    fn start_from(&mut self, partition: &Partition, head: &RemotePrefix) -> Option<()>;
     /// Records that a leader epoch begins at `start`.
     fn assign_epoch(&mut self, epoch: LeaderEpoch, start: Offset);
     /// Deletes the records before `to`.
@@ -30,15 +30,19 @@ impl Partition {
     /// Takes the log changes out of `effects`, and applies them to `log`. The partition's state is updated
     /// only for the changes that succeed.
     pub fn perform(&mut self, log: &mut impl ReplicaLog, effects: &mut Effects) {
-        let is_replaced = effects.start_over_at.is_some() || effects.start_from.is_some();
+        let is_replaced = effects.truncate_fully_at.is_some() || effects.start_from.is_some();
         // A pending leader does not need to keep its old segments, because its comparison has shown that
         // remote storage has all their records.
-        let is_kept = std::mem::take(&mut effects.keeps_files) || self.must_refill();
-        if is_replaced && is_kept && self.held_in().is_none() && log.set_aside(self).is_none() {
-            effects.start_over_at = None;
+        let is_kept = std::mem::take(&mut effects.keeps_files) || self.must_resync();
+        if is_replaced
+            && is_kept
+            && self.pending_leader_epoch().is_none()
+            && log.move_to_stray(self).is_none()
+        {
+            effects.truncate_fully_at = None;
             effects.start_from = None;
         }
-        if let Some(from) = effects.restamp_from.take() {
+        if let Some(from) = effects.rewrite_epoch_from.take() {
             let is_done = log.restamp(from, self.leader_epoch()).is_some();
             self.restamped(from, is_done, effects);
         }
@@ -47,10 +51,10 @@ impl Partition {
         {
             self.on(Millis(0), Event::Truncated { end, producers: Box::new(producers) }, effects);
         }
-        if let Some(at) = effects.start_over_at.take()
-            && log.start_over_at(self, at).is_some()
+        if let Some(at) = effects.truncate_fully_at.take()
+            && log.reset_to(self, at).is_some()
         {
-            self.on(Millis(0), Event::StartedOver { at }, effects);
+            self.on(Millis(0), Event::TruncatedFully { at }, effects);
         }
         if let Some(head) = effects.start_from.take()
             && log.start_from(self, &head).is_some()

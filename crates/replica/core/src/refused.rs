@@ -36,7 +36,7 @@ const MAX_REFUSALS: usize = 4096;
 
 /// Batches that arrive in order: those for one partition on one connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Stream {
+pub struct BatchStream {
     /// Id of the connection.
     pub connection: u64,
     /// The topic's id or name, as in the request.
@@ -47,7 +47,7 @@ pub struct Stream {
 
 /// The last refusal of a producer's batch.
 #[derive(Clone, Copy, Debug)]
-struct Last {
+struct LastRefusal {
     epoch: ProducerEpoch,
     /// First sequence number of the next batch.
     next: Sequence,
@@ -59,22 +59,22 @@ struct Last {
 
 /// Remembered refusals of all connections.
 #[derive(Debug, Default)]
-pub struct Refused {
-    last: HashMap<(Stream, ProducerId), Last>,
+pub struct RecentRefusals {
+    last: HashMap<(BatchStream, ProducerId), LastRefusal>,
     /// Time of the last search for old refusals. All batches of a request share one search.
     searched: Millis,
 }
 
-impl Refused {
+impl RecentRefusals {
     /// Time for which a refusal is remembered, in milliseconds. Producers retry much sooner.
     pub const REMEMBERED_MS: i64 = 60_000;
 
     /// Returns the error for the client after a batch was refused with `code`. `epoch_if_no_appends` is this
     /// leader's epoch, if the leader has not yet appended anything from the producer.
-    pub fn answer(
+    pub fn error_for(
         &mut self,
         now: Millis,
-        stream: impl FnOnce() -> Stream,
+        stream: impl FnOnce() -> BatchStream,
         batch: &BatchInfo,
         code: ErrorCode,
         epoch_if_no_appends: Option<LeaderEpoch>,
@@ -96,7 +96,7 @@ impl Refused {
         let before = self.last.get(&key).filter(|before| before.epoch == epoch).copied();
         // A client may send a new batch right after retrying its first one, while the batches in between are
         // still unanswered, so any later sequence number counts.
-        let follows = |before: &Last| match code {
+        let follows = |before: &LastRefusal| match code {
             ErrorCode::UNKNOWN_PRODUCER_ID => is_at_or_after(first_sequence, before.next),
             _ => before.next == first_sequence,
         };
@@ -117,7 +117,7 @@ impl Refused {
                 return code;
             }
         }
-        self.last.insert(key, Last { epoch, next, code: answer, excused, at: now });
+        self.last.insert(key, LastRefusal { epoch, next, code: answer, excused, at: now });
         answer
     }
 
@@ -166,8 +166,8 @@ mod tests {
     const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
     const NOW: Millis = Millis(1_000);
 
-    fn stream(connection: u64, partition: i32) -> Stream {
-        Stream { connection, topic: (TopicId::ZERO, "t".into()), partition }
+    fn stream(connection: u64, partition: i32) -> BatchStream {
+        BatchStream { connection, topic: (TopicId::ZERO, "t".into()), partition }
     }
 
     fn batch(id: i64, epoch: i16, base_sequence: i32, records: usize) -> BatchInfo {
@@ -180,18 +180,18 @@ mod tests {
 
     /// Returns the error for a batch of producer 7 on connection 1.
     fn error(
-        refused: &mut Refused,
+        refused: &mut RecentRefusals,
         (epoch, sequence): (i16, i32),
         records: usize,
         code: ErrorCode,
     ) -> ErrorCode {
-        refused.answer(NOW, || stream(1, 0), &batch(7, epoch, sequence, records), code, None)
+        refused.error_for(NOW, || stream(1, 0), &batch(7, epoch, sequence, records), code, None)
     }
 
     /// Returns the error for a gap that a leader of epoch `term` finds before it has any batch of the
     /// producer.
-    fn new_leader(refused: &mut Refused, connection: u64, sequence: i32, term: i32) -> ErrorCode {
-        refused.answer(NOW, || stream(connection, 0), &batch(7, 0, sequence, 1), GAP, Some(term))
+    fn new_leader(refused: &mut RecentRefusals, connection: u64, sequence: i32, term: i32) -> ErrorCode {
+        refused.error_for(NOW, || stream(connection, 0), &batch(7, 0, sequence, 1), GAP, Some(term))
     }
 
     #[test]
@@ -202,7 +202,7 @@ mod tests {
             ErrorCode::KAFKA_STORAGE_ERROR,
             ErrorCode::CONCURRENT_TRANSACTIONS,
         ] {
-            let mut refused = Refused::default();
+            let mut refused = RecentRefusals::default();
             assert_eq!(error(&mut refused, (0, 5), 3, code), code);
             assert_eq!(error(&mut refused, (0, 8), 2, GAP), code);
             assert_eq!(error(&mut refused, (0, 10), 1, GAP), code, "also the next one");
@@ -212,13 +212,13 @@ mod tests {
 
     #[test]
     fn reports_a_gap_that_no_refusal_explains() {
-        let mut refused = Refused::default();
+        let mut refused = RecentRefusals::default();
         assert_eq!(error(&mut refused, (0, 5), 1, GAP), GAP);
         assert_eq!(error(&mut refused, (0, 5), 1, NOT_LEADER), NOT_LEADER);
         assert_eq!(error(&mut refused, (0, 7), 1, GAP), GAP, "another batch is missing");
         assert_eq!(error(&mut refused, (1, 6), 1, GAP), GAP, "another epoch");
         let mut of = |connection, partition, id| {
-            refused.answer(NOW, || stream(connection, partition), &batch(id, 0, 6, 1), GAP, None)
+            refused.error_for(NOW, || stream(connection, partition), &batch(id, 0, 6, 1), GAP, None)
         };
         assert_eq!([of(2, 0, 7), of(1, 1, 7), of(1, 0, 8)], [GAP; 3]);
         assert_eq!(of(1, 0, 7), NOT_LEADER);
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn excuses_the_first_gap_after_a_leader_change() {
-        let mut refused = Refused::default();
+        let mut refused = RecentRefusals::default();
         assert_eq!(new_leader(&mut refused, 1, 8, 3), NOT_LEADER);
         assert_eq!(new_leader(&mut refused, 1, 9, 3), NOT_LEADER, "also the next one");
         assert_eq!(error(&mut refused, (0, 8), 1, GAP), GAP, "not after it has appended a batch");
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn refuses_unknown_producers_after_a_refused_first_batch() {
         let unknown = ErrorCode::UNKNOWN_PRODUCER_ID;
-        let mut refused = Refused::default();
+        let mut refused = RecentRefusals::default();
         assert_eq!(error(&mut refused, (0, 5), 1, unknown), unknown, "nothing explains it");
         assert_eq!(
             error(&mut refused, (0, 0), 5, ErrorCode::NOT_ENOUGH_REPLICAS),
@@ -255,7 +255,7 @@ mod tests {
         );
         assert_eq!(error(&mut refused, (0, 5), 1, unknown), ErrorCode::NOT_ENOUGH_REPLICAS);
         let mut ahead =
-            |sequence| refused.answer(NOW, || stream(2, 0), &batch(7, 0, sequence, 1), unknown, Some(3));
+            |sequence| refused.error_for(NOW, || stream(2, 0), &batch(7, 0, sequence, 1), unknown, Some(3));
         assert_eq!([ahead(5), ahead(6)], [NOT_LEADER; 2]);
         assert_eq!(ahead(5), unknown, "the broker then accepts the batch");
     }
@@ -263,7 +263,7 @@ mod tests {
     #[test]
     fn refuses_unknown_producer_when_new_batch_follows_a_retry() {
         let unknown = ErrorCode::UNKNOWN_PRODUCER_ID;
-        let mut refused = Refused::default();
+        let mut refused = RecentRefusals::default();
         for sequence in [0, 1, 0] {
             error(&mut refused, (0, sequence), 1, NOT_LEADER);
         }
@@ -276,7 +276,7 @@ mod tests {
         for code in
             [ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::INVALID_RECORD, ErrorCode::INVALID_PRODUCER_EPOCH]
         {
-            let mut refused = Refused::default();
+            let mut refused = RecentRefusals::default();
             assert_eq!(error(&mut refused, (0, 5), 1, code), code);
             assert_eq!(error(&mut refused, (0, 6), 1, GAP), GAP);
         }
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn handles_wrapped_sequence_numbers() {
-        let mut refused = Refused::default();
+        let mut refused = RecentRefusals::default();
         error(&mut refused, (0, i32::MAX - 1), 2, NOT_LEADER);
         assert_eq!(error(&mut refused, (0, 0), 1, GAP), NOT_LEADER);
         let unknown = ErrorCode::UNKNOWN_PRODUCER_ID;
@@ -293,21 +293,21 @@ mod tests {
 
     #[test]
     fn ignores_batches_without_producer_id() {
-        let mut refused = Refused::default();
+        let mut refused = RecentRefusals::default();
         let plain = batch(-1, -1, -1, 1);
         for batch in &[plain, BatchInfo { producer_id: 7, ..plain }] {
-            assert_eq!(refused.answer(NOW, || stream(1, 0), batch, NOT_LEADER, None), NOT_LEADER);
-            assert_eq!(refused.answer(NOW, || stream(1, 0), batch, GAP, Some(1)), GAP);
+            assert_eq!(refused.error_for(NOW, || stream(1, 0), batch, NOT_LEADER, None), NOT_LEADER);
+            assert_eq!(refused.error_for(NOW, || stream(1, 0), batch, GAP, Some(1)), GAP);
         }
         assert!(refused.last.is_empty());
     }
 
     #[test]
     fn forgets_old_refusals_when_full() {
-        let mut refused = Refused::default();
-        let fill = |refused: &mut Refused, now| {
+        let mut refused = RecentRefusals::default();
+        let fill = |refused: &mut RecentRefusals, now| {
             for connection in 0..2 * MAX_REFUSALS as u64 + 10 {
-                let code = refused.answer(now, || stream(connection, 0), &batch(7, 0, 5, 1), GAP, Some(1));
+                let code = refused.error_for(now, || stream(connection, 0), &batch(7, 0, 5, 1), GAP, Some(1));
                 let excused = connection < MAX_REFUSALS as u64;
                 assert_eq!(code, if excused { NOT_LEADER } else { GAP }, "excuses only remembered gaps");
             }
@@ -318,12 +318,13 @@ mod tests {
         refused.last.clear();
         fill(&mut refused, NOW);
         // A minute later, all refusals are forgotten.
-        let later = NOW.plus(Refused::REMEMBERED_MS);
+        let later = NOW.plus(RecentRefusals::REMEMBERED_MS);
         let new = || stream(u64::MAX, 0);
-        assert_eq!(refused.answer(later, new, &batch(7, 0, 5, 1), GAP, Some(1)), NOT_LEADER);
+        assert_eq!(refused.error_for(later, new, &batch(7, 0, 5, 1), GAP, Some(1)), NOT_LEADER);
         assert_eq!(refused.last.len(), 1);
-        let long = Stream { topic: (TopicId::ZERO, "t".repeat(MAX_TOPIC_NAME + 1).into()), ..stream(0, 0) };
-        refused.answer(NOW, || long.clone(), &batch(7, 0, 0, 1), NOT_LEADER, None);
-        assert_eq!(refused.answer(NOW, || long, &batch(7, 0, 1, 1), GAP, Some(1)), GAP);
+        let long =
+            BatchStream { topic: (TopicId::ZERO, "t".repeat(MAX_TOPIC_NAME + 1).into()), ..stream(0, 0) };
+        refused.error_for(NOW, || long.clone(), &batch(7, 0, 0, 1), NOT_LEADER, None);
+        assert_eq!(refused.error_for(NOW, || long, &batch(7, 0, 1, 1), GAP, Some(1)), GAP);
     }
 }

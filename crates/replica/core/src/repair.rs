@@ -5,16 +5,16 @@
 //! log is intact, and only after that resyncs from it. A failed attempt is retried with a backoff.
 //!
 //! To hand over leadership, and during a resync, the replica makes itself *ineligible*
-//! ([`Repair::withdraws`]): it tells the controller that its log is offline, which removes it from the ISR
+//! ([`Repair::must_leave_isr`]): it tells the controller that its log is offline, which removes it from the ISR
 //! and prevents its election.
 
 mod source;
 
 use ottla_metadata::{Partition, directory};
-use ottla_storage_core::Copied;
+use ottla_storage_core::RepairResult;
 use ottla_types::{Backoff, Millis, NO_LEADER, NodeId};
 
-pub use source::{Served, SourceRead, is_candidate, sources};
+pub use source::{SourceResponse, SourceVerification, is_candidate, sources};
 
 /// Longest wait in ms for the controller to make the replica ineligible. The repair then continues without
 /// that.
@@ -22,7 +22,7 @@ const CONTROLLER_MS: i64 = 5_000;
 
 /// Longest wait in ms for another ineligible replica to become eligible again. After that, this replica does
 /// so itself.
-const RIVAL_MS: i64 = 2_000;
+const OTHER_REPLICA_WAIT_MS: i64 = 2_000;
 
 /// Interval in ms at which the metadata is polled.
 const POLL_MS: i64 = 20;
@@ -33,7 +33,7 @@ const BACKOFF: Backoff = Backoff::from_millis(1_000, MAX_PAUSE_MS);
 
 /// The state of a corrupt replica and its partition, on which each step of a repair is based.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub struct ReplicaStatus<'a> {
     /// Broker of the corrupt replica.
     pub node: NodeId,
     /// The leader in the metadata; [`NO_LEADER`] if there is none.
@@ -45,25 +45,25 @@ pub struct Facts<'a> {
     /// `min.insync.replicas`.
     pub min_isr: usize,
     /// True if the metadata shows that the replica has made itself ineligible.
-    pub is_withdrawn: bool,
+    pub is_ineligible: bool,
     /// True if the replica has a [`Loss`](ottla_storage_core::recovery::Loss).
     pub has_loss: bool,
     /// True if the log still has known corruption. Deleting records can remove it.
-    pub has_damage: bool,
+    pub has_corruption: bool,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> ReplicaStatus<'a> {
     /// Returns the state of the replica on `node`, from the metadata of its partition.
     pub fn of(
         node: NodeId,
         partition: &'a Partition,
         min_isr: usize,
         has_loss: bool,
-        has_damage: bool,
+        has_corruption: bool,
     ) -> Self {
         let Partition { leader, replicas, isr, .. } = partition;
-        let is_withdrawn = partition.directory_of(node) == Some(directory::WITHDRAWN);
-        Self { node, leader: *leader, replicas, isr, min_isr, is_withdrawn, has_loss, has_damage }
+        let is_ineligible = partition.directory_of(node) == Some(directory::INELIGIBLE);
+        Self { node, leader: *leader, replicas, isr, min_isr, is_ineligible, has_loss, has_corruption }
     }
 
     /// Returns the other in-sync replicas.
@@ -95,17 +95,17 @@ impl<'a> Facts<'a> {
 }
 
 /// An action for the driver. Before each one, the driver makes the replica ineligible or eligible, according
-/// to [`Repair::withdraws`].
+/// to [`Repair::must_leave_isr`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Call [`Repair::next`] again at this time.
     Wait(Millis),
     /// Copy the corrupt batches from other replicas. Then call [`Repair::copied`].
     Copy,
-    /// Verify the whole log of the given broker, using a [`SourceRead`]. Then call [`Repair::source_read`].
-    ReadSource(NodeId),
-    /// Apply [`Event::StartOver`](crate::Event::StartOver).
-    StartOver,
+    /// Verify the whole log of the given broker, using a [`SourceVerification`]. Then call [`Repair::source_read`].
+    VerifySource(NodeId),
+    /// Apply [`Event::Resync`](crate::Event::Resync).
+    Resync,
     /// The repair is complete.
     Done,
 }
@@ -121,12 +121,12 @@ enum Stage {
     /// The batches cannot be repaired in place, so only a resync can help.
     Unrepairable,
     /// The replica has just begun to make itself ineligible, in order to resync from this healthy broker.
-    Withdrawing(NodeId),
+    BecomingIneligible(NodeId),
     /// Since this time, the replica has been waiting to leave the ISR, in order to resync from this healthy
     /// broker.
     Leaving(NodeId, Millis),
     /// The replica fetches its log again.
-    Refilling,
+    Resyncing,
     Done,
 }
 
@@ -134,7 +134,7 @@ enum Stage {
 #[derive(Clone, Debug, Default)]
 pub struct Repair {
     stage: Stage,
-    withdraws: bool,
+    must_leave_isr: bool,
     has_resigned: bool,
     failures: u32,
     /// Number of sources that this attempt has found unhealthy.
@@ -149,8 +149,8 @@ pub struct Repair {
 
 impl Repair {
     /// True while the replica must be out of the ISR and ineligible for leadership.
-    pub fn withdraws(&self) -> bool {
-        self.withdraws
+    pub fn must_leave_isr(&self) -> bool {
+        self.must_leave_isr
     }
 
     /// True once an attempt has failed.
@@ -159,14 +159,14 @@ impl Repair {
     }
 
     /// Returns the next step.
-    pub fn next(&mut self, now: Millis, facts: &Facts<'_>) -> Step {
-        self.watch_leader(now, facts);
+    pub fn next(&mut self, now: Millis, status: &ReplicaStatus<'_>) -> Step {
+        self.watch_leader(now, status);
         let poll = Step::Wait(now.plus(POLL_MS));
         match self.stage {
             Stage::Copying(at) if now < at => Step::Wait(at),
             // Resign only once, because otherwise two corrupt replicas would hand leadership back and forth.
-            Stage::Found | Stage::Copying(_) if !self.has_resigned && self.should_resign(facts) => {
-                self.withdraws = true;
+            Stage::Found | Stage::Copying(_) if !self.has_resigned && self.should_resign(status) => {
+                self.must_leave_isr = true;
                 self.has_resigned = true;
                 self.stage = Stage::Resigning(now.plus(CONTROLLER_MS));
                 Step::Wait(now)
@@ -175,59 +175,61 @@ impl Repair {
                 self.stage = Stage::Copying(now);
                 Step::Wait(now)
             }
-            Stage::Resigning(until) if !facts.is_withdrawn && now < until => poll,
+            Stage::Resigning(until) if !status.is_ineligible && now < until => poll,
             Stage::Resigning(_) | Stage::Copying(_) => Step::Copy,
             // An intact log is never discarded, because the other replicas may have become corrupt since the
             // source was verified.
-            Stage::Unrepairable | Stage::Withdrawing(_) | Stage::Leaving(..) if !facts.has_damage => {
+            Stage::Unrepairable | Stage::BecomingIneligible(_) | Stage::Leaving(..)
+                if !status.has_corruption =>
+            {
                 self.stage = Stage::Done;
                 Step::Wait(now)
             }
             // If the metadata still shows the replica as ineligible from an earlier attempt, that must not be
             // taken as the confirmation of the next request.
-            Stage::Unrepairable => match facts.source(self.tried) {
-                Some(source) if self.withdraws || !facts.is_withdrawn => Step::ReadSource(source),
+            Stage::Unrepairable => match status.source(self.tried) {
+                Some(source) if self.must_leave_isr || !status.is_ineligible => Step::VerifySource(source),
                 _ => self.fail(now),
             },
             // The metadata reflects an earlier attempt, and the request to become eligible again may still be
             // in flight.
-            Stage::Withdrawing(_) if facts.is_withdrawn => self.fail(now),
-            Stage::Withdrawing(source) => {
+            Stage::BecomingIneligible(_) if status.is_ineligible => self.fail(now),
+            Stage::BecomingIneligible(source) => {
                 self.stage = Stage::Leaving(source, now);
                 poll
             }
-            Stage::Leaving(_, since) if !facts.is_withdrawn && now.since(since) < CONTROLLER_MS => poll,
+            Stage::Leaving(_, since) if !status.is_ineligible && now.since(since) < CONTROLLER_MS => poll,
             // The leader is not the verified source. If its log is corrupt, it will resign at its next repair
             // attempt.
             Stage::Leaving(source, since)
-                if facts.is_withdrawn
-                    && facts.leader != source
-                    && facts.can_spare()
+                if status.is_ineligible
+                    && status.leader != source
+                    && status.can_spare()
                     && now.since(since) < 2 * MAX_PAUSE_MS =>
             {
                 if now < self.reread {
                     poll
                 } else {
-                    Step::ReadSource(facts.leader)
+                    Step::VerifySource(status.leader)
                 }
             }
             Stage::Leaving(source, _)
-                if facts.is_withdrawn && facts.leader == source && facts.can_spare() =>
+                if status.is_ineligible && status.leader == source && status.can_spare() =>
             {
-                self.stage = Stage::Refilling;
-                Step::StartOver
+                self.stage = Stage::Resyncing;
+                Step::Resync
             }
             // Two corrupt replicas have left the ISR, and too few remain. If both rejoined, every later
             // attempt would end the same way, so the first one waits for the other.
-            Stage::Leaving(..) if self.has_failed() && facts.has_precedence() && !facts.can_spare() => {
-                let until = *self.rival_until.get_or_insert(now.plus(RIVAL_MS));
+            Stage::Leaving(..) if self.has_failed() && status.has_precedence() && !status.can_spare() => {
+                let until = *self.rival_until.get_or_insert(now.plus(OTHER_REPLICA_WAIT_MS));
                 self.reread = now;
                 if now < until { poll } else { self.fail(now) }
             }
             Stage::Leaving(..) => self.fail(now),
-            Stage::Refilling if facts.has_loss => poll,
-            Stage::Refilling | Stage::Done => {
-                self.withdraws = false;
+            Stage::Resyncing if status.has_loss => poll,
+            Stage::Resyncing | Stage::Done => {
+                self.must_leave_isr = false;
                 Step::Done
             }
         }
@@ -236,38 +238,41 @@ impl Repair {
     /// True if this replica leads, and another one should. After a failed attempt, it resigns even if that
     /// pauses writes, because the corruption blocks consumers and the followers that must be in sync for a
     /// resync.
-    fn should_resign(&self, facts: &Facts<'_>) -> bool {
-        let has_successor = facts.others().next().is_some();
-        facts.leader == facts.node && (facts.can_spare() || (self.has_failed() && has_successor))
+    fn should_resign(&self, status: &ReplicaStatus<'_>) -> bool {
+        let has_successor = status.others().next().is_some();
+        status.leader == status.node && (status.can_spare() || (self.has_failed() && has_successor))
     }
 
     /// Restarts the timeout whenever the leader changes, so that each new leader has the full time to hand
     /// over. If a corrupt replica became eligible earlier, it could be elected again before any healthy one.
-    fn watch_leader(&mut self, now: Millis, facts: &Facts<'_>) {
-        let last = std::mem::replace(&mut self.last_leader, facts.is_withdrawn.then_some(facts.leader));
+    fn watch_leader(&mut self, now: Millis, status: &ReplicaStatus<'_>) {
+        let last = std::mem::replace(&mut self.last_leader, status.is_ineligible.then_some(status.leader));
         if let Stage::Leaving(_, since) = &mut self.stage
-            && last.is_some_and(|last| last != facts.leader)
+            && last.is_some_and(|last| last != status.leader)
         {
             *since = now;
         }
     }
 
     /// Records the result of [`Step::Copy`].
-    pub fn copied(&mut self, now: Millis, copied: Copied) {
+    pub fn copied(&mut self, now: Millis, copied: RepairResult) {
         self.tried = 0;
         match copied {
-            Copied::All => self.stage = Stage::Done,
-            Copied::OtherBytes => self.stage = Stage::Unrepairable,
-            Copied::NoCopy => drop(self.fail(now)),
+            RepairResult::All => self.stage = Stage::Done,
+            RepairResult::ContentDiffers => self.stage = Stage::Unrepairable,
+            RepairResult::NoCopy => drop(self.fail(now)),
         }
     }
 
-    /// Records the result of [`Step::ReadSource`]. Without a healthy source, the replica keeps its records.
+    /// Records the result of [`Step::VerifySource`]. Without a healthy source, the replica keeps its records.
     pub fn source_read(&mut self, now: Millis, source: NodeId, is_healthy: bool) {
         if is_healthy {
-            self.stage =
-                if self.withdraws { Stage::Leaving(source, now) } else { Stage::Withdrawing(source) };
-            self.withdraws = true;
+            self.stage = if self.must_leave_isr {
+                Stage::Leaving(source, now)
+            } else {
+                Stage::BecomingIneligible(source)
+            };
+            self.must_leave_isr = true;
         } else if matches!(self.stage, Stage::Leaving(..)) {
             self.reread = self.after_pause(now);
         } else {
@@ -287,7 +292,7 @@ impl Repair {
     fn fail(&mut self, now: Millis) -> Step {
         let at = self.after_pause(now);
         self.stage = Stage::Copying(at);
-        self.withdraws = false;
+        self.must_leave_isr = false;
         self.rival_until = None;
         Step::Wait(at)
     }
@@ -298,109 +303,113 @@ mod tests {
     use super::*;
 
     const NOW: Millis = Millis(0);
-    const LEADS: Facts<'static> = Facts {
+    const LEADS: ReplicaStatus<'static> = ReplicaStatus {
         node: 1,
         leader: 1,
         replicas: &[1, 2, 3],
         isr: &[1, 2, 3],
         min_isr: 2,
-        is_withdrawn: false,
+        is_ineligible: false,
         has_loss: false,
-        has_damage: true,
+        has_corruption: true,
     };
-    const WITHDRAWN: Facts<'static> = Facts { leader: 2, isr: &[2, 3], is_withdrawn: true, ..LEADS };
+    const INELIGIBLE: ReplicaStatus<'static> =
+        ReplicaStatus { leader: 2, isr: &[2, 3], is_ineligible: true, ..LEADS };
 
     /// Returns a repair that has found that the other replicas store different bytes.
-    fn with_other_bytes(facts: &Facts<'_>) -> Repair {
+    fn with_other_bytes(status: &ReplicaStatus<'_>) -> Repair {
         let mut repair = Repair::default();
-        repair.next(NOW, facts);
-        repair.copied(NOW, Copied::OtherBytes);
+        repair.next(NOW, status);
+        repair.copied(NOW, RepairResult::ContentDiffers);
         repair
     }
 
     #[test]
-    fn leader_withdraws_until_it_has_copied() {
+    fn leader_is_ineligible_until_it_has_copied() {
         let mut repair = Repair::default();
         repair.next(NOW, &LEADS);
-        assert_eq!((repair.next(NOW, &LEADS), repair.withdraws()), (Step::Wait(Millis(POLL_MS)), true));
-        assert_eq!(repair.next(NOW, &WITHDRAWN), Step::Copy);
-        repair.copied(NOW, Copied::All);
-        assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Done, false));
+        assert_eq!((repair.next(NOW, &LEADS), repair.must_leave_isr()), (Step::Wait(Millis(POLL_MS)), true));
+        assert_eq!(repair.next(NOW, &INELIGIBLE), Step::Copy);
+        repair.copied(NOW, RepairResult::All);
+        assert_eq!((repair.next(NOW, &INELIGIBLE), repair.must_leave_isr()), (Step::Done, false));
     }
 
     #[test]
     fn resigns_when_it_becomes_leader_during_the_repair() {
         let mut repair = Repair::default();
-        repair.next(NOW, &Facts { leader: 2, ..LEADS });
-        repair.copied(NOW, Copied::NoCopy);
+        repair.next(NOW, &ReplicaStatus { leader: 2, ..LEADS });
+        repair.copied(NOW, RepairResult::NoCopy);
         repair.next(Millis(1000), &LEADS);
-        assert_eq!((repair.next(Millis(1000), &WITHDRAWN), repair.withdraws()), (Step::Copy, true));
+        assert_eq!((repair.next(Millis(1000), &INELIGIBLE), repair.must_leave_isr()), (Step::Copy, true));
     }
 
     #[test]
     fn leader_stays_when_writes_need_it() {
         let mut repair = Repair::default();
-        let needed = Facts { isr: &[1, 2], ..LEADS };
+        let needed = ReplicaStatus { isr: &[1, 2], ..LEADS };
         repair.next(NOW, &needed);
-        assert_eq!((repair.next(NOW, &needed), repair.withdraws()), (Step::Copy, false));
+        assert_eq!((repair.next(NOW, &needed), repair.must_leave_isr()), (Step::Copy, false));
     }
 
     #[test]
     fn needed_leader_resigns_once_when_its_repair_has_failed() {
-        let needed = Facts { isr: &[1, 2], ..LEADS };
-        let withdrawn = Facts { isr: &[2], ..WITHDRAWN };
+        let needed = ReplicaStatus { isr: &[1, 2], ..LEADS };
+        let ineligible = ReplicaStatus { isr: &[2], ..INELIGIBLE };
         let later = Millis(1000);
         let mut repair = Repair::default();
         repair.next(NOW, &needed);
-        repair.copied(NOW, Copied::NoCopy);
+        repair.copied(NOW, RepairResult::NoCopy);
         repair.next(later, &needed);
-        assert_eq!((repair.next(later, &withdrawn), repair.withdraws()), (Step::Copy, true));
-        repair.copied(later, Copied::OtherBytes);
-        repair.next(later, &withdrawn);
-        assert!(!repair.withdraws(), "writes need this replica as a follower");
-        assert_eq!((repair.next(Millis(60_000), &needed), repair.withdraws()), (Step::Copy, false));
+        assert_eq!((repair.next(later, &ineligible), repair.must_leave_isr()), (Step::Copy, true));
+        repair.copied(later, RepairResult::ContentDiffers);
+        repair.next(later, &ineligible);
+        assert!(!repair.must_leave_isr(), "writes need this replica as a follower");
+        assert_eq!((repair.next(Millis(60_000), &needed), repair.must_leave_isr()), (Step::Copy, false));
     }
 
     #[test]
     fn returns_and_retries_when_there_is_no_copy() {
         let mut repair = Repair::default();
         repair.next(NOW, &LEADS);
-        repair.copied(NOW, Copied::NoCopy);
-        assert_eq!((repair.next(NOW, &LEADS), repair.withdraws()), (Step::Wait(Millis(1000)), false));
-        assert_eq!((repair.next(Millis(1000), &LEADS), repair.withdraws()), (Step::Copy, false));
+        repair.copied(NOW, RepairResult::NoCopy);
+        assert_eq!((repair.next(NOW, &LEADS), repair.must_leave_isr()), (Step::Wait(Millis(1000)), false));
+        assert_eq!((repair.next(Millis(1000), &LEADS), repair.must_leave_isr()), (Step::Copy, false));
     }
 
     #[test]
-    fn starts_over_only_after_its_withdrawal() {
-        let follows = Facts { leader: 2, ..LEADS };
+    fn resyncs_only_after_it_has_become_ineligible() {
+        let follows = ReplicaStatus { leader: 2, ..LEADS };
         let mut repair = with_other_bytes(&follows);
-        assert_eq!((repair.next(NOW, &follows), repair.withdraws()), (Step::ReadSource(2), false));
+        assert_eq!((repair.next(NOW, &follows), repair.must_leave_isr()), (Step::VerifySource(2), false));
         repair.source_read(NOW, 2, true);
         assert_eq!(repair.next(NOW, &follows), Step::Wait(Millis(POLL_MS)));
-        assert_eq!(repair.next(NOW, &WITHDRAWN), Step::StartOver);
-        repair.next(NOW, &Facts { has_loss: true, ..WITHDRAWN });
-        assert!(repair.withdraws());
-        assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Done, false));
+        assert_eq!(repair.next(NOW, &INELIGIBLE), Step::Resync);
+        repair.next(NOW, &ReplicaStatus { has_loss: true, ..INELIGIBLE });
+        assert!(repair.must_leave_isr());
+        assert_eq!((repair.next(NOW, &INELIGIBLE), repair.must_leave_isr()), (Step::Done, false));
     }
 
     #[test]
-    fn keeps_its_log_when_its_damage_is_deleted_meanwhile() {
-        let follows = Facts { leader: 2, ..LEADS };
+    fn keeps_its_log_when_its_corruption_is_deleted_meanwhile() {
+        let follows = ReplicaStatus { leader: 2, ..LEADS };
         let mut repair = with_other_bytes(&follows);
         repair.source_read(NOW, 2, true);
         repair.next(NOW, &follows);
-        let whole = Facts { has_damage: false, ..WITHDRAWN };
+        let whole = ReplicaStatus { has_corruption: false, ..INELIGIBLE };
         assert_eq!(repair.next(NOW, &whole), Step::Wait(NOW));
-        assert_eq!((repair.next(NOW, &whole), repair.withdraws()), (Step::Done, false));
+        assert_eq!((repair.next(NOW, &whole), repair.must_leave_isr()), (Step::Done, false));
     }
 
     #[test]
-    fn keeps_its_log_when_the_withdrawal_is_an_older_one() {
-        let follows = Facts { leader: 2, ..LEADS };
+    fn keeps_its_log_when_it_is_ineligible_from_an_earlier_request() {
+        let follows = ReplicaStatus { leader: 2, ..LEADS };
         let mut repair = with_other_bytes(&follows);
-        assert_eq!(repair.next(NOW, &follows), Step::ReadSource(2));
+        assert_eq!(repair.next(NOW, &follows), Step::VerifySource(2));
         repair.source_read(NOW, 2, true);
-        assert_eq!((repair.next(NOW, &WITHDRAWN), repair.withdraws()), (Step::Wait(Millis(1000)), false));
+        assert_eq!(
+            (repair.next(NOW, &INELIGIBLE), repair.must_leave_isr()),
+            (Step::Wait(Millis(1000)), false)
+        );
     }
 
     #[test]
@@ -408,9 +417,9 @@ mod tests {
         for (is_healthy, leader) in [(false, 2), (true, 3)] {
             let mut repair = with_other_bytes(&LEADS);
             repair.source_read(NOW, 2, is_healthy);
-            let step =
-                repair.next(Millis(if is_healthy { 60_000 } else { 0 }), &Facts { leader, ..WITHDRAWN });
-            assert!(matches!(step, Step::Wait(_)) && !repair.withdraws());
+            let step = repair
+                .next(Millis(if is_healthy { 60_000 } else { 0 }), &ReplicaStatus { leader, ..INELIGIBLE });
+            assert!(matches!(step, Step::Wait(_)) && !repair.must_leave_isr());
         }
     }
 
@@ -418,55 +427,58 @@ mod tests {
     fn leader_tries_all_sources_before_it_pauses() {
         let mut repair = with_other_bytes(&LEADS);
         for source in [2, 3] {
-            assert_eq!(repair.next(NOW, &LEADS), Step::ReadSource(source));
+            assert_eq!(repair.next(NOW, &LEADS), Step::VerifySource(source));
             repair.source_read(NOW, source, false);
         }
         assert_eq!(repair.next(NOW, &LEADS), Step::Wait(Millis(1000)));
     }
 
     #[test]
-    fn stays_withdrawn_while_damaged_leaders_hand_over() {
+    fn stays_ineligible_while_corrupt_leaders_hand_over() {
         let mut repair = with_other_bytes(&LEADS);
         repair.source_read(NOW, 4, true);
         let stays = [(0, 2), (30_000, 3), (89_000, 3), (90_000, 3)].map(|(ms, leader)| {
-            repair.next(Millis(ms), &Facts { leader, ..WITHDRAWN });
-            repair.withdraws()
+            repair.next(Millis(ms), &ReplicaStatus { leader, ..INELIGIBLE });
+            repair.must_leave_isr()
         });
         assert_eq!(stays, [true, true, true, false]);
     }
 
     #[test]
     fn leader_hands_over_but_keeps_a_log_that_writes_need() {
-        let needed = Facts { isr: &[1, 2], ..LEADS };
+        let needed = ReplicaStatus { isr: &[1, 2], ..LEADS };
         let mut repair = with_other_bytes(&needed);
-        assert_eq!(repair.next(NOW, &needed), Step::ReadSource(2));
+        assert_eq!(repair.next(NOW, &needed), Step::VerifySource(2));
         repair.source_read(NOW, 2, true);
-        assert!(repair.withdraws());
-        assert_eq!(repair.next(NOW, &Facts { isr: &[2], ..WITHDRAWN }), Step::Wait(Millis(1000)));
-        assert!(!repair.withdraws());
+        assert!(repair.must_leave_isr());
+        assert_eq!(repair.next(NOW, &ReplicaStatus { isr: &[2], ..INELIGIBLE }), Step::Wait(Millis(1000)));
+        assert!(!repair.must_leave_isr());
     }
 
     #[test]
-    fn lets_only_one_return_when_two_replicas_withdraw() {
-        let alone = |node| Facts {
+    fn lets_only_one_become_eligible_when_two_replicas_are_ineligible() {
+        let alone = |node| ReplicaStatus {
             node,
             leader: 3,
             replicas: &[1, 2, 3],
             isr: &[3],
             min_isr: 2,
-            is_withdrawn: true,
+            is_ineligible: true,
             has_loss: false,
-            has_damage: true,
+            has_corruption: true,
         };
         let [mut first, second] = [1, 2].map(|node| {
             let stage = Stage::Leaving(3, Millis(0));
-            let mut repair = Repair { stage, withdraws: true, failures: 1, ..Repair::default() };
+            let mut repair = Repair { stage, must_leave_isr: true, failures: 1, ..Repair::default() };
             repair.next(Millis(0), &alone(node));
             repair
         });
-        assert!(first.withdraws() && !second.withdraws());
-        assert_eq!(first.clone().next(Millis(100), &Facts { isr: &[2, 3], ..alone(1) }), Step::StartOver);
-        first.next(Millis(RIVAL_MS), &alone(1));
-        assert!(!first.withdraws(), "the other replica stays away, so this one is needed");
+        assert!(first.must_leave_isr() && !second.must_leave_isr());
+        assert_eq!(
+            first.clone().next(Millis(100), &ReplicaStatus { isr: &[2, 3], ..alone(1) }),
+            Step::Resync
+        );
+        first.next(Millis(OTHER_REPLICA_WAIT_MS), &alone(1));
+        assert!(!first.must_leave_isr(), "the other replica stays away, so this one is needed");
     }
 }

@@ -8,7 +8,7 @@ mod messages;
 use ottla_types::{LeaderEpoch, Millis, MirrorState, NodeId, Offset};
 
 pub use self::messages::{
-    BrokerRegistration, Brokers, FollowerFetch, IsrAnswer, IsrOutcome, IsrProposal, LeaderTerm,
+    BrokerRegistration, Brokers, FollowerFetch, IsrOutcome, IsrProposal, IsrResponse, LeaderTerm,
     NO_BROKER_EPOCH,
 };
 use ottla_storage_core::ProducerTable;
@@ -30,7 +30,7 @@ pub struct RemoteReplica {
     broker_epoch: Option<i64>,
     last_fetch: Millis,
     leader_end_at_last_fetch: Offset,
-    /// True for one of [`LeaderTerm::newcomers`], until it joins the ISR.
+    /// True for one of [`LeaderTerm::catching_up_replicas`], until it joins the ISR.
     pub(crate) is_newcomer: bool,
 }
 
@@ -74,7 +74,7 @@ impl RemoteReplica {
 
     /// Stops the high watermark from waiting for this replica, which is outside the ISR, until it catches up
     /// again.
-    fn give_up(&mut self) {
+    fn stop_waiting(&mut self) {
         self.last_caught_up = LONG_AGO;
         self.last_fetch = LONG_AGO;
     }
@@ -86,8 +86,8 @@ impl RemoteReplica {
 
 /// The progress of [`LeaderTerm::awaits_scrub`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scrub {
-    Needless,
+pub(crate) enum ScrubState {
+    NotNeeded,
     Awaited,
     Passed,
 }
@@ -99,12 +99,12 @@ pub(crate) struct Leader {
     pub(crate) partition_epoch: i32,
     pub(crate) isr: Vec<NodeId>,
     pub(crate) remotes: Vec<RemoteReplica>,
-    /// See [`LeaderTerm::withdrawn`].
-    withdrawn: Box<[NodeId]>,
+    /// See [`LeaderTerm::ineligible`].
+    ineligible: Box<[NodeId]>,
     /// First offset of this term. A follower must reach it before it can join the ISR.
     pub(crate) term_start: Offset,
     /// True if all batches of this term come from another cluster, with the epochs of that cluster.
-    pub(crate) copies: bool,
+    pub(crate) is_mirror: bool,
     /// True if the log was truncated in this term. Only the leader of a mirrored partition does that.
     pub(crate) has_truncated: bool,
     /// For each producer that has written in this term, its last batches from earlier terms.
@@ -112,7 +112,7 @@ pub(crate) struct Leader {
     /// They are kept because clients limit their in-flight requests per broker. While some requests are stuck
     /// at a paused former leader, a client can send any number of later batches to this one, and may then
     /// retry batches that are older than the last five, which must still be recognized as duplicates.
-    pub(crate) inherited: OnDemand<ProducerTable>,
+    pub(crate) earlier_term_batches: OnDemand<ProducerTable>,
     /// End of the mirrored batches, as long as their producers still need the abort markers of a cutover.
     /// Otherwise it is 0.
     pub(crate) unmarked_end: Offset,
@@ -121,7 +121,7 @@ pub(crate) struct Leader {
     /// The offset up to which the log must be synced while [`LeaderTerm::awaits_sync`] holds. Later records
     /// are acknowledged as if the leader were the only replica.
     pub(crate) awaited_sync: Option<Offset>,
-    pub(crate) scrub: Scrub,
+    pub(crate) scrub: ScrubState,
     brokers: Brokers,
     next_check: Millis,
 }
@@ -146,7 +146,7 @@ impl Leader {
                     || RemoteReplica::new(broker, in_sync, now),
                     |remote| remote.reelected(in_sync, term_start, now),
                 );
-                RemoteReplica { is_newcomer: term.newcomers.contains(&broker), ..remote }
+                RemoteReplica { is_newcomer: term.catching_up_replicas.contains(&broker), ..remote }
             })
             .collect();
         Self {
@@ -154,15 +154,15 @@ impl Leader {
             partition_epoch: term.partition_epoch,
             isr: term.isr,
             remotes,
-            withdrawn: term.withdrawn.into(),
+            ineligible: term.ineligible.into(),
             term_start,
-            copies: term.rules.mirror.is_some_and(MirrorState::is_copy),
+            is_mirror: term.rules.mirror.is_some_and(MirrorState::follows_source),
             has_truncated: false,
-            inherited: OnDemand::default(),
+            earlier_term_batches: OnDemand::default(),
             unmarked_end: 0,
             pending: None,
             awaited_sync: (term.awaits_sync && !term.awaits_scrub).then_some(term_start),
-            scrub: if term.awaits_scrub { Scrub::Awaited } else { Scrub::Needless },
+            scrub: if term.awaits_scrub { ScrubState::Awaited } else { ScrubState::NotNeeded },
             brokers: term.brokers,
             next_check: now.plus((lag_max_ms / 2).max(1)),
         }
@@ -172,7 +172,7 @@ impl Leader {
     /// replicas. The replicas and the ISR of an older partition epoch are ignored.
     pub(crate) fn renew(&mut self, node: NodeId, term: LeaderTerm, log_end: Offset, now: Millis) {
         self.brokers = term.brokers;
-        self.withdrawn = term.withdrawn.into();
+        self.ineligible = term.ineligible.into();
         let is_newer = term.partition_epoch > self.partition_epoch;
         // The same partition epoch can still bring new replicas, because the answer to a proposal does not
         // contain them.
@@ -181,11 +181,11 @@ impl Leader {
         }
         self.partition_epoch = term.partition_epoch;
         self.scrub = match self.scrub {
-            _ if !term.awaits_scrub => Scrub::Needless,
-            Scrub::Passed => Scrub::Passed,
-            Scrub::Needless | Scrub::Awaited => Scrub::Awaited,
+            _ if !term.awaits_scrub => ScrubState::NotNeeded,
+            ScrubState::Passed => ScrubState::Passed,
+            ScrubState::NotNeeded | ScrubState::Awaited => ScrubState::Awaited,
         };
-        self.awaited_sync = (term.awaits_sync && self.scrub != Scrub::Awaited).then_some(log_end);
+        self.awaited_sync = (term.awaits_sync && self.scrub != ScrubState::Awaited).then_some(log_end);
         self.remotes.retain(|remote| term.replicas.contains(&remote.broker));
         for broker in term.replicas {
             if broker != node && !self.remotes.iter().any(|remote| remote.broker == broker) {
@@ -194,7 +194,7 @@ impl Leader {
         }
         self.remotes
             .iter_mut()
-            .for_each(|remote| remote.is_newcomer = term.newcomers.contains(&remote.broker));
+            .for_each(|remote| remote.is_newcomer = term.catching_up_replicas.contains(&remote.broker));
         if is_newer {
             // The controller has removed these replicas from the ISR, so the high watermark does not need to
             // wait for them to rejoin.
@@ -266,7 +266,8 @@ impl Leader {
     /// Records a follower's fetch. Returns false if the fetch is ignored, because the broker has no replica,
     /// has made its replica ineligible, or has restarted since the request.
     pub(crate) fn fetched(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) -> bool {
-        if self.brokers.is_stale(fetch.broker, fetch.broker_epoch) || self.withdrawn.contains(&fetch.broker) {
+        if self.brokers.is_stale(fetch.broker, fetch.broker_epoch) || self.ineligible.contains(&fetch.broker)
+        {
             return false;
         }
         let Some(remote) = self.remotes.iter_mut().find(|remote| remote.broker == fetch.broker) else {
@@ -305,8 +306,8 @@ impl Leader {
 
     /// Continues a reassignment that has waited for a scrub in `epoch`.
     pub(crate) fn scrubbed(&mut self, epoch: LeaderEpoch, log_end: Offset) -> Option<IsrProposal> {
-        if self.scrub == Scrub::Awaited && self.leader_epoch == epoch {
-            self.scrub = Scrub::Passed;
+        if self.scrub == ScrubState::Awaited && self.leader_epoch == epoch {
+            self.scrub = ScrubState::Passed;
             self.awaited_sync = Some(log_end);
         }
         self.report_sync()
@@ -342,7 +343,7 @@ impl Leader {
     ) -> Option<IsrProposal> {
         for index in 0..self.remotes.len() {
             if self.awaited_until(&self.remotes[index], lag_max_ms).is_some_and(|until| until <= now) {
-                self.remotes[index].give_up();
+                self.remotes[index].stop_waiting();
             }
         }
         if now < self.next_check { None } else { self.shrink(leader_end, now, lag_max_ms) }
@@ -385,12 +386,12 @@ impl Leader {
 
     /// Handles the controller's response to the proposal `asked`. Ignores it if another proposal is pending
     /// now.
-    pub(crate) fn answered(&mut self, asked: &IsrProposal, answer: IsrAnswer) {
+    pub(crate) fn answered(&mut self, asked: &IsrProposal, answer: IsrResponse) {
         if self.pending.as_deref() != Some(asked) {
             return;
         }
         match answer {
-            IsrAnswer::Decided { leader_epoch, partition_epoch, isr } => {
+            IsrResponse::Decided { leader_epoch, partition_epoch, isr } => {
                 let keeps_all = self.isr.iter().all(|member| isr.contains(member));
                 let newer = leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch;
                 if keeps_all && newer {
@@ -406,12 +407,12 @@ impl Leader {
                     self.pending = None;
                 }
             }
-            IsrAnswer::Refused => {
+            IsrResponse::Refused => {
                 // The refused replica is not about to join, so the high watermark need not wait for it.
                 let is_refused = |remote: &&mut RemoteReplica| {
                     asked.isr.contains(&remote.broker) && !self.isr.contains(&remote.broker)
                 };
-                self.remotes.iter_mut().filter(is_refused).for_each(RemoteReplica::give_up);
+                self.remotes.iter_mut().filter(is_refused).for_each(RemoteReplica::stop_waiting);
                 self.pending = None;
             }
         }

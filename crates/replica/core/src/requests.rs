@@ -91,7 +91,7 @@ mod tests {
     use ottla_codec::messages::alter_partition_response::{PartitionData, TopicData};
 
     use super::*;
-    use crate::IsrAnswer;
+    use crate::IsrResponse;
 
     fn proposals() -> Proposals {
         let asked = IsrProposal {
@@ -121,7 +121,10 @@ mod tests {
                 AlterPartitionResponse::default().with_error_code(error.0).with_topics(vec![topic.clone()]);
             isr_outcomes(proposals(), &response).into_iter().map(|(.., outcome)| outcome).collect()
         };
-        assert_eq!(outcomes(ErrorCode::NONE), [IsrOutcome::Answered(IsrAnswer::Refused), IsrOutcome::Retry]);
+        assert_eq!(
+            outcomes(ErrorCode::NONE),
+            [IsrOutcome::Answered(IsrResponse::Refused), IsrOutcome::Retry]
+        );
         assert_eq!(outcomes(ErrorCode::STALE_BROKER_EPOCH), [IsrOutcome::Retry, IsrOutcome::Retry]);
     }
 }

@@ -7,7 +7,7 @@ use crate::{Partition, Role};
 
 /// A consistent set of a partition's offsets, and its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct View {
+pub struct PartitionView {
     /// First offset of the log.
     pub log_start: Offset,
     /// First offset on this broker's disk. Earlier ones are only in remote storage (KIP-405).
@@ -27,17 +27,17 @@ pub struct View {
     pub epoch_start: Offset,
     /// True if this broker leads.
     pub is_leader: bool,
-    /// See [`Partition::leads_copy`].
+    /// See [`Partition::leads_mirror`].
     pub leads_copy: bool,
     /// True if this broker is a pending leader: it is elected, but compares its log with remote storage
     /// before it leads.
-    pub is_held: bool,
+    pub is_pending_leader: bool,
     /// True if the producer state in memory has aborted transactions. The RocksDB store may have older ones.
     pub has_aborted: bool,
     /// True if the replica has lost records, and has not fetched them again yet.
     pub has_loss: bool,
     /// See [`Partition::has_stale_high_watermark`].
-    pub is_stale: bool,
+    pub has_stale_high_watermark: bool,
     /// Counts the downloads from remote storage that readers have waited for. Only the driver changes it.
     pub downloads: u32,
 }
@@ -56,7 +56,7 @@ pub struct FetchPosition {
     pub leader_only: bool,
 }
 
-impl View {
+impl PartitionView {
     /// Returns the current view of a partition.
     pub fn of(partition: &Partition) -> Self {
         let leader = match partition.role() {
@@ -73,11 +73,11 @@ impl View {
             leader_epoch: partition.leader_epoch(),
             epoch_start: partition.epoch_start(),
             is_leader: partition.leads().is_some(),
-            leads_copy: partition.leads_copy(),
-            is_held: partition.held_in().is_some(),
+            leads_copy: partition.leads_mirror(),
+            is_pending_leader: partition.pending_leader_epoch().is_some(),
             has_aborted: partition.producers().has_aborted(),
             has_loss: partition.loss().is_some(),
-            is_stale: partition.has_stale_high_watermark(),
+            has_stale_high_watermark: partition.has_stale_high_watermark(),
             downloads: 0,
         }
     }
@@ -136,7 +136,7 @@ impl View {
         divergence: impl FnOnce() -> Option<EpochEnd>,
     ) -> Result<Option<EpochEnd>, ErrorCode> {
         self.check_epoch(position.current_leader_epoch)?;
-        if !self.is_leader && (position.leader_only || self.is_held) {
+        if !self.is_leader && (position.leader_only || self.is_pending_leader) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         if position.last_fetched_epoch >= 0 {
@@ -159,7 +159,7 @@ impl View {
 mod tests {
     use super::*;
 
-    const VIEW: View = View {
+    const VIEW: PartitionView = PartitionView {
         log_start: 10,
         local_start: 10,
         last_stable_offset: 20,
@@ -170,16 +170,16 @@ mod tests {
         epoch_start: 12,
         is_leader: true,
         leads_copy: false,
-        is_held: false,
+        is_pending_leader: false,
         has_aborted: false,
         has_loss: false,
-        is_stale: false,
+        has_stale_high_watermark: false,
         downloads: 0,
     };
     const POSITION: FetchPosition =
         FetchPosition { from: 15, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true };
 
-    fn check(view: View, position: FetchPosition) -> Result<Option<EpochEnd>, ErrorCode> {
+    fn check(view: PartitionView, position: FetchPosition) -> Result<Option<EpochEnd>, ErrorCode> {
         view.check_fetch(&position, || panic!("the reader sent no epoch of its last record"))
     }
 
@@ -202,23 +202,23 @@ mod tests {
 
     #[test]
     fn refuses_fetch_from_follower_when_only_leaders_may_answer() {
-        let follower = View { is_leader: false, ..VIEW };
+        let follower = PartitionView { is_leader: false, ..VIEW };
         assert_eq!(check(follower, POSITION), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         assert_eq!(check(follower, FetchPosition { leader_only: false, ..POSITION }), Ok(None));
     }
 
     #[test]
     fn offers_unconfirmed_batches_when_it_may_lack_them() {
-        let lost = View { has_loss: true, ..VIEW };
+        let lost = PartitionView { has_loss: true, ..VIEW };
         assert_eq!([19, 20, 99].map(|from| lost.may_have_unconfirmed(from)), [false, true, true]);
-        let follower = View { is_leader: false, ..VIEW };
+        let follower = PartitionView { is_leader: false, ..VIEW };
         assert_eq!([19, 20, 30].map(|from| follower.may_have_unconfirmed(from)), [false, true, true]);
         assert!(!VIEW.may_have_unconfirmed(30));
     }
 
     #[test]
     fn drops_remote_records_only_when_consent_is_current() {
-        let view = View { local_start: 15, ..VIEW };
+        let view = PartitionView { local_start: 15, ..VIEW };
         assert!(view.drops_remote(true, true, true) && view.drops_remote(true, false, false));
         assert!(!view.drops_remote(true, false, true) && !view.drops_remote(false, true, true));
     }

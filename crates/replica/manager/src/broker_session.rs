@@ -7,46 +7,46 @@ use std::sync::{
 };
 
 use ottla_codec::messages::BrokerHeartbeatResponse;
-use ottla_replica_core::standing::{ReachReport, Standing, StandingSettings};
+use ottla_replica_core::connectivity::{Connectivity, ConnectivitySettings, ReachabilityReport};
 use ottla_types::Millis;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::registry::Registry;
+use crate::registry::ReplicaRegistry;
 
-/// The shared [`Standing`] of this broker.
-pub struct SharedStanding {
+/// The shared [`Connectivity`] of this broker.
+pub struct SharedConnectivity {
     /// The state machine that makes the decisions.
-    pub rules: Mutex<Standing>,
+    pub state: Mutex<Connectivity>,
     /// Notified when the report for heartbeats has changed.
     pub report_changed: Notify,
-    /// True while the broker has fenced itself. This copies the decision of `rules`, so that requests need no
+    /// True while the broker has fenced itself. This copies the decision of `state`, so that requests need no
     /// lock.
-    is_aside: AtomicBool,
-    /// A copy of [`Standing::session_bounds`], for the same reason.
+    is_self_fenced: AtomicBool,
+    /// A copy of [`Connectivity::session_bounds`], for the same reason.
     session_bounds: (AtomicI64, AtomicI64),
-    registry: Arc<Registry>,
+    registry: Arc<ReplicaRegistry>,
 }
 
-impl SharedStanding {
+impl SharedConnectivity {
     /// Time between two ticks of the rules, in ms.
     pub const TICK_MS: i64 = 500;
 
-    pub(crate) fn new(registry: Arc<Registry>) -> Self {
+    pub(crate) fn new(registry: Arc<ReplicaRegistry>) -> Self {
         let config = Arc::clone(&registry.config());
-        let is_lag_set = config.layers.set_text("replica.lag.time.max.ms").is_some();
+        let is_lag_set = config.layers.explicit_text("replica.lag.time.max.ms").is_some();
         // Kafka's controllers do not report their session timeout, and a longer one may be configured only on
         // them, so assume at least three heartbeat intervals.
         let heartbeats_ms = 3 * i64::from(config.broker_heartbeat_interval_ms);
-        let settings = StandingSettings {
+        let settings = ConnectivitySettings {
             session_ms: heartbeats_ms.max(config.broker_session_timeout_ms.into()),
             explicit_lag_ms: is_lag_set.then_some(config.replica_lag_time_max_ms),
             tick_ms: Self::TICK_MS,
         };
-        let rules = Mutex::new(Standing::new(settings, registry.clock.ticks()));
-        let is_aside = AtomicBool::new(false);
+        let rules = Mutex::new(Connectivity::new(settings, registry.clock.ticks()));
+        let is_self_fenced = AtomicBool::new(false);
         let session_bounds = (AtomicI64::new(i64::MAX), AtomicI64::new(-1));
-        Self { rules, report_changed: Notify::new(), is_aside, session_bounds, registry }
+        Self { state: rules, report_changed: Notify::new(), is_self_fenced, session_bounds, registry }
     }
 
     /// Returns the monotonic time for the rules.
@@ -55,12 +55,12 @@ impl SharedStanding {
     }
 
     /// Returns the report for the next heartbeat.
-    pub fn report(&self) -> ReachReport {
-        let mut report = self.rules.lock().report();
+    pub fn report(&self) -> ReachabilityReport {
+        let mut report = self.state.lock().report();
         if let Some(topics) = &mut report.unreplicated {
             self.registry.each(|replica| {
                 let view = replica.view();
-                if view.is_leader && replica.unconfirmed_end.load(Ordering::Relaxed) > view.high_watermark {
+                if view.is_leader && replica.weakly_acked_end.load(Ordering::Relaxed) > view.high_watermark {
                     topics.insert(replica.topic_id);
                 }
             });
@@ -70,7 +70,7 @@ impl SharedStanding {
 
     /// Processes the response to a heartbeat that was sent at `sent`.
     pub fn heartbeat_answered(&self, sent: Millis, answer: &BrokerHeartbeatResponse) {
-        let mut rules = self.rules.lock();
+        let mut rules = self.state.lock();
         rules.heartbeat_answered(sent, self.now(), answer);
         let (end, needed_offset) = rules.session_bounds();
         // In this order, so that no request sees the new end with the old offset.
@@ -78,7 +78,7 @@ impl SharedStanding {
         self.session_bounds.0.store(end.0, Ordering::Release);
     }
 
-    /// See [`Standing::awaits_metadata`]. Takes no lock while the session is valid.
+    /// See [`Connectivity::awaits_metadata`]. Takes no lock while the session is valid.
     pub(crate) fn awaits_metadata(&self) -> bool {
         let (end, needed_offset) = &self.session_bounds;
         let now = self.now();
@@ -86,21 +86,21 @@ impl SharedStanding {
         let offset = image.position.offset;
         let has_session =
             now.0 < end.load(Ordering::Acquire) && offset >= needed_offset.load(Ordering::Acquire);
-        !has_session && image.brokers.len() > 1 && self.rules.lock().awaits_metadata(now, offset)
+        !has_session && image.brokers.len() > 1 && self.state.lock().awaits_metadata(now, offset)
     }
 
     /// Publishes whether this broker has fenced itself. Returns the previous value.
-    pub fn set_aside(&self, is_aside: bool) -> bool {
-        self.is_aside.swap(is_aside, Ordering::AcqRel)
+    pub fn set_self_fenced(&self, is_self_fenced: bool) -> bool {
+        self.is_self_fenced.swap(is_self_fenced, Ordering::AcqRel)
     }
 
-    pub(crate) fn is_aside(&self) -> bool {
-        self.is_aside.load(Ordering::Acquire)
+    pub(crate) fn is_self_fenced(&self) -> bool {
+        self.is_self_fenced.load(Ordering::Acquire)
     }
 
     pub(crate) fn has_session(&self) -> bool {
         let image = self.registry.image();
         let is_alone = image.brokers.keys().all(|id| *id == self.registry.node);
-        is_alone || self.rules.lock().has_session(self.now(), image.position.offset)
+        is_alone || self.state.lock().has_session(self.now(), image.position.offset)
     }
 }

@@ -20,25 +20,25 @@ use ottla_config::{BrokerConfig, TopicConfig};
 use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta};
 use ottla_metrics::Counter;
 use ottla_replica_core::{
-    Brokers, Event, Rules,
-    hosting::{Removal, may_be_elected},
+    Brokers, Event, PartitionSettings,
+    hosting::{RemovalReason, may_be_elected},
 };
 use ottla_storage::Log;
 use ottla_types::{NO_LEADER, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
-    DiskState, Held, HostedTopic, Replica,
-    log_dirs::{Dir, startup::Logs},
-    partition::{Withdrawal, remote::held::NewlyHeld},
-    parts::Parts,
-    replication::fetcher::Following,
+    DiskState, HostedTopic, PendingLeader, Replica,
+    components::Components,
+    log_dirs::{Dir, startup::LoadedLogs},
+    partition::{IneligibleReason, remote::pending_leader::NewPendingLeaders},
+    replication::fetcher::FollowedLeader,
     settings::{log_config, topic_settings},
 };
 
 /// Changes that are collected while an image is applied, and passed on once the registry reflects them.
 #[derive(Default)]
-struct Changes {
-    following: Vec<(Arc<Replica>, Following)>,
+struct PendingChanges {
+    following: Vec<(Arc<Replica>, FollowedLeader)>,
     /// Leaders that propose an ISR change.
     proposing: Vec<TopicPartitionId>,
     /// Replicated partitions that have no leader.
@@ -48,7 +48,7 @@ struct Changes {
     /// Leaders that commit nothing, because the store has refused to persist the state of their election.
     unstored: Vec<Arc<Replica>>,
     /// Pending leaders: elected replicas that may be behind remote storage.
-    held: Vec<Held>,
+    pending_leader: Vec<PendingLeader>,
     /// New replicas that have lost records.
     broken: Vec<Arc<Replica>>,
     /// New partitions of existing topics.
@@ -57,16 +57,16 @@ struct Changes {
 
 /// Applies metadata images to this broker's replicas, one image at a time.
 pub(crate) struct Hosting {
-    parts: Parts,
+    parts: Components,
     /// Logs without a replica. A future log stays here while the log that it copies may be in an offline
     /// directory. Corrupt logs stay until an operator has dealt with them, and are neither served nor
     /// recreated.
-    logs: Logs,
+    logs: LoadedLogs,
     /// Partitions whose replica could not be created, because file descriptors ran out or a disk hangs. The
     /// upkeep thread tries again.
-    refused: HashSet<TopicPartition>,
+    pending_creations: HashSet<TopicPartition>,
     /// Replicas whose removal is postponed because their disks hang.
-    unremoved: Vec<(Arc<Replica>, Removal)>,
+    pending_removals: Vec<(Arc<Replica>, RemovalReason)>,
     /// Numbers of the directories that AlterReplicaLogDirs has chosen for replicas that do not exist yet.
     preferred: HashMap<TopicPartition, usize>,
     /// Registered brokers of the image.
@@ -74,12 +74,12 @@ pub(crate) struct Hosting {
     /// Number of logs and future logs per directory, while an image is applied. New replicas go to the
     /// directory with the fewest.
     log_counts: Vec<usize>,
-    changes: Changes,
+    changes: PendingChanges,
     /// Number of replicas that were found with lost records.
     losses: Arc<Counter>,
-    pub(crate) newly_held: Arc<NewlyHeld>,
+    pub(crate) new_pending_leaders: Arc<NewPendingLeaders>,
     /// Topics that were not tiered at startup, although remote storage has a description of them.
-    pub(crate) described: BTreeSet<TopicId>,
+    pub(crate) untiered_with_remote_data: BTreeSet<TopicId>,
     /// True until the first image is applied.
     first: bool,
     /// True once the replicas are being closed for shutdown. Later images are ignored.
@@ -87,19 +87,19 @@ pub(crate) struct Hosting {
 }
 
 impl Hosting {
-    pub(crate) fn new(parts: Parts, logs: Logs) -> Self {
+    pub(crate) fn new(parts: Components, logs: LoadedLogs) -> Self {
         Self {
             parts,
             logs,
-            refused: HashSet::new(),
-            unremoved: Vec::new(),
+            pending_creations: HashSet::new(),
+            pending_removals: Vec::new(),
             preferred: HashMap::new(),
             brokers: Brokers::default(),
             log_counts: Vec::new(),
-            changes: Changes::default(),
+            changes: PendingChanges::default(),
             losses: Arc::default(),
-            newly_held: Arc::default(),
-            described: BTreeSet::new(),
+            new_pending_leaders: Arc::default(),
+            untiered_with_remote_data: BTreeSet::new(),
             first: true,
             closed: false,
         }
@@ -111,7 +111,7 @@ impl Hosting {
     }
 
     /// Returns the logs without a replica.
-    pub(crate) fn unhosted(&self) -> &Logs {
+    pub(crate) fn unhosted(&self) -> &LoadedLogs {
         &self.logs
     }
 
@@ -120,14 +120,14 @@ impl Hosting {
         if self.closed {
             return;
         }
-        let Parts { registry, throttles, replication, moves, in_sync, .. } = self.parts.clone();
+        let Components { registry, throttles, replication, moves, in_sync, .. } = self.parts.clone();
         // The registry gets the image first, because the requests that the changes wake up look there to find
         // out why a partition is gone, or which broker leads it now.
         let before = registry.replace_image(image);
         let reconfigured = registry.replace_config(config);
         let delta = TopicsDelta::between(&before, image);
         if self.first {
-            self.put_duplicates_aside(image);
+            self.keep_duplicates_as_strays(image);
         }
         let brokers_changed = !Arc::ptr_eq(&before.brokers, &image.brokers);
         if reconfigured {
@@ -153,7 +153,7 @@ impl Hosting {
             self.apply_topic_configs(&before, image, reconfigured);
         }
         if std::mem::take(&mut self.first) {
-            self.put_strays_aside();
+            self.keep_unassigned_as_strays();
         }
         if brokers_changed || !delta.is_empty() {
             registry.next_generation();
@@ -162,7 +162,7 @@ impl Hosting {
     }
 
     fn report_changes(&mut self) {
-        let Changes { following, proposing, leaderless, unclean, unstored, held, .. } =
+        let PendingChanges { following, proposing, leaderless, unclean, unstored, pending_leader, .. } =
             std::mem::take(&mut self.changes);
         if let Some(first) = unclean.first() {
             tracing::warn!(
@@ -180,19 +180,19 @@ impl Hosting {
             );
         }
         // An earlier retry may have missed a new replica, which was not in the registry yet.
-        unstored.iter().for_each(|replica| replica.place().dir.unstored.note(false));
+        unstored.iter().for_each(|replica| replica.location().dir.unstored.retry_unless(false));
         proposing.into_iter().for_each(|id| self.parts.in_sync.propose(id));
         self.parts.leaderless.add(leaderless);
-        held.into_iter().for_each(|held| self.newly_held.add(held));
+        pending_leader.into_iter().for_each(|pending_leader| self.new_pending_leaders.add(pending_leader));
         self.parts.replication.follow(following);
     }
 
     /// Tries again to create the replicas that could not be created earlier.
-    pub(crate) fn create_refused(&mut self) {
-        if self.refused.is_empty() || self.closed {
+    pub(crate) fn retry_pending_creations(&mut self) {
+        if self.pending_creations.is_empty() || self.closed {
             return;
         }
-        let refused = std::mem::take(&mut self.refused);
+        let refused = std::mem::take(&mut self.pending_creations);
         let topics: HashSet<_> = refused.iter().map(|name| &name.topic).collect();
         let image = self.parts.registry.image();
         self.host(topics.into_iter().filter_map(|name| image.topic(name)).map(|topic| (Some(topic), topic)));
@@ -203,13 +203,13 @@ impl Hosting {
     /// Puts the replicas of a directory back into service after its disk has hung, and applies the metadata
     /// changes that they have missed.
     pub(crate) fn resume(&mut self, dir: &Dir) {
-        let Parts { registry, assignments, .. } = self.parts.clone();
+        let Components { registry, assignments, .. } = self.parts.clone();
         tracing::info!(
             "Log dir {} answers again. Its replicas are back in service and rejoin the ISR",
             dir.path().display()
         );
         if self.closed {
-            return dir.activity.set_state(DiskState::Answers);
+            return dir.activity.set_state(DiskState::Healthy);
         }
         let image = registry.image();
         let mut replicas = Vec::new();
@@ -219,20 +219,20 @@ impl Hosting {
         self.host(topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)));
         // Requests are served only from here on, because only now have former leaders learned that they were
         // replaced.
-        dir.activity.set_state(DiskState::Answers);
-        for (replica, why) in std::mem::take(&mut self.unremoved) {
+        dir.activity.set_state(DiskState::Healthy);
+        for (replica, why) in std::mem::take(&mut self.pending_removals) {
             self.remove(&replica, why);
         }
         // Skip the retired replicas: a closed log that was elected during the hang has been salvaged, and has
         // a new replica.
         for replica in replicas.into_iter().filter(|replica| replica.is_in_service()) {
-            assignments.set_withdrawn(&replica, Withdrawal::Hang, false);
+            assignments.set_ineligible(&replica, IneligibleReason::Hang, false);
             let view = replica.view();
-            if !view.is_leader && !view.is_held {
+            if !view.is_leader && !view.is_pending_leader {
                 // The fetchers have stopped fetching these replicas during the hang.
                 self.changes
                     .following
-                    .push((replica, Following { leader: view.leader, leader_epoch: view.leader_epoch }));
+                    .push((replica, FollowedLeader { leader: view.leader, leader_epoch: view.leader_epoch }));
             }
         }
         registry.next_generation();
@@ -256,11 +256,11 @@ impl Hosting {
         }
         self.parts.registry.replace(hosted);
         // Report the corruption that was found at startup, while the producer state was rebuilt.
-        loaded.iter().for_each(|replica| replica.report_damage());
+        loaded.iter().for_each(|replica| replica.report_corruption());
         // A replica that was elected at once has cleared its loss before it was in the registry, so that
         // change is reported again.
         for replica in self.changes.broken.drain(..) {
-            replica.place().dir.loss_changed(replica.id());
+            replica.location().dir.loss_changed(replica.id());
         }
     }
 
@@ -269,12 +269,12 @@ impl Hosting {
         if !self.log_counts.is_empty() {
             return;
         }
-        let Parts { registry, dirs, moves, .. } = &self.parts;
+        let Components { registry, dirs, moves, .. } = &self.parts;
         let mut counts = vec![0; dirs.opened().len()];
         if counts.len() > 1 {
-            registry.each(|replica| counts[replica.place().dir.number] += 1);
+            registry.each(|replica| counts[replica.location().dir.number] += 1);
             let futures = moves.list().into_iter().filter_map(|replica| {
-                replica.with_unless(DiskState::Stalls, |owned| owned.future.clone())?
+                replica.with_unless(DiskState::Stalled, |owned| owned.future.clone())?
             });
             futures.for_each(|future| counts[future.dir.number] += 1);
         }
@@ -290,11 +290,11 @@ impl Hosting {
         self.create_many(topic, hosted.as_deref(), &settings);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (number, assigned) in topic.iter() {
-            let held = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
-            let held = held.filter(|replica| !self.salvage_if_elected(replica, assigned));
-            let is_new = held.is_none();
+            let pending_leader = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
+            let pending_leader = pending_leader.filter(|replica| !self.salvage_if_elected(replica, assigned));
+            let is_new = pending_leader.is_none();
             let replica = if assigned.is_replica(registry.node) {
-                held.or_else(|| self.create(topic, &traffic, number, assigned, &settings))
+                pending_leader.or_else(|| self.create(topic, &traffic, number, assigned, &settings))
             } else {
                 None
             };
@@ -308,7 +308,7 @@ impl Hosting {
                 self.apply_role(replica, assigned, &settings);
                 self.check_dir(replica, assigned);
                 if before.is_some_and(|before| removes_needed_copy(before, assigned, &settings)) {
-                    drop(replica.sync_ticket());
+                    drop(replica.request_sync());
                 }
             }
             partitions.push(replica);
@@ -319,9 +319,9 @@ impl Hosting {
         HostedTopic { name: Arc::clone(&topic.name), id: topic.id, traffic, partitions }
     }
 
-    fn rules(&self, settings: &TopicConfig, partition: i32) -> Rules {
-        Rules {
-            switch: settings.mirror_switch.filter(|switch| partition < switch.partitions),
+    fn rules(&self, settings: &TopicConfig, partition: i32) -> PartitionSettings {
+        PartitionSettings {
+            cutover: settings.mirror_cutover.filter(|cutover| partition < cutover.partitions),
             mirror: settings.mirror.as_ref().map(|mirror| mirror.state),
             min_insync_replicas: settings.min_insync_replicas,
             replica_lag_time_max_ms: self.parts.registry.config().replica_lag_time_max_ms,
@@ -350,10 +350,10 @@ impl Hosting {
         let leads = assigned.leader == self.parts.registry.node;
         let node = self.parts.registry.node;
         replica.with(|owned| {
-            owned.is_newcomer = assigned.newcomers().any(|one| one == node);
+            owned.is_adding_replica = assigned.adding_replicas_catching_up().any(|one| one == node);
             owned.is_eligible = assigned.is_eligible(node);
         });
-        let is_closed = before.has_loss && replica.place().reader.problem().is_some();
+        let is_closed = before.has_loss && replica.location().reader.loss_description().is_some();
         if leads && is_closed {
             // A closed log cannot lead. Either the controller has not learned yet that the replica is
             // ineligible, or the salvage has failed.
@@ -364,7 +364,7 @@ impl Hosting {
             if is_new && term.recovering && assigned.replicas.len() > 1 {
                 self.changes.unclean.push(replica.name.clone());
             }
-            self.lead_or_hold(replica, assigned, term);
+            self.lead_or_await_remote_check(replica, assigned, term);
         } else {
             replica.on(Event::Follow { leader: assigned.leader, leader_epoch });
         }
@@ -376,9 +376,9 @@ impl Hosting {
             (leads, assigned.leader, leader_epoch) != (before.is_leader, before.leader, before.leader_epoch);
         // The fetcher of an idle partition does not notice that its directory has failed, and its fetches
         // would bring the replica back into the ISR.
-        if has_new_role || replica.place().dir.is_offline() {
+        if has_new_role || replica.location().dir.is_offline() {
             let leader = if leads { NO_LEADER } else { assigned.leader };
-            self.changes.following.push((Arc::clone(replica), Following { leader, leader_epoch }));
+            self.changes.following.push((Arc::clone(replica), FollowedLeader { leader, leader_epoch }));
         }
     }
 
@@ -396,8 +396,8 @@ impl Hosting {
                 replica.settings.store(Arc::clone(&settings));
                 let config = log_config(&settings, replica.name.partition);
                 replica.with(|owned| owned.log.as_mut().map(|log| log.update_config(config)));
-                replica.on(Event::RulesChanged(self.rules(&settings, replica.name.partition)));
-                replica.place().dir.unstored.note(replica.restore_stop_markers());
+                replica.on(Event::SettingsChanged(self.rules(&settings, replica.name.partition)));
+                replica.location().dir.unstored.retry_unless(replica.restore_cutover_markers());
                 replica.drop_remote_if_switched_off(was_tiered);
             }
         }
@@ -414,10 +414,10 @@ impl Hosting {
         self.closed = true;
         let mut has_loss = self.logs.has_loss();
         self.parts.registry.each(|replica| has_loss |= replica.has_lost_records());
-        let Logs { found, futures, damaged, .. } = std::mem::take(&mut self.logs);
+        let LoadedLogs { found, futures, corrupt, .. } = std::mem::take(&mut self.logs);
         let image = self.parts.registry.image();
         let node = self.parts.registry.node;
-        let lost = has_loss || damaged.iter().any(|name| may_be_elected(node, broker_epoch, name, &image));
+        let lost = has_loss || corrupt.iter().any(|name| may_be_elected(node, broker_epoch, name, &image));
         let found = found.into_values().map(|(dir, found)| (dir, found.log));
         (if lost { -1 } else { broker_epoch }, found.chain(futures.into_values()).collect())
     }

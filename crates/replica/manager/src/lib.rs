@@ -2,7 +2,7 @@
 //!
 //! [`ReplicaManager`] is the interface. A [`Replica`] applies the pure rules of `ottla-replica-core` to a log
 //! of `ottla-storage`. An append locks the partition, validates the batches, writes once and publishes a
-//! [`View`]. A read uses the view and needs no lock that writers hold while they write. Requests with
+//! [`PartitionView`]. A read uses the view and needs no lock that writers hold while they write. Requests with
 //! acks=all and long polls wait on shared objects, so no partition needs a task, a timer or a thread of its
 //! own.
 //!
@@ -15,7 +15,7 @@
 //! | `disk_failures` | reactions to failed, hung and full disks | `LogDirFailureHandler` |
 //! | `corruption` | finding and repairing corrupt batches | |
 //! | `hosting` | applying metadata changes to replicas | `ReplicaManager.applyDelta` |
-//! | `parts` | the shared components, created in one place | |
+//! | `components` | the shared components, created in one place | |
 //! | `placement` | the log dir of each replica | `AssignmentsManager`, `ReplicaAlterLogDirsThread` |
 //! | `replication` | fetchers, ISR changes, quotas | `ReplicaFetcherManager`, `AlterPartitionManager` |
 //! | `broker_session` | whether the broker is isolated from its cluster | |
@@ -24,12 +24,13 @@
 //! | `log_dirs` | the state and threads of each log dir, startup | `LogManager` |
 //! | `producer_state` | snapshots and memory of producers | `ProducerStateManager` |
 //! | `purgatory` | waiting for acknowledgements and records | `DelayedProduce`, `DelayedFetch` |
-//! | `options`, `settings`, `controller_link` | configuration, and requests to the controller | |
+//! | `options`, `settings`, `controller_client` | configuration, and requests to the controller | |
 //!
 //! The router checks permissions, keeps fetch sessions and encodes responses.
 
 mod broker_session;
-mod controller_link;
+mod components;
+mod controller_client;
 mod corruption;
 mod disk_failures;
 mod hosting;
@@ -38,7 +39,6 @@ mod maintenance;
 mod manager;
 mod options;
 mod partition;
-mod parts;
 mod placement;
 mod producer_state;
 mod purgatory;
@@ -46,10 +46,10 @@ mod registry;
 mod replication;
 mod settings;
 
-pub use partition::append::{AppendOptions, Appended, FrameRef, ProduceRefusal};
+pub use partition::append::{AppendOptions, AppendResult, FrameRef, ProduceRefusal};
 
-pub use broker_session::SharedStanding;
-pub use controller_link::ControllerLink;
+pub use broker_session::SharedConnectivity;
+pub use controller_client::ControllerClient;
 pub use corruption::repair::REPAIR_TAG;
 pub use log_dirs::hang_detection::DiskState;
 pub use log_dirs::slow_calls::DiskCall;
@@ -57,25 +57,25 @@ pub use maintenance::cleaner::CleanerStatus;
 pub use manager::ReplicaManager;
 pub use options::ReplicaOptions;
 pub use ottla_replica_core::{
-    FetchPosition, FollowerFetch, IsrAnswer, IsrProposal, RemoteReplica, View,
+    FetchPosition, FollowerFetch, IsrProposal, IsrResponse, PartitionView, RemoteReplica,
+    connectivity::{CONNECTIVITY_TAG, ReachabilityReport, is_only_others_unfenced},
     election::{REPORTS_TAG, encode_reports},
-    standing::{ReachReport, STANDING_TAG, is_left_out},
 };
 pub use partition::Replica;
-pub use partition::append::mirror::{CopyError, LogEnd};
+pub use partition::append::mirror::{LogEnd, MirrorWriteError};
 pub use partition::append::transactions::Verification;
-pub use partition::fetch_sessions::{Changes, Mark};
-pub use partition::offset_query::{FoundOffset, Isolation, OffsetQuery};
+pub use partition::fetch_sessions::{ChangeCursor, SessionChanges};
+pub use partition::offset_query::{Isolation, OffsetQuery, TimestampAndOffset};
 pub use partition::read::batches::LogBatch;
-pub use partition::read::next_record::Waiting;
-pub use partition::read::{Fetched, ReadAs, ReadRequest};
+pub use partition::read::next_record::UnreadRecord;
+pub use partition::read::{FetchIsolation, ReadRequest, ReadResult};
 pub use partition::remote::{
-    LeaderLog, RemoteLogs, RemoteRead, RemoteRecords, SegmentCopy,
-    held::{Held, filler},
+    LeaderLog, RemoteLogs, RemoteRead, RemoteRecords, SegmentUpload,
+    pending_leader::{PendingLeader, placeholder_batches},
 };
 pub use placement::describe::{DescribedDir, DescribedLog, DirStatus};
 pub use purgatory::long_poll::LongPoll;
-pub use purgatory::ticket::Ticket;
+pub use purgatory::pending_ack::PendingAck;
 pub use registry::HostedTopic;
-pub use replication::fetcher::{LeaderLink, LeaderLinks, LinkError, ReplicationParts};
+pub use replication::fetcher::{LeaderConnection, LeaderConnector, LeaderRequestError, ReplicationContext};
 pub use replication::leaderless::WaitingReplica;

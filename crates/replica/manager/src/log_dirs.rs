@@ -11,14 +11,14 @@
 //! | `future_log` | copies a log into another directory (KIP-113) |
 //! | `free_space` | tells appends whether the disk is full |
 //! | `hang_detection`, `slow_calls` | measure disk operations, to detect hung and slow disks |
-//! | `deferred_work`, `refill_requests` | hold the work that replicas leave to background threads |
+//! | `deferred_work`, `resync_requests` | hold the work that replicas leave to background threads |
 
 pub(crate) mod deferred_work;
 mod dir;
 pub(crate) mod free_space;
 pub(crate) mod future_log;
 pub(crate) mod hang_detection;
-mod refill_requests;
+mod resync_requests;
 pub(crate) mod slow_calls;
 pub(crate) mod startup;
 mod syncer;

@@ -4,13 +4,13 @@
 use std::{collections::HashMap, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_config::{BrokerConfig, Creator, MemoryPart, StateMemory};
+use ottla_config::{BrokerConfig, ClientStateMemory, MemoryPool, StateCreator};
 use ottla_metadata::{Image, TopicsDelta};
 use ottla_metrics::{Counter, Metrics, Traffic};
 use ottla_records::validate::Inspector;
-use ottla_replica_core::{FollowerFetch, IsrAnswer, IsrProposal, election::LogReport};
-use ottla_service::{Alarm, Worker};
-use ottla_storage::{Fault, Log, LogDir, MAX_DISK_THREADS, in_parallel};
+use ottla_replica_core::{FollowerFetch, IsrProposal, IsrResponse, election::LogReport};
+use ottla_service::{Alarm, BackgroundThread};
+use ottla_storage::{Log, LogDir, MAX_DISK_THREADS, StorageError, in_parallel};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
 };
@@ -19,8 +19,9 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::{
-    AppendOptions, Appended, DescribedDir, DirStatus, HostedTopic, ProduceRefusal, Replica, ReplicaOptions,
-    ReplicationParts, SharedStanding, Ticket,
+    AppendOptions, AppendResult, DescribedDir, DirStatus, HostedTopic, PendingAck, ProduceRefusal, Replica,
+    ReplicaOptions, ReplicationContext, SharedConnectivity,
+    components::Components,
     corruption::scrub,
     disk_failures::watchdog,
     hosting::Hosting,
@@ -28,13 +29,12 @@ use crate::{
     maintenance::{
         cleaner::{Cleaner, CleanerStatus},
         flusher,
-        scheduler::Upkeep,
+        scheduler::DirScheduler,
     },
     partition::{
         delete_records,
-        remote::held::{Held, NewlyHeld},
+        remote::pending_leader::{NewPendingLeaders, PendingLeader},
     },
-    parts::Parts,
     placement::describe::describe,
     settings::is_cordoned,
 };
@@ -44,17 +44,17 @@ const MAX_FULL_CHECK_INTERVAL_MS: i64 = 5_000;
 
 /// The replicas of this broker.
 pub struct ReplicaManager {
-    parts: Parts,
+    parts: Components,
     hosting: Arc<Mutex<Hosting>>,
     /// One for each opened log directory.
-    upkeep: Vec<Arc<Upkeep>>,
-    watchdog: Worker,
+    upkeep: Vec<Arc<DirScheduler>>,
+    watchdog: BackgroundThread,
     /// True if the broker found at startup that records which had been on disk are missing.
     started_with_loss: bool,
     losses: Arc<Counter>,
-    newly_held: Arc<NewlyHeld>,
+    new_pending_leaders: Arc<NewPendingLeaders>,
     cleaner: Arc<Cleaner>,
-    state_memory: Arc<StateMemory>,
+    state_memory: Arc<ClientStateMemory>,
     /// The monotonic time until which a schema registry on any broker has claimed `_schemas`.
     schemas_claimed_until: Mutex<Millis>,
 }
@@ -70,23 +70,27 @@ impl ReplicaManager {
         options: ReplicaOptions,
         dirs: Vec<LogDir>,
         clock: Arc<dyn Clock>,
-    ) -> Result<Arc<Self>, Fault> {
-        let watchdog = Worker::default();
-        options.metrics.memory.add(MemoryPart::ClientState.name(), &options.state_memory, StateMemory::used);
+    ) -> Result<Arc<Self>, StorageError> {
+        let watchdog = BackgroundThread::default();
+        options.metrics.memory.add(
+            MemoryPool::ClientState.name(),
+            &options.state_memory,
+            ClientStateMemory::used,
+        );
         let (dirs, logs) = startup::load(dirs, &options, &clock, &watchdog.alarm)?;
-        let parts = Parts::new(&options, dirs, clock);
+        let parts = Components::new(&options, dirs, clock);
         let started_with_loss = logs.has_loss();
         let hosting = Arc::new(Mutex::new(Hosting::new(parts.clone(), logs)));
         let losses = hosting.lock().losses();
-        let newly_held = Arc::clone(&hosting.lock().newly_held);
+        let new_pending_leaders = Arc::clone(&hosting.lock().new_pending_leaders);
         let upkeep = |dir: &Arc<_>| {
-            Arc::new(Upkeep::new(&options, parts.clone(), Arc::clone(dir), Arc::clone(&hosting)))
+            Arc::new(DirScheduler::new(&options, parts.clone(), Arc::clone(dir), Arc::clone(&hosting)))
         };
         let upkeep = parts.dirs.opened().iter().map(upkeep).collect();
         let cleaner = Arc::new(Cleaner::new(Arc::clone(&parts.registry), Arc::clone(&parts.dirs)));
         let used = &options.metrics.memory;
-        used.add(MemoryPart::Compaction.name(), &cleaner, Cleaner::map_bytes);
-        used.add(MemoryPart::TailCache.name(), &parts.dirs, |dirs| {
+        used.add(MemoryPool::Compaction.name(), &cleaner, Cleaner::map_bytes);
+        used.add(MemoryPool::TailCache.name(), &parts.dirs, |dirs| {
             dirs.opened().iter().map(|dir| dir.storage.tail_bytes()).sum()
         });
         let manager = Self {
@@ -96,7 +100,7 @@ impl ReplicaManager {
             watchdog,
             started_with_loss,
             losses,
-            newly_held,
+            new_pending_leaders,
             cleaner,
             state_memory: options.state_memory,
             schemas_claimed_until: Mutex::default(),
@@ -104,7 +108,7 @@ impl ReplicaManager {
         manager.start_threads().map_err(|source| {
             let path =
                 manager.parts.dirs.opened().first().map(|dir| dir.path().to_path_buf()).unwrap_or_default();
-            Fault::Io { op: "start the threads for", path, source }
+            StorageError::Io { op: "start the threads for", path, source }
         })?;
         Ok(Arc::new(manager))
     }
@@ -117,7 +121,7 @@ impl ReplicaManager {
 
     /// Returns the memory pool that producer state shares with the coordinators.
     #[must_use]
-    pub fn state_memory(&self) -> Arc<StateMemory> {
+    pub fn state_memory(&self) -> Arc<ClientStateMemory> {
         Arc::clone(&self.state_memory)
     }
 
@@ -140,23 +144,27 @@ impl ReplicaManager {
     ///
     /// # Errors
     /// The first storage error. The other logs and directories are still closed.
-    pub fn close(&self, broker_epoch: i64) -> Result<(), Fault> {
+    pub fn close(&self, broker_epoch: i64) -> Result<(), StorageError> {
         self.halt();
         let (broker_epoch, unclaimed) = self.hosting.lock().close(broker_epoch);
         let unclaimed = unclaimed.into_iter().filter(|(dir, _)| !dir.is_offline()).map(|(_, log)| log);
         // Closing a log writes small files, which must succeed even on a full disk.
         for dir in self.parts.dirs.online() {
-            dir.fail_on_error(dir.storage.make_room_for_stop());
+            dir.fail_on_error(dir.storage.free_reserves_for_shutdown());
         }
         let replicas = self.parts.registry.clear();
-        let logs: Vec<Log> = replicas.iter().flat_map(|replica| replica.end()).chain(unclaimed).collect();
+        let logs: Vec<Log> =
+            replicas.iter().flat_map(|replica| replica.shut_down()).chain(unclaimed).collect();
         let synced = self.in_each_dir(&LogDir::sync_logs);
         let closed = logs.into_iter().map(Log::close).fold(synced, Result::and);
         closed.and(self.in_each_dir(&|dir| dir.clone().close(broker_epoch)))
     }
 
     /// Runs `work` for all online directories concurrently. Returns the first error.
-    fn in_each_dir(&self, work: &(dyn Fn(&LogDir) -> Result<(), Fault> + Sync)) -> Result<(), Fault> {
+    fn in_each_dir(
+        &self,
+        work: &(dyn Fn(&LogDir) -> Result<(), StorageError> + Sync),
+    ) -> Result<(), StorageError> {
         let dirs = self.parts.dirs.online().map(|dir| &dir.storage).collect();
         in_parallel(dirs, MAX_DISK_THREADS, work).into_iter().collect()
     }
@@ -195,7 +203,7 @@ impl ReplicaManager {
 
     /// Describes the logs of [`log_reports`](Self::log_reports) for an operator.
     #[must_use]
-    pub fn waiting(&self) -> Vec<crate::WaitingReplica> {
+    pub fn leaderless_replicas(&self) -> Vec<crate::WaitingReplica> {
         self.parts.leaderless.describe()
     }
 
@@ -209,7 +217,7 @@ impl ReplicaManager {
     /// cluster needs no session.
     #[must_use]
     pub fn has_session(&self) -> bool {
-        self.parts.standing.has_session()
+        self.parts.connectivity.has_session()
     }
 
     /// Records that a schema registry owns `_schemas` for the next `ms` milliseconds.
@@ -226,14 +234,14 @@ impl ReplicaManager {
     /// True if this broker has fenced itself because it is isolated from the cluster, and sends its clients
     /// to other brokers (ADR 0048).
     #[must_use]
-    pub fn is_aside(&self) -> bool {
-        self.parts.standing.is_aside()
+    pub fn is_self_fenced(&self) -> bool {
+        self.parts.connectivity.is_self_fenced()
     }
 
-    /// Returns the state behind [`has_session`](Self::has_session) and [`is_aside`](Self::is_aside).
+    /// Returns the state behind [`has_session`](Self::has_session) and [`is_self_fenced`](Self::is_self_fenced).
     #[must_use]
-    pub fn standing(&self) -> &SharedStanding {
-        &self.parts.standing
+    pub fn connectivity(&self) -> &SharedConnectivity {
+        &self.parts.connectivity
     }
 
     /// Returns each broker that this one follows, with the monotonic time of its last Fetch response.
@@ -292,20 +300,20 @@ impl ReplicaManager {
     /// Names the untiered topics that the bucket has a description of, which suggests that the metadata is
     /// older than their tiering. Like tiered replicas, their replicas may have to be compared with the bucket
     /// before they lead. Call it before the first image.
-    pub fn doubt_untiered(&self, described: std::collections::BTreeSet<TopicId>) {
-        self.hosting.lock().described = described;
+    pub fn set_possibly_tiered_topics(&self, described: std::collections::BTreeSet<TopicId>) {
+        self.hosting.lock().untiered_with_remote_data = described;
     }
 
     /// Waits for new pending leaders: elected replicas whose logs may be behind remote storage. Only one task
     /// may wait.
-    pub async fn newly_held(&self) -> Vec<Held> {
-        self.newly_held.take().await
+    pub async fn new_pending_leaders(&self) -> Vec<PendingLeader> {
+        self.new_pending_leaders.take().await
     }
 
     /// Lets a pending leader start serving, unless its leader epoch is over or its disk hangs. May block on
     /// the disk.
-    pub fn release(&self, held: &Held) {
-        self.hosting.lock().release(held);
+    pub fn activate_pending_leader(&self, pending_leader: &PendingLeader) {
+        self.hosting.lock().release(pending_leader);
     }
 
     /// Finds a topic by name, if this broker has replicas of it.
@@ -351,7 +359,7 @@ impl ReplicaManager {
     }
 
     /// Appends one batch. Afterwards the batch is written, and consumers can read it if this broker is the
-    /// only in-sync replica. The [`Ticket`] tells when acks=all may be answered.
+    /// only in-sync replica. The [`PendingAck`] tells when acks=all may be answered.
     ///
     /// # Errors
     /// The reason for the rejection, with Kafka's error code. Nothing was written.
@@ -360,7 +368,7 @@ impl ReplicaManager {
         replica: &Arc<Replica>,
         records: &Bytes,
         options: &AppendOptions<'_>,
-    ) -> Result<Appended, ProduceRefusal> {
+    ) -> Result<AppendResult, ProduceRefusal> {
         self.append_for(None, replica, records, options, None)
     }
 
@@ -371,15 +379,15 @@ impl ReplicaManager {
     /// As for `append`, plus [`ProduceRefusal::no_memory`] and the inspector's rejection.
     pub fn append_for(
         &self,
-        client: Option<&Creator<'_>>,
+        client: Option<&StateCreator<'_>>,
         replica: &Arc<Replica>,
         records: &Bytes,
         options: &AppendOptions<'_>,
         inspector: Option<&mut (dyn Inspector + '_)>,
-    ) -> Result<Appended, ProduceRefusal> {
+    ) -> Result<AppendResult, ProduceRefusal> {
         // This broker may no longer be the leader, so a batch with acks=1 could be lost. One with acks=all is
         // safe, because a replaced leader cannot commit it.
-        if options.acks == 1 && self.parts.standing.awaits_metadata() {
+        if options.acks == 1 && self.parts.connectivity.awaits_metadata() {
             return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
         let result = replica.append(records, options, client, inspector);
@@ -391,20 +399,20 @@ impl ReplicaManager {
     }
 
     /// Deletes the records before an offset of each partition (DeleteRecords); -1 stands for the high
-    /// watermark. Each [`Ticket`] is ready once all replicas on active brokers have deleted the records.
+    /// watermark. Each [`PendingAck`] is ready once all replicas on active brokers have deleted the records.
     /// Retention removes the files later. The results are in the order of the partitions.
     ///
     /// # Errors
     /// - `NOT_LEADER_OR_FOLLOWER`, `KAFKA_STORAGE_ERROR`
     /// - `POLICY_VIOLATION` if the topic's `cleanup.policy` is `compact`
     /// - `OFFSET_OUT_OF_RANGE` beyond the high watermark
-    pub fn delete_records(&self, deletions: &[(&Replica, Offset)]) -> Vec<Result<Ticket, ErrorCode>> {
+    pub fn delete_records(&self, deletions: &[(&Replica, Offset)]) -> Vec<Result<PendingAck, ErrorCode>> {
         delete_records::delete_records(deletions)
     }
 
     /// Starts to follow leaders and to send requests to the controller. Nothing is sent before
     /// [`set_broker_epoch`](Self::set_broker_epoch). Call it once.
-    pub fn start_replication(&self, parts: ReplicationParts) {
+    pub fn start_replication(&self, parts: ReplicationContext) {
         // No image is applied under this lock, so no change of a leader is missed.
         let _hosting = self.hosting.lock();
         self.parts.in_sync.start(&parts.runtime, Arc::clone(&parts.controller));
@@ -439,7 +447,7 @@ impl ReplicaManager {
     }
 
     /// Reports the controller's response to a proposal.
-    pub fn isr_answered(&self, id: TopicPartitionId, asked: IsrProposal, answer: IsrAnswer) {
+    pub fn isr_answered(&self, id: TopicPartitionId, asked: IsrProposal, answer: IsrResponse) {
         self.parts.in_sync.answered(vec![(id, asked, answer)]);
     }
 
@@ -568,14 +576,14 @@ impl ReplicaManager {
 
     /// Runs the periodic jobs that are due at `now` (monotonic). Returns the time until the next run. A
     /// background thread calls it; tests with their own clock can call it, too.
-    pub fn upkeep(&self, now: Millis) -> Duration {
+    pub fn run_scheduled_jobs(&self, now: Millis) -> Duration {
         watchdog::handle_failed_dirs(&self.parts);
         self.upkeep.iter().map(|upkeep| upkeep.run(now)).min().unwrap_or_default()
     }
 
     /// Schedules the next retention check as soon as possible, without waiting for it.
     pub fn check_retention_soon(&self) {
-        self.upkeep.iter().for_each(|upkeep| upkeep.retention.make_room());
+        self.upkeep.iter().for_each(|upkeep| upkeep.retention.check_soon());
     }
 
     /// Deletes old segments now, as the periodic check does. Tests with their own clock can call it.

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use ottla_config::{BrokerConfig, MemoryPart, StateMemory};
+use ottla_config::{BrokerConfig, ClientStateMemory, MemoryPool};
 use ottla_metrics::Metrics;
 use ottla_types::NodeId;
 
@@ -20,14 +20,14 @@ pub struct ReplicaOptions {
     /// after a crash.
     pub checkpoint_bytes: u64,
     /// The memory pool for the producer state of all partitions, which is shared with the coordinators.
-    pub state_memory: Arc<StateMemory>,
+    pub state_memory: Arc<ClientStateMemory>,
 }
 
 impl ReplicaOptions {
     /// Returns the options of a broker with this configuration.
     #[must_use]
     pub fn of(config: Arc<BrokerConfig>) -> Self {
-        let state_memory = StateMemory::new(config.memory.of(MemoryPart::ClientState));
+        let state_memory = ClientStateMemory::new(config.memory.of(MemoryPool::ClientState));
         Self {
             config,
             state_memory,

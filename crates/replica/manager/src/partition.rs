@@ -36,11 +36,11 @@ use std::sync::{
 };
 
 use arc_swap::{ArcSwap, Guard};
-use ottla_config::{Holding, TopicConfig};
+use ottla_config::{StateReservation, TopicConfig};
 use ottla_metrics::Traffic;
 use ottla_records::Batch;
-use ottla_replica_core::{Partition, RemoteReplica, Role, View, WaitingAcks};
-use ottla_storage::{Fault, Log, LogReader, ReadError};
+use ottla_replica_core::{Partition, PartitionView, RemoteReplica, Role, WaitingAcks};
+use ottla_storage::{Log, LogReader, ReadError, StorageError};
 use ottla_storage_core::{EpochEnd, ProducerTable};
 use ottla_types::{
     Clock, ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId,
@@ -52,16 +52,16 @@ use self::{remote::RemoteHandle, wakeup::Waiters};
 use crate::{
     DiskState,
     log_dirs::{Dir, deferred_work::SyncTarget, future_log::FutureLog},
-    purgatory::ticket::{Pending, Ticket},
+    purgatory::pending_ack::{AckState, PendingAck},
 };
 
 /// DeleteRecords requests that wait until all replicas have deleted the records before an offset.
-type WaitingDeletions = Vec<(Offset, Arc<Pending>)>;
+type WaitingDeletions = Vec<(Offset, Arc<AckState>)>;
 
 /// The mutable state of a replica, behind its state lock.
-pub(crate) struct Owned {
+pub(crate) struct ReplicaState {
     pub(crate) partition: Partition,
-    /// `None` once the replica was removed from this broker. Readers that do not hold the `turn` lock also
+    /// `None` once the replica was removed from this broker. Readers that do not hold the `writer_lock` lock also
     /// see `None` during an append.
     pub(crate) log: Option<Log>,
     /// The copy in another log directory that will replace the log (KIP-113).
@@ -69,7 +69,7 @@ pub(crate) struct Owned {
     /// `Some` while the log is being compacted. A move to another log directory sets the flag to abort the
     /// compaction, and begins to copy only afterward.
     pub(crate) cleaning: Option<Arc<AtomicBool>>,
-    pub(crate) acks: WaitingAcks<Arc<Pending>>,
+    pub(crate) acks: WaitingAcks<Arc<AckState>>,
     pub(crate) deletions: WaitingDeletions,
     /// Bytes appended above the high watermark.
     pub(crate) uncommitted_bytes: usize,
@@ -78,24 +78,24 @@ pub(crate) struct Owned {
     /// Records appended since the last sync for `flush.messages` or `flush.ms`.
     pub(crate) unsynced_records: i64,
     /// True while the log must be synced before its end is acknowledged or reported.
-    pub(crate) owes_sync: bool,
+    pub(crate) needs_sync: bool,
     /// True while a reassignment is adding this replica, until the replica is in sync.
-    pub(crate) is_newcomer: bool,
+    pub(crate) is_adding_replica: bool,
     /// True if the metadata lists this replica in the ISR or ELR.
     pub(crate) is_eligible: bool,
     /// Bytes appended since the last producer snapshot.
     pub(crate) bytes_since_snapshot: usize,
     /// The memory that the producer state uses, as counted in the node's memory pool.
-    pub(crate) producer_memory: Holding,
+    pub(crate) producer_memory: StateReservation,
     /// True if the disk has too little free space for a resync. The error is logged only when this becomes
     /// true.
-    pub(crate) lacks_room: bool,
+    pub(crate) lacks_resync_space: bool,
     /// True if the producer state is incomplete, because corrupt batches were skipped when it was rebuilt. It
     /// is rebuilt again after the repair.
-    pub(crate) lacks_producers: bool,
+    pub(crate) producer_state_incomplete: bool,
 }
 
-impl Owned {
+impl ReplicaState {
     pub(crate) fn count_appended(&mut self, bytes: usize) {
         self.uncommitted_bytes += bytes;
         self.unannounced_bytes += bytes;
@@ -105,13 +105,13 @@ impl Owned {
     /// Fails all requests that wait for other replicas.
     pub(crate) fn fail_waiting(&mut self, code: ErrorCode) {
         let deletions = self.deletions.drain(..).map(|(_, deletion)| deletion);
-        self.acks.take_all().chain(deletions).for_each(|request| request.fail(code));
+        self.acks.take_all().chain(deletions).for_each(|request| request.complete_with(code));
     }
 }
 
 /// Reason why a replica leaves the ISR and marks itself ineligible for leadership.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Withdrawal {
+pub(crate) enum IneligibleReason {
     Hang = 1,
     Repair = 2,
     Loss = 4,
@@ -119,7 +119,7 @@ pub(crate) enum Withdrawal {
 }
 
 /// Location of a replica's log.
-pub(crate) struct Place {
+pub(crate) struct LogLocation {
     pub(crate) dir: Arc<Dir>,
     pub(crate) reader: Arc<LogReader>,
 }
@@ -134,26 +134,26 @@ pub struct Replica {
     pub(crate) remote: RemoteHandle,
 
     /// Replaced when the log moves to another directory, and only under the lock.
-    place: ArcSwap<Place>,
+    place: ArcSwap<LogLocation>,
     pub(crate) settings: ArcSwap<TopicConfig>,
     waiters: Waiters,
     removed: AtomicBool,
-    /// Bit set of the [`Withdrawal`] reasons that currently apply.
-    pub(crate) withdrawals: AtomicU8,
+    /// Bit set of the [`IneligibleReason`] reasons that currently apply.
+    pub(crate) ineligible_reasons: AtomicU8,
     /// True if a corrupt batch may be a transaction marker that the producer state lacks. Reads with
     /// `read_committed` fail until it is repaired.
     pub(crate) may_lack_aborts: AtomicBool,
     /// The log end offset after the last append with acks=0 or acks=1, whose producer did not wait for the
     /// followers.
-    pub(crate) unconfirmed_end: AtomicI64,
+    pub(crate) weakly_acked_end: AtomicI64,
     /// True if the high watermark changed since Kafka's checkpoint files were written.
     high_watermark_changed: AtomicBool,
     /// True while a sync of this replica is scheduled in the `agenda` of its log directory.
     sync_planned: AtomicBool,
-    /// The writer lock, which serializes changes to the log. Taken before `owned`, see [`locks`].
-    turn: Mutex<()>,
-    owned: Mutex<Owned>,
-    view: Mutex<View>,
+    /// The writer lock, which serializes changes to the log. Taken before `state`, see [`locks`].
+    writer_lock: Mutex<()>,
+    state: Mutex<ReplicaState>,
+    view: Mutex<PartitionView>,
 }
 
 impl Replica {
@@ -166,8 +166,8 @@ impl Replica {
         clock: Arc<dyn Clock>,
         remote: RemoteHandle,
     ) -> Arc<Self> {
-        let view = View::of(&partition);
-        let lacks_producers = !log.reader().damage().is_empty();
+        let view = PartitionView::of(&partition);
+        let lacks_producers = !log.reader().corruption().is_empty();
         let may_lack_aborts = AtomicBool::new(lacks_producers && partition.producers().has_transactions());
         let mut producer_memory = dir.producer_memory.holding();
         producer_memory.set(partition.producers().memory());
@@ -177,17 +177,17 @@ impl Replica {
             traffic,
             clock,
             remote,
-            place: ArcSwap::from_pointee(Place { dir, reader: log.reader() }),
+            place: ArcSwap::from_pointee(LogLocation { dir, reader: log.reader() }),
             settings: ArcSwap::new(settings),
             waiters: Waiters::default(),
             removed: AtomicBool::new(false),
-            withdrawals: AtomicU8::new(0),
+            ineligible_reasons: AtomicU8::new(0),
             may_lack_aborts,
-            unconfirmed_end: AtomicI64::new(0),
+            weakly_acked_end: AtomicI64::new(0),
             high_watermark_changed: AtomicBool::new(false),
             sync_planned: AtomicBool::new(false),
-            turn: Mutex::new(()),
-            owned: Mutex::new(Owned {
+            writer_lock: Mutex::new(()),
+            state: Mutex::new(ReplicaState {
                 partition,
                 log: Some(log),
                 future: None,
@@ -197,13 +197,13 @@ impl Replica {
                 uncommitted_bytes: 0,
                 unannounced_bytes: 0,
                 unsynced_records: 0,
-                owes_sync: false,
-                is_newcomer: false,
+                needs_sync: false,
+                is_adding_replica: false,
                 is_eligible: false,
                 bytes_since_snapshot: 0,
                 producer_memory,
-                lacks_room: false,
-                lacks_producers,
+                lacks_resync_space: false,
+                producer_state_incomplete: lacks_producers,
             }),
             view: Mutex::new(view),
         })
@@ -212,44 +212,53 @@ impl Replica {
     /// Returns the state of the log's disk.
     #[must_use]
     pub fn disk_state(&self) -> DiskState {
-        self.place().dir.activity.state()
+        self.location().dir.activity.state()
     }
 
     /// Handles a storage error of the log. A corrupt segment is scheduled for repair, and any other error is
     /// passed to [`Dir::fail`].
-    pub(crate) fn fail(&self, fault: &Fault) {
-        let place = self.place();
-        match fault.unreadable_segment() {
+    pub(crate) fn handle_storage_error(&self, error: &StorageError) {
+        let place = self.location();
+        match error.unreadable_segment() {
             _ if place.reader.is_removed() => {}
-            Some(segment) => place.dir.suspect(self.id(), segment),
-            None => place.dir.fail(fault),
+            Some(segment) => place.dir.report_failed_read(self.id(), segment),
+            None => place.dir.fail(error),
         }
     }
 
     /// Requests the repair of all known corruption in the log.
-    pub(crate) fn report_damage(&self) {
-        let place = self.place();
-        place.reader.damage().iter().for_each(|damage| place.dir.suspect(self.id(), damage.segment));
+    pub(crate) fn report_corruption(&self) {
+        let place = self.location();
+        place
+            .reader
+            .corruption()
+            .iter()
+            .for_each(|corruption| place.dir.report_failed_read(self.id(), corruption.segment));
     }
 
     /// Runs an operation on the log's disk, and [handles](Self::fail) its error.
     #[must_use]
-    pub(crate) fn on_disk<T>(&self, work: impl FnOnce() -> Result<T, Fault>) -> Option<T> {
-        self.place().dir.activity.run(work).inspect_err(|fault| self.fail(fault)).ok()
+    pub(crate) fn on_disk<T>(&self, work: impl FnOnce() -> Result<T, StorageError>) -> Option<T> {
+        self.location()
+            .dir
+            .activity
+            .run_write(work)
+            .inspect_err(|error| self.handle_storage_error(error))
+            .ok()
     }
 
     /// Returns the current location of the log.
-    pub(crate) fn place(&self) -> Guard<Arc<Place>> {
+    pub(crate) fn location(&self) -> Guard<Arc<LogLocation>> {
         self.place.load()
     }
 
     /// Changes the location of the log. The caller holds the lock.
-    pub(crate) fn set_place(&self, place: Place) {
+    pub(crate) fn set_location(&self, place: LogLocation) {
         self.place.store(Arc::new(place));
     }
 
     /// Waits for a move that is being completed, and returns the location of the log.
-    fn place_after_move(&self) -> Arc<Place> {
+    fn location_after_move(&self) -> Arc<LogLocation> {
         // A move holds the lock until the new place is stored.
         self.with(|_| ());
         self.place.load_full()
@@ -258,7 +267,7 @@ impl Replica {
     /// True if the log's directory has failed or its disk hangs.
     #[must_use]
     pub fn is_offline(&self) -> bool {
-        let dir = &self.place().dir;
+        let dir = &self.location().dir;
         dir.is_offline() || dir.hangs()
     }
 
@@ -266,7 +275,7 @@ impl Replica {
     /// nowhere else to write. Their batches should then wait for the disk.
     #[must_use]
     pub fn awaits_disk(&self) -> bool {
-        let dir = &self.place().dir;
+        let dir = &self.location().dir;
         let is_paused =
             dir.hangs() && !dir.is_offline() && !dir.activity.fails_producers.load(Ordering::Acquire);
         is_paused && self.view().is_leader
@@ -278,19 +287,22 @@ impl Replica {
         self.view().has_loss
     }
 
-    pub(crate) fn is_withdrawn(&self) -> bool {
-        self.withdrawals.load(Ordering::Acquire) != 0
+    pub(crate) fn is_ineligible(&self) -> bool {
+        self.ineligible_reasons.load(Ordering::Acquire) != 0
     }
 
-    pub(crate) fn is_withdrawn_for(&self, reason: Withdrawal) -> bool {
-        self.withdrawals.load(Ordering::Acquire) & reason as u8 != 0
+    pub(crate) fn is_ineligible_for(&self, reason: IneligibleReason) -> bool {
+        self.ineligible_reasons.load(Ordering::Acquire) & reason as u8 != 0
     }
 
     /// Returns the directory id to report to the controller for this replica, which is a special id while the
     /// replica is ineligible.
     pub(crate) fn reported_dir(&self) -> Option<uuid::Uuid> {
-        let is_withdrawn = self.is_withdrawn();
-        self.place().dir.id().map(|own| if is_withdrawn { ottla_metadata::directory::WITHDRAWN } else { own })
+        let is_ineligible = self.is_ineligible();
+        self.location()
+            .dir
+            .id()
+            .map(|own| if is_ineligible { ottla_metadata::directory::INELIGIBLE } else { own })
     }
 
     /// True if this broker still holds the replica and can read its log.
@@ -309,17 +321,17 @@ impl Replica {
     ) -> Result<T, ErrorCode> {
         loop {
             let place = self.place.load_full();
-            let fault = match place.dir.activity.scan(|| read(&place.reader)) {
+            let error = match place.dir.activity.run_read(|| read(&place.reader)) {
                 Ok(value) => return Ok(value),
                 Err(ReadError::OutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
-                Err(ReadError::Fault(fault)) => fault,
+                Err(ReadError::StorageError(error)) => error,
             };
             if !place.reader.is_removed() {
-                self.fail(&fault);
+                self.handle_storage_error(&error);
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
             // A move that fails in its last step restores the log in its old location.
-            if Arc::ptr_eq(&place, &self.place_after_move()) && place.reader.is_removed() {
+            if Arc::ptr_eq(&place, &self.location_after_move()) && place.reader.is_removed() {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
         }
@@ -328,20 +340,20 @@ impl Replica {
     /// Schedules a sync of the log, unless one is already scheduled.
     pub(crate) fn plan_sync(self: &Arc<Self>, at: Millis) {
         if !self.sync_planned.swap(true, Ordering::AcqRel) {
-            self.place().dir.agenda.plan_sync(at, self.id(), Arc::<Self>::downgrade(self));
+            self.location().dir.agenda.plan_sync(at, self.id(), Arc::<Self>::downgrade(self));
         }
     }
 
     /// Asks the sync threads of the log directory to sync all records of the log.
-    pub fn sync_ticket(&self) -> Ticket {
-        let place = self.place();
+    pub fn request_sync(&self) -> PendingAck {
+        let place = self.location();
         let end = place.reader.log_end();
         if place.reader.recovery_point() >= end {
-            return Ticket::DONE;
+            return PendingAck::DONE;
         }
-        let pending = Pending::new(1);
+        let pending = AckState::new(1);
         place.dir.syncer.sync(Arc::clone(&place.reader), end, Arc::clone(&pending));
-        Ticket(Some(pending))
+        PendingAck(Some(pending))
     }
 
     /// Stores the high watermark for Kafka's checkpoint files. False if it has not changed.
@@ -369,7 +381,7 @@ impl Replica {
 
     /// Returns the published offsets and the leader.
     #[must_use]
-    pub fn view(&self) -> View {
+    pub fn view(&self) -> PartitionView {
         *self.view.lock()
     }
 
@@ -388,13 +400,13 @@ impl Replica {
     /// Returns the size of all segments in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
-        self.place().reader.size()
+        self.location().reader.size()
     }
 
     /// Returns the number of segments.
     #[must_use]
     pub fn segment_count(&self) -> usize {
-        self.place().reader.segment_count()
+        self.location().reader.segment_count()
     }
 
     /// Returns whole batches, from the one that holds `from` to the current end of the log.
@@ -417,12 +429,12 @@ impl Replica {
                         return Some(Ok(batch));
                     }
                     Err(error) => {
-                        let now = replica.place_after_move();
+                        let now = replica.location_after_move();
                         if !place.reader.is_removed() || Arc::ptr_eq(&now, &place) {
-                            if let ReadError::Fault(fault) = &error
-                                && fault.unreadable_segment().is_some()
+                            if let ReadError::StorageError(error) = &error
+                                && error.unreadable_segment().is_some()
                             {
-                                replica.fail(fault);
+                                replica.handle_storage_error(error);
                             }
                             return Some(Err(error));
                         }
@@ -447,14 +459,14 @@ impl Replica {
         names_epoch: bool,
     ) -> Result<(), ErrorCode> {
         // The follower's request has other partitions, which must not wait for this disk.
-        let check = |owned: &Owned| owned.partition.check_follower(broker, broker_epoch, names_epoch);
-        self.peek_unless(DiskState::Stalls, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
+        let check = |owned: &ReplicaState| owned.partition.check_follower(broker, broker_epoch, names_epoch);
+        self.peek_unless(DiskState::Stalled, check).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns the in-sync followers, which consumers may read from (KIP-392). Empty on a follower.
     #[must_use]
     pub fn in_sync_followers(&self) -> Vec<RemoteReplica> {
-        self.peek_unless(DiskState::Stalls, |owned| {
+        self.peek_unless(DiskState::Stalled, |owned| {
             let isr = owned.partition.isr();
             let remotes = owned.partition.remotes().iter();
             remotes.filter(|remote| isr.contains(&remote.broker)).copied().collect()
@@ -465,8 +477,8 @@ impl Replica {
     /// True if this follower is in sync and has all records, and no ISR change is pending. Another fetch from
     /// the same offset would then change nothing.
     #[must_use]
-    pub fn has_no_news(&self, broker: NodeId) -> bool {
-        self.peek(|owned| owned.partition.has_no_news(broker))
+    pub fn is_follower_caught_up(&self, broker: NodeId) -> bool {
+        self.peek(|owned| owned.partition.is_follower_up_to_date(broker))
     }
 
     /// Returns the largest epoch up to `epoch`, and its end offset (OffsetForLeaderEpoch).
@@ -483,7 +495,7 @@ impl Replica {
         &self,
         read: fn(&[(LeaderEpoch, Offset)]) -> T,
     ) -> Result<(LeaderEpoch, T), ErrorCode> {
-        let found = self.peek_unless(DiskState::Hangs, |owned| match owned.partition.role() {
+        let found = self.peek_unless(DiskState::Hung, |owned| match owned.partition.role() {
             Role::Leader(epoch) => Ok((epoch, read(owned.partition.epochs().entries()))),
             Role::Follower { .. } => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         });
@@ -501,12 +513,12 @@ impl SyncTarget for Replica {
     fn sync(&self) {
         // Cleared first, so that a concurrent append schedules the next sync.
         self.sync_planned.store(false, Ordering::Release);
-        let place = self.place();
-        if place.dir.check(place.reader.sync_up_to(place.reader.log_end())).is_some() {
+        let place = self.location();
+        if place.dir.ok_or_fail(place.reader.sync_up_to(place.reader.log_end())).is_some() {
             // Appends and other syncs may have run in the meantime, so only the log knows how many records
             // remain unsynced.
             self.with(|owned| {
-                let reader = &self.place().reader;
+                let reader = &self.location().reader;
                 owned.unsynced_records =
                     owned.unsynced_records.min(reader.log_end() - reader.recovery_point());
             });

@@ -9,7 +9,7 @@ mod memory;
 use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::Partition;
-use ottla_storage::{Fault, Log, ReadError};
+use ottla_storage::{Log, ReadError, StorageError};
 use ottla_storage_core::{BatchInfo, ProducerTable, TransactionEnd};
 use ottla_types::Offset;
 
@@ -46,22 +46,22 @@ pub(crate) fn from_snapshot(bytes: &[u8]) -> Option<ProducerTable> {
 /// batch's largest timestamp is used instead, as in Kafka. It is not capped at the node's clock, which may be
 /// far behind at startup.
 pub(crate) fn replay_batch(producers: &mut ProducerTable, header: &BatchHeader, control: Option<&Batch>) {
-    let facts = BatchInfo::from(header);
-    let appended = facts.max_timestamp;
-    if !facts.control {
-        producers.record(&facts, appended);
+    let batch_info = BatchInfo::from(header);
+    let appended = batch_info.max_timestamp;
+    if !batch_info.control {
+        producers.record(&batch_info, appended);
     } else if let Some(end) = control.and_then(TransactionEnd::of) {
-        producers.record_end(&facts, end, appended);
+        producers.record_end(&batch_info, end, appended);
     }
 }
 
 /// Rebuilds the producer state of a log from its newest valid snapshot and the batches after it. Skips
 /// batches that cannot be read, and returns the first error along with the state.
-pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Option<Fault>) {
+pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Option<StorageError>) {
     let mut holding = memory.for_loading().holding();
     let reader = log.reader();
     let mut error = None;
-    let mut at_start = || reader.producers_at_start().map_err(|fault| error = Some(fault)).ok()?;
+    let mut at_start = || reader.producers_at_start().map_err(|failure| error = Some(failure)).ok()?;
     let snapshot = log.producer_snapshot().or_else(|| Some((reader.log_start(), at_start()?)));
     let restored = snapshot.and_then(|(offset, bytes)| Some((offset, from_snapshot(&bytes)?)));
     let (from, mut producers) = restored.unwrap_or((reader.log_start(), ProducerTable::default()));
@@ -74,13 +74,14 @@ pub(crate) fn replay(log: &Log, memory: &ProducerMemory) -> (ProducerTable, Opti
                 replay_batch(&mut producers, &batch.header, Some(&batch));
                 memory.count(&mut producers, &mut holding);
             }
-            Err(ReadError::Fault(fault)) => {
-                error = error.or(Some(fault));
-                let Some(damage) = reader.damage().into_iter().find(|damage| damage.offsets.end > next)
+            Err(ReadError::StorageError(failure)) => {
+                error = error.or(Some(failure));
+                let Some(corruption) =
+                    reader.corruption().into_iter().find(|corruption| corruption.offsets.end > next)
                 else {
                     break;
                 };
-                next = damage.offsets.end;
+                next = corruption.offsets.end;
                 batches = reader.batches_from(next);
             }
             Err(ReadError::OutOfRange { .. }) => break,

@@ -71,7 +71,7 @@ impl Topics {
 }
 
 /// This broker's replicas, and the metadata image that they follow.
-pub(crate) struct Registry {
+pub(crate) struct ReplicaRegistry {
     pub(crate) node: NodeId,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) remote: RemoteHandle,
@@ -88,7 +88,7 @@ pub(crate) struct Registry {
     broker_epoch: AtomicI64,
 }
 
-impl Registry {
+impl ReplicaRegistry {
     pub(crate) fn new(config: Arc<BrokerConfig>, clock: Arc<dyn Clock>) -> Self {
         Self {
             node: config.node_id,
@@ -162,7 +162,7 @@ impl Registry {
     /// Calls `f` with every replica whose log is in `dir`.
     pub(crate) fn each_in(&self, dir: &Dir, mut f: impl FnMut(&Arc<Replica>)) {
         self.each(|replica| {
-            if replica.place().dir.number == dir.number {
+            if replica.location().dir.number == dir.number {
                 f(replica);
             }
         });

@@ -32,11 +32,11 @@ fn creates_replicas_later_when_descriptors_run_out() {
     node.declare("after", 3);
     node.publish(&manager);
     assert_eq!((hosted(&manager, "after"), manager.failed_dirs()), (0, 0));
-    manager.upkeep(Millis(20_000));
+    manager.run_scheduled_jobs(Millis(20_000));
     assert_eq!((hosted(&manager, "after"), manager.failed_dirs()), (0, 0), "there are still no descriptors");
     drop(held);
     setrlimit(Resource::Nofile, limit).expect("restores the limit");
-    manager.upkeep(Millis(30_000));
+    manager.run_scheduled_jobs(Millis(30_000));
     assert_eq!((hosted(&manager, "after"), manager.failed_dirs()), (3, 0));
     assert!(manager.topic("after").expect("hosted").partition(2).expect("hosted").view().is_leader);
     manager.close(1).expect("closes");

@@ -9,8 +9,8 @@ use ottla_codec::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
 use ottla_records::BatchBuilder;
 use ottla_replica_core::FollowerFetch;
 use ottla_replica_manager::{AppendOptions, Replica, ReplicaManager};
-use ottla_storage::{Collect, Family};
-use ottla_storage_core::{Origin, recovery::Loss};
+use ottla_storage::{CollectingLoader, Family};
+use ottla_storage_core::{Origin, recovery::LogLoss};
 use ottla_types::Millis;
 use support::{Node, batch};
 
@@ -127,7 +127,7 @@ fn child_is_elected_on_a_full_disk() {
     );
     assert_eq!((replica.view().is_leader, replica.view().high_watermark), (true, 1));
     fs::remove_file(node.path().join("other")).expect("removes");
-    manager.upkeep(Millis(10_000));
+    manager.run_scheduled_jobs(Millis(10_000));
     assert_eq!(replica.view().high_watermark, 2);
 }
 
@@ -135,11 +135,11 @@ fn child_is_elected_on_a_full_disk() {
 /// RocksDB store.
 fn lose_first_record(node: &Node) {
     let dir = node.open_dir();
-    let collect = Collect::default();
+    let collect = CollectingLoader::default();
     dir.load(&collect).expect("loads");
     let mut log = collect.into_logs().remove(0);
     log.advance_log_start(1, b"").expect("moves");
-    log.set_loss(Some(Loss::Start { former_start: 0 })).expect("stores");
+    log.set_loss(Some(LogLoss::Start { former_start: 0 })).expect("stores");
 }
 
 #[test]

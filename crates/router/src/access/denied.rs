@@ -68,8 +68,8 @@ mod tests {
     use crate::{
         Handler,
         api::{alter_configs::AlterConfigsOnBroker, incremental_alter_configs::IncrementalAlterConfigs},
+        configs::broker_config::BrokerConfigValidator,
         configs::loggers::Loggers,
-        configs::own_config::OwnConfig,
         controller_request::OnController,
         testing::{FakeQuorum, answer, context, image, only},
     };
@@ -82,7 +82,12 @@ mod tests {
             counter.fetch_add(1, Ordering::Relaxed);
             Err("no such file".to_owned())
         });
-        let own = OwnConfig { image: image(), started_with: Arc::default(), node_id: 1, check_files: check };
+        let own = BrokerConfigValidator {
+            image: image(),
+            started_with: Arc::default(),
+            node_id: 1,
+            check_files: check,
+        };
         let replacing =
             AlterConfigsOnBroker { own: own.clone(), controller: OnController::new(FakeQuorum::new(true)) };
         let changing = IncrementalAlterConfigs::on_broker(

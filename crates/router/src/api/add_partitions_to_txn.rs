@@ -16,7 +16,7 @@ use ottla_codec::messages::{
     },
 };
 use ottla_coordinator_manager::{
-    Coordinators, Outcome, Pending,
+    Coordinators, Outcome, PendingResponse,
     transactions::{AddPartitions, Transactions, VerifyPartitions},
 };
 use ottla_metadata::{Image, ImageCell};
@@ -43,7 +43,7 @@ impl AddPartitionsToTxn {
         image: &Image,
         transaction: &AddPartitionsToTxnTransaction,
         is_from_broker: bool,
-    ) -> Pending<Vec<ErrorCode>> {
+    ) -> PendingResponse<Vec<ErrorCode>> {
         let partitions: Vec<TopicPartition> = partitions(&transaction.topics);
         let exists = |one: &TopicPartition| image.partition(&one.topic, one.partition).is_some();
         if !partitions.iter().all(exists) {
@@ -51,7 +51,7 @@ impl AddPartitionsToTxn {
                 true => ErrorCode::OPERATION_NOT_ATTEMPTED,
                 false => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             };
-            return Pending::Now(Ok(partitions.iter().map(error).collect()));
+            return PendingResponse::Now(Ok(partitions.iter().map(error).collect()));
         }
         let producer =
             producer(&transaction.transactional_id, transaction.producer_id, transaction.producer_epoch);
@@ -125,7 +125,7 @@ impl Handler for AddPartitionsToTxn {
         let mut seen = HashSet::new();
         let submit = |one: &AddPartitionsToTxnTransaction| {
             if !one.verify_only && !seen.insert(one.transactional_id.clone()) {
-                return Pending::Now(Err(ErrorCode::CONCURRENT_TRANSACTIONS));
+                return PendingResponse::Now(Err(ErrorCode::CONCURRENT_TRANSACTIONS));
             }
             self.submit(&image, one, is_for_brokers(version))
         };

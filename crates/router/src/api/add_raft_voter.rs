@@ -21,7 +21,7 @@ pub(crate) struct AddRaftVoter(pub(crate) Voters);
 impl AddRaftVoter {
     fn change(&self, request: &AddRaftVoterRequest) -> Result<VoterChange, ApiError> {
         self.0.check_cluster(request.cluster_id.as_ref())?;
-        Voters::check_name("Add", request.voter_id, request.voter_directory_id)?;
+        Voters::check_voter_id("Add", request.voter_id, request.voter_directory_id)?;
         let endpoints = request.listeners.iter().map(|it| endpoint(&it.name, &it.host, it.port));
         let voter = Voter {
             id: request.voter_id,

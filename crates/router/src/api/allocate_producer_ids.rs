@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_codec::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse};
-use ottla_membership::controller::OwnRequest;
+use ottla_membership::controller::NodeRequest;
 use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
@@ -14,7 +14,7 @@ use crate::controller_request::{CommandRequest, ControllerRequest, OnController}
 pub(crate) type AllocateProducerIds = OnController<AllocateProducerIdsRequest>;
 
 impl ControllerRequest for AllocateProducerIdsRequest {
-    const NEEDS: Operation = Operation::ClusterAction;
+    const REQUIRED_OPERATION: Operation = Operation::ClusterAction;
 
     fn refuse(&self, _: i16, error: &ApiError) -> AllocateProducerIdsResponse {
         AllocateProducerIdsResponse::default().with_error_code(error.code.0)

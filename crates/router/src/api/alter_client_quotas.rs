@@ -24,7 +24,7 @@ use crate::{
 pub(crate) type AlterClientQuotas = OnController<AlterClientQuotasRequest>;
 
 impl ControllerRequest for AlterClientQuotasRequest {
-    const NEEDS: Operation = Operation::AlterConfigs;
+    const REQUIRED_OPERATION: Operation = Operation::AlterConfigs;
 
     fn refuse(&self, _: i16, error: &ApiError) -> AlterClientQuotasResponse {
         let entity = |entry: &ottla_codec::messages::alter_client_quotas_request::EntryData| {

@@ -16,8 +16,8 @@ use ottla_types::ApiError;
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     access::denied::{check_broker_change, check_config},
+    configs::broker_config::{BrokerConfigValidator, LocalResourceCounts},
     configs::direct::{self, ConfigRequest},
-    configs::own_config::{OwnConfig, OwnResources},
     controller_request::{CommandRequest, ControllerRequest, OnController},
     controllers::Forwarded,
     text::message,
@@ -29,7 +29,7 @@ pub(crate) type AlterConfigs = OnController<AlterConfigsRequest>;
 
 /// Serves the API on brokers. A broker refuses changes for other brokers.
 pub(crate) struct AlterConfigsOnBroker<H = Forwarded<AlterConfigs>> {
-    pub(crate) own: OwnConfig,
+    pub(crate) own: BrokerConfigValidator,
     pub(crate) controller: H,
 }
 
@@ -42,8 +42,8 @@ where
     const VERSIONS: RangeInclusive<i16> = AlterConfigsRequest::SUPPORTED;
 
     /// The request may be forwarded, see `Forwarded`.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
-        ottla_net::Work::Large
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
+        ottla_net::WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -52,7 +52,7 @@ where
 
     fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
-        let own = OwnResources::count(self.own.node_id, named);
+        let own = LocalResourceCounts::count(self.own.node_id, named);
         let mut refused = Vec::new();
         request.resources.retain(|resource| {
             let once = own.check_once(resource.resource_type, &resource.resource_name);
@@ -88,7 +88,7 @@ impl ControllerRequest for AlterConfigsRequest {
 }
 
 impl ConfigRequest for AlterConfigsRequest {
-    fn take_unchecked(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send> {
+    fn take_invalid(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send> {
         let refused = take_refused(&mut self.resources, |it| {
             let values = it.configs.iter().map(|config| (&config.name, &config.value));
             direct::check(image, it.resource_type, &it.resource_name, values)

@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_codec::messages::{AlterPartitionRequest, AlterPartitionResponse};
-use ottla_membership::controller::OwnRequest;
+use ottla_membership::controller::NodeRequest;
 use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
@@ -15,7 +15,7 @@ use crate::controller_request::{CommandRequest, ControllerRequest, OnController}
 pub(crate) type AlterPartition = OnController<AlterPartitionRequest>;
 
 impl ControllerRequest for AlterPartitionRequest {
-    const NEEDS: Operation = Operation::ClusterAction;
+    const REQUIRED_OPERATION: Operation = Operation::ClusterAction;
 
     fn refuse(&self, _: i16, error: &ApiError) -> AlterPartitionResponse {
         AlterPartitionResponse::default().with_error_code(error.code.0)

@@ -72,7 +72,7 @@ impl Handler for OnBroker {
     type Response = AlterPartitionReassignmentsResponse;
     const VERSIONS: RangeInclusive<i16> = AlterPartitionReassignments::VERSIONS;
 
-    fn work(&self, request: RawRequest<'_>) -> ottla_net::Work {
+    fn work(&self, request: RawRequest<'_>) -> ottla_net::WorkClass {
         self.controller.work(request)
     }
 
@@ -99,6 +99,8 @@ fn awaits_sync(image: &Image, response: &AlterPartitionReassignmentsResponse) ->
     response.responses.iter().any(|answer| {
         let topic = image.topic(&answer.name);
         let accepted = answer.partitions.iter().filter(|partition| partition.error_code == 0);
-        accepted.filter_map(|it| topic?.partition(it.partition_index)).any(|it| it.awaits_sync())
+        accepted
+            .filter_map(|it| topic?.partition(it.partition_index))
+            .any(|it| it.reassignment_awaits_fsync())
     })
 }

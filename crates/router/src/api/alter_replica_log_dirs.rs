@@ -97,7 +97,7 @@ mod tests {
         },
         persisted::metadata::{FeatureLevelRecord, MetadataRecord, PartitionRecord, TopicRecord},
     };
-    use ottla_metadata::{Fact, Image, directory, feature};
+    use ottla_metadata::{Image, MetadataEntry, directory, feature};
     use ottla_replica_manager::ReplicaOptions;
     use ottla_storage::{DirOptions, LogDir, MetaProperties};
     use ottla_types::Clock;
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
     use crate::{
         api::describe_log_dirs::DescribeLogDirs,
-        testing::{Stopped, ask},
+        testing::{FrozenClock, ask},
     };
 
     struct Node {
@@ -119,7 +119,7 @@ mod tests {
         /// partitions, and the last one is on another broker.
         fn new() -> Self {
             let dirs = tempfile::tempdir().expect("a temporary directory");
-            let clock: Arc<dyn Clock> = Arc::new(Stopped);
+            let clock: Arc<dyn Clock> = Arc::new(FrozenClock);
             let open = |(number, name)| {
                 let path = dirs.path().join(name);
                 let directory_id = Some(Uuid::from_u128(number));
@@ -134,7 +134,7 @@ mod tests {
             Arc::make_mut(&mut options.config).dirs.cordoned = vec![cordoned];
             let replicas = ReplicaManager::open(options, open, clock).expect("opens");
             let mut image = Image::new();
-            let mut apply = |record: MetadataRecord| image.apply(&Fact::at_level(record, i16::MAX));
+            let mut apply = |record: MetadataRecord| image.apply(&MetadataEntry::at_level(record, i16::MAX));
             let version = FeatureLevelRecord::default().with_name(feature::METADATA_VERSION.into());
             apply(version.with_feature_level(directory::CORDON_LEVEL).into());
             let id = Uuid::from_u128(77);

@@ -21,8 +21,8 @@ use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
-        groups::ask_for,
-        modern::{LARGE_ANSWERS, ModernGroups, flatten},
+        groups::ask_as_client,
+        modern::{LARGE_GROUP_RESPONSES, ModernGroups, flatten},
     },
     text::{explanation, shared},
 };
@@ -45,25 +45,26 @@ impl Handler for AlterShareGroupOffsets {
         if !(1..=MAX_GROUP_ID_BYTES).contains(&request.group_id.len()) {
             return Reply::Now(refusal(&ErrorCode::INVALID_GROUP_ID.into()));
         }
-        let Plan { results, offsets } = Plan::new(ctx, &self.0.image.get(), request.topics);
+        let ValidatedOffsets { results, offsets } =
+            ValidatedOffsets::new(ctx, &self.0.image.get(), request.topics);
         let question = AlterShareOffsets { group_id: shared(&request.group_id), topics: offsets };
-        ask_for(ctx, &self.0.coordinators, &request.group_id, question).map(move |outcome| {
-            match flatten(outcome) {
-                Ok(failed) => LARGE_ANSWERS.run(|| response(results, &failed)),
+        ask_as_client(ctx, &self.0.coordinators, &request.group_id, question).map(
+            move |outcome| match flatten(outcome) {
+                Ok(failed) => LARGE_GROUP_RESPONSES.run(|| response(results, &failed)),
                 Err(error) => refusal(&error),
-            }
-        })
+            },
+        )
     }
 }
 
 /// The result of validating each requested partition, and the offsets that passed validation.
 #[derive(Default)]
-struct Plan {
+struct ValidatedOffsets {
     results: Vec<Topic>,
     offsets: BTreeMap<TopicId, StartOffsets>,
 }
 
-impl Plan {
+impl ValidatedOffsets {
     fn new(ctx: &RequestContext, image: &Image, topics: Vec<NamedTopic>) -> Self {
         let mut plan = Self::default();
         for named in topics {
@@ -155,7 +156,7 @@ mod tests {
     #[test]
     fn passes_on_only_offsets_of_existing_partitions() {
         let topics = vec![named("t", &[(0, 5), (1, 6), (2, -2), (3, 7), (-1, 8)]), named("none", &[(0, 5)])];
-        let plan = Plan::new(&context(91, 0), &image_with_topics(&["t"], 3), topics);
+        let plan = ValidatedOffsets::new(&context(91, 0), &image_with_topics(&["t"], 3), topics);
         let offsets = StartOffsets { name: "t".into(), partitions: [(0, 5), (1, 6)].into() };
         assert_eq!(plan.offsets, BTreeMap::from([(topic_partition(1, 0).topic, offsets)]));
         let failed = BTreeMap::from([(topic_partition(1, 1), ErrorCode::COORDINATOR_NOT_AVAILABLE.into())]);
@@ -167,7 +168,7 @@ mod tests {
     fn hides_topics_when_client_may_not_read_them() {
         let ctx = RequestContext { authorizer: allowing(Operation::Describe, "t"), ..context(91, 0) };
         let topics = vec![named("t", &[(0, 5)]), named("none", &[(0, 5)])];
-        let plan = Plan::new(&ctx, &image_with_topics(&["t"], 1), topics);
+        let plan = ValidatedOffsets::new(&ctx, &image_with_topics(&["t"], 1), topics);
         assert_eq!(codes(&plan.results), [("t", vec![29]), ("none", vec![29])]);
         assert!(plan.offsets.is_empty() && plan.results[0].topic_id.is_nil());
     }

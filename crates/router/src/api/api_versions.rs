@@ -19,10 +19,10 @@ use ottla_codec::{
 };
 use ottla_metadata::{BrokerRegistration, FeatureRange, Image, ImageCell, ResourceType, feature};
 use ottla_net::peer::SOURCE_PORT_TAG;
-use ottla_replica_manager::STANDING_TAG;
+use ottla_replica_manager::CONNECTIVITY_TAG;
 use ottla_types::{ErrorCode, NodeId};
 
-use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, Served, text::wire};
+use crate::{Authorization, Handler, KRaftVersion, Reply, RequestContext, SupportedApi, text::wire};
 
 /// Maximum size in bytes of the padding in another broker's probe that the response echoes (ADR 0048).
 const MAX_PADDING: usize = 16 << 10;
@@ -41,7 +41,7 @@ impl ApiVersions {
     /// `served` are the APIs to list, in this order, including ApiVersions. Private APIs are listed only to
     /// clients whose software name is `ottla`.
     pub(crate) fn new(
-        served: &[Served],
+        served: &[SupportedApi],
         image: Arc<ImageCell>,
         cluster_id: &str,
         node_id: NodeId,
@@ -52,7 +52,7 @@ impl ApiVersions {
     }
 
     /// Returns the handler for the listener of a controller that supports `features`.
-    pub(crate) fn of_controller(self, features: Vec<FeatureRange>) -> Self {
+    pub(crate) fn for_controller(self, features: Vec<FeatureRange>) -> Self {
         Self { features: Some(features), ..self }
     }
 }
@@ -68,13 +68,13 @@ impl Handler for ApiVersions {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        if names_software(ctx.api_version)
+        if has_client_software(ctx.api_version)
             && !(is_software_name(&request.client_software_name)
                 && is_software_name(&request.client_software_version))
         {
             return refused(ErrorCode::INVALID_REQUEST);
         }
-        if names_software(ctx.api_version) {
+        if has_client_software(ctx.api_version) {
             ctx.client.set_software(&request.client_software_name, &request.client_software_version);
         }
         match (&request.cluster_id, request.node_id) {
@@ -95,12 +95,12 @@ impl Handler for ApiVersions {
             listed.retain(|one| one.api_key < api::OTTLA_RAFT);
         }
         let mut response = ApiVersionsResponse::default().with_api_keys(listed);
-        if let Some(padding) = request.unknown_tagged_fields.get(&STANDING_TAG)
+        if let Some(padding) = request.unknown_tagged_fields.get(&CONNECTIVITY_TAG)
             && padding.len() <= MAX_PADDING
         {
-            response.unknown_tagged_fields.insert(STANDING_TAG, padding.clone());
+            response.unknown_tagged_fields.insert(CONNECTIVITY_TAG, padding.clone());
         }
-        let features = names_software(ctx.api_version);
+        let features = has_client_software(ctx.api_version);
         Reply::Now(if features { self.with_features(response, ctx.api_version) } else { response })
     }
 }
@@ -122,7 +122,7 @@ impl ApiVersions {
         let image: &Image = &self.image.load();
         let registered = || image.broker(self.node_id).map_or(&[][..], |broker| &broker.features);
         let supported = self.features.as_deref().unwrap_or_else(registered);
-        let supported = supported.iter().filter(|feature| feature.min > 0 || may_say_zero(version));
+        let supported = supported.iter().filter(|feature| feature.min > 0 || allows_min_level_zero(version));
         let supported = supported.filter(|feature| &*feature.name != BrokerRegistration::MIRRORS);
         let supported = supported.map(|feature| {
             SupportedFeatureKey::default()
@@ -165,12 +165,12 @@ fn entry(key: i16, versions: &RangeInclusive<i16>) -> ApiVersion {
 }
 
 /// True if the request names the client's software and the response has features.
-fn names_software(version: i16) -> bool {
+fn has_client_software(version: i16) -> bool {
     version >= 3
 }
 
 /// True if the minimum level of a feature may be 0.
-fn may_say_zero(version: i16) -> bool {
+fn allows_min_level_zero(version: i16) -> bool {
     version >= 4
 }
 

@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_codec::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
-use ottla_membership::controller::OwnRequest;
+use ottla_membership::controller::NodeRequest;
 use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
@@ -14,7 +14,7 @@ use crate::controller_request::{CommandRequest, ControllerRequest, OnController}
 pub(crate) type AssignReplicasToDirs = OnController<AssignReplicasToDirsRequest>;
 
 impl ControllerRequest for AssignReplicasToDirsRequest {
-    const NEEDS: Operation = Operation::ClusterAction;
+    const REQUIRED_OPERATION: Operation = Operation::ClusterAction;
 
     fn refuse(&self, _: i16, error: &ApiError) -> AssignReplicasToDirsResponse {
         AssignReplicasToDirsResponse::default().with_error_code(error.code.0)

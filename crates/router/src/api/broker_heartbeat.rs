@@ -7,7 +7,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use ottla_membership::controller::OwnRequest;
+use ottla_membership::controller::NodeRequest;
 use ottla_security_core::acl::Operation;
 use ottla_types::{ApiError, ErrorCode, WarnOnce, warn_once};
 
@@ -63,7 +63,7 @@ impl Handler for BrokerHeartbeat {
 }
 
 impl ControllerRequest for BrokerHeartbeatRequest {
-    const NEEDS: Operation = Operation::ClusterAction;
+    const REQUIRED_OPERATION: Operation = Operation::ClusterAction;
 
     fn refuse(&self, _: i16, error: &ApiError) -> BrokerHeartbeatResponse {
         BrokerHeartbeatResponse::default().with_error_code(error.code.0)

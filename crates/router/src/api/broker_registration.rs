@@ -14,8 +14,8 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
-use ottla_controller_core::{Command, Evidence, registration_refusal};
-use ottla_membership::controller::OwnRequest;
+use ottla_controller_core::{BrokerLossEvidence, Command, registration_refusal};
+use ottla_membership::controller::NodeRequest;
 use ottla_metadata::ImageCell;
 use ottla_security_core::acl::Operation;
 use ottla_types::{ApiError, ErrorCode};
@@ -58,7 +58,7 @@ impl Handler for BrokerRegistration {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         if let Some(epoch) = self.stopped_epoch(&request) {
-            let evidence = Evidence::Restart;
+            let evidence = BrokerLossEvidence::Restart;
             let lost = Command::BrokerLost { id: request.broker_id.0, epoch, since: ctx.now, evidence };
             // The controller executes this command before the registration, so its result is not needed.
             drop(self.quorum.submit(lost));
@@ -79,7 +79,7 @@ impl Handler for BrokerRegistration {
 }
 
 impl ControllerRequest for BrokerRegistrationRequest {
-    const NEEDS: Operation = Operation::ClusterAction;
+    const REQUIRED_OPERATION: Operation = Operation::ClusterAction;
 
     fn refuse(&self, _: i16, error: &ApiError) -> BrokerRegistrationResponse {
         BrokerRegistrationResponse::default().with_error_code(error.code.0)
@@ -97,7 +97,7 @@ mod tests {
         messages::{BrokerId, broker_registration_request::Listener},
         persisted::metadata::{RegisterBrokerRecord, register_broker_record::BrokerEndpoint},
     };
-    use ottla_metadata::{Fact, Image};
+    use ottla_metadata::{Image, MetadataEntry};
     use ottla_types::NodeId;
     use uuid::Uuid;
 
@@ -124,7 +124,7 @@ mod tests {
             .with_end_points(vec![at])
             .with_log_dirs(vec![Uuid::from_u128(5)]);
         let mut image = Image::new();
-        image.apply(&Fact::at_level(record, 25));
+        image.apply(&MetadataEntry::at_level(record, 25));
         let cell = Arc::new(ImageCell::default());
         cell.publish(Arc::new(image));
         cell

@@ -14,8 +14,8 @@ use ottla_codec::{
         alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic},
     },
 };
-use ottla_controller_core::{Answer, Command};
-use ottla_net::Next;
+use ottla_controller_core::{Command, CommandResponse};
+use ottla_net::NextRequest;
 use ottla_raft::VoterChange;
 use ottla_types::{ApiError, ErrorCode};
 use uuid::Uuid;
@@ -40,7 +40,7 @@ async fn both<H: Handler>(
     make: impl Fn(Arc<dyn Quorum>) -> H,
     version: i16,
     request: H::Request,
-    answer: Answer,
+    answer: CommandResponse,
 ) -> (Command, H::Response, H::Response, bool)
 where
     H::Request: Clone,
@@ -50,7 +50,7 @@ where
     let active = make(quorum.clone());
     let reply = active.handle(&context(<H::Request as Request>::KEY, version), request.clone());
     assert!(
-        matches!(reply, Reply::Later { next: Next::WhenAnswered, .. }),
+        matches!(reply, Reply::Later { next: NextRequest::WhenAnswered, .. }),
         "the next request sees the change"
     );
     let answered = answer_of(reply).await;
@@ -69,7 +69,7 @@ async fn hands_elections_to_the_controller() {
     let request = ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(None);
     let answer = ElectLeadersResponse::default().with_error_code(5);
     let (asked, answered, refused, elsewhere) =
-        both(ElectLeaders::new, 2, request.clone(), Answer::ElectLeaders(answer.clone())).await;
+        both(ElectLeaders::new, 2, request.clone(), CommandResponse::ElectLeaders(answer.clone())).await;
     assert!(matches!(asked, Command::ElectLeaders(asked) if asked == request));
     assert_eq!((answered, refused.error_code, elsewhere), (answer, ELSEWHERE, true));
 }
@@ -88,7 +88,7 @@ async fn hands_reassignments_to_the_controller() {
         AlterPartitionReassignments::new,
         1,
         request.clone(),
-        Answer::AlterPartitionReassignments(answer.clone()),
+        CommandResponse::AlterPartitionReassignments(answer.clone()),
     )
     .await;
     assert!(matches!(asked, Command::AlterPartitionReassignments(asked) if asked == request));
@@ -107,7 +107,7 @@ async fn lists_reassignments_from_the_controller() {
         ListPartitionReassignments::new,
         0,
         request.clone(),
-        Answer::ListPartitionReassignments(answer.clone()),
+        CommandResponse::ListPartitionReassignments(answer.clone()),
     )
     .await;
     assert!(matches!(asked, Command::ListPartitionReassignments(asked) if asked == request));
@@ -119,7 +119,7 @@ async fn hands_feature_updates_to_the_controller() {
     let request = UpdateFeaturesRequest::default().with_validate_only(true);
     let answer = UpdateFeaturesResponse::default().with_error_code(ErrorCode::INVALID_REQUEST.0);
     let (asked, answered, refused, elsewhere) =
-        both(UpdateFeatures::new, 1, request.clone(), Answer::UpdateFeatures(answer.clone())).await;
+        both(UpdateFeatures::new, 1, request.clone(), CommandResponse::UpdateFeatures(answer.clone())).await;
     assert!(matches!(asked, Command::UpdateFeatures(asked, 0) if asked == request));
     assert_eq!((answered, refused.error_code, elsewhere), (answer, ELSEWHERE, true));
     assert!(refused.error_message.is_some_and(|why| why.contains("node 1")));
@@ -130,7 +130,8 @@ async fn hands_unregistrations_to_the_controller() {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(7));
     let answer = UnregisterBrokerResponse::default().with_error_code(ErrorCode::BROKER_ID_NOT_REGISTERED.0);
     let (asked, answered, refused, elsewhere) =
-        both(UnregisterBroker::new, 0, request.clone(), Answer::UnregisterBroker(answer.clone())).await;
+        both(UnregisterBroker::new, 0, request.clone(), CommandResponse::UnregisterBroker(answer.clone()))
+            .await;
     assert!(matches!(asked, Command::UnregisterBroker(asked) if asked == request));
     assert_eq!((answered, refused.error_code, elsewhere), (answer, ELSEWHERE, true));
 }

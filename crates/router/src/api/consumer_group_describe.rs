@@ -18,7 +18,7 @@ use ottla_types::{ApiError, TopicPartitionId};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::modern::{Found, LARGE_ANSWERS, ModernGroups, check_described, grouped},
+    coordinators::modern::{GroupResult, LARGE_GROUP_RESPONSES, ModernGroups, check_described, grouped},
     text::{message, wire, wire_option},
 };
 
@@ -44,22 +44,23 @@ impl Handler for ConsumerGroupDescribe {
         let image = self.0.image.clone();
         let with_operations = request.include_authorized_operations;
         found.map(move |found| {
-            let viewer = Viewer { ctx: &ctx, image: &image.get(), with_operations };
-            let groups = LARGE_ANSWERS.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
+            let viewer = GroupDescriber { ctx: &ctx, image: &image.get(), with_operations };
+            let groups =
+                LARGE_GROUP_RESPONSES.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
             Response::default().with_groups(groups)
         })
     }
 }
 
 /// Builds group descriptions according to the permissions of one client.
-struct Viewer<'a> {
+struct GroupDescriber<'a> {
     ctx: &'a RequestContext,
     image: &'a Image,
     with_operations: bool,
 }
 
-impl Viewer<'_> {
-    fn describe(&self, found: Found<DescribedConsumerGroup>) -> DescribedGroup {
+impl GroupDescriber<'_> {
+    fn describe(&self, found: GroupResult<DescribedConsumerGroup>) -> DescribedGroup {
         let (id, group) = found;
         let described = group.and_then(|group| self.group(&id, &group)).unwrap_or_else(|error| {
             DescribedGroup::default().with_error_code(error.code.0).with_error_message(message(&error))
@@ -128,9 +129,9 @@ mod tests {
     use ottla_codec::{encode_response, messages::GroupId, persisted::metadata::TopicRecord};
     use ottla_coordinator_manager::groups::{
         consumer::Assignor,
-        modern::{Current, Described, GroupState},
+        modern::{CurrentAssignment, DescribedModernGroup, GroupState},
     };
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
     use ottla_security_core::acl::Operation;
     use ottla_types::{ErrorCode, TopicId};
     use uuid::Uuid;
@@ -141,10 +142,10 @@ mod tests {
     /// Describes a group whose member has partitions of topic `t` and of a deleted topic.
     fn describe(ctx: &RequestContext) -> DescribedGroup {
         let tp = |topic, partition| TopicPartitionId { topic: TopicId(Uuid::from_u128(topic)), partition };
-        let current = Current::<Consumer> {
+        let current = CurrentAssignment::<Consumer> {
             assigned: [(tp(5, 1), 2), (tp(6, 0), 2)].into(),
             revoking: [(tp(5, 0), 2)].into(),
-            ..Current::default()
+            ..CurrentAssignment::default()
         };
         let member = MemberView {
             id: "m".into(),
@@ -152,13 +153,17 @@ mod tests {
             current: Arc::new(current),
             target: Arc::new([tp(5, 1)].into()),
         };
-        let group =
-            Described { state: GroupState::Reconciling, epoch: 3, target_epoch: 3, members: vec![member] };
+        let group = DescribedModernGroup {
+            state: GroupState::Reconciling,
+            epoch: 3,
+            target_epoch: 3,
+            members: vec![member],
+        };
         let found = DescribedConsumerGroup { group, assignor: Assignor::Uniform };
         let mut image = Image::new();
         let topic = TopicRecord::default().with_name("t".into()).with_topic_id(Uuid::from_u128(5));
-        image.apply(&Fact::at_level(topic, 33));
-        Viewer { ctx, image: &image, with_operations: true }.describe((GroupId(wire("g")), Ok(found)))
+        image.apply(&MetadataEntry::at_level(topic, 33));
+        GroupDescriber { ctx, image: &image, with_operations: true }.describe((GroupId(wire("g")), Ok(found)))
     }
 
     #[test]

@@ -10,10 +10,10 @@ use ottla_codec::messages::{
 };
 use ottla_config::Pattern;
 use ottla_coordinator_manager::groups::{
-    consumer::{Consumer, ConsumerAnswer, ConsumerHeartbeat, TopicFilter},
-    modern::{Current, JOIN_EPOCH},
+    consumer::{Consumer, ConsumerHeartbeat, ConsumerHeartbeatResult, TopicFilter},
+    modern::{CurrentAssignment, JOIN_EPOCH},
 };
-use ottla_net::blocking::Computations;
+use ottla_net::blocking::ComputationLimiter;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 use regex_syntax::ast::parse::Parser;
@@ -21,17 +21,20 @@ use regex_syntax::ast::parse::Parser;
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
-        groups::ask_for,
-        modern::{FEW_UNITS, LARGE_ANSWERS, ModernGroups, flatten, grouped, may_describe, member_heartbeat},
+        groups::ask_as_client,
+        modern::{
+            LARGE_GROUP_RESPONSES, MAX_INLINE_ASSIGNMENT, ModernGroups, flatten, grouped, may_describe,
+            member_heartbeat,
+        },
     },
     text::{message, shared, wire},
 };
 
 /// Runs the compilation of regular expressions, which may take 30 ms each.
-static PATTERNS: Computations = Computations::new();
+static PATTERNS: ComputationLimiter = ComputationLimiter::new();
 
 /// Maximum length in bytes of a pattern, as in [`Pattern`]. A longer one is refused without parsing.
-const MAX_PARSED: usize = 4096;
+const MAX_PATTERN_BYTES: usize = 4096;
 
 pub(crate) struct ConsumerGroupHeartbeat(pub(crate) ModernGroups);
 
@@ -52,7 +55,7 @@ impl Handler for ConsumerGroupHeartbeat {
         if !may_describe(ctx, request.subscribed_topic_names.iter().flatten().map(|name| name.as_str())) {
             return Reply::Now(refusal(&ErrorCode::TOPIC_AUTHORIZATION_FAILED.into()));
         }
-        let answer = ask_for(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
+        let answer = ask_as_client(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
         // The coordinator has its own copy of the data, so the request's frame can be freed.
         answer.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
     }
@@ -71,7 +74,7 @@ fn heartbeat(ctx: &RequestContext, request: &Request) -> ConsumerHeartbeat {
         member: member_heartbeat!(ctx, request),
         may_lack_member_id: may_lack_member_id(ctx.api_version),
         topics: topics.map(|names| Arc::new(names.iter().map(|name| shared(name)).collect())),
-        regex_mistake: pattern.and_then(|pattern| PATTERNS.run(|| mistake(pattern))),
+        regex_error: pattern.and_then(|pattern| PATTERNS.run(|| regex_error(pattern))),
         regex,
         assignor: request.server_assignor.as_ref().map(shared),
         owned: owned(request),
@@ -80,9 +83,9 @@ fn heartbeat(ctx: &RequestContext, request: &Request) -> ConsumerHeartbeat {
 }
 
 /// Returns the reason why a pattern is invalid, or `None` if it is valid.
-fn mistake(pattern: &str) -> Option<Arc<str>> {
-    if pattern.len() > MAX_PARSED {
-        return Some(format!("it is longer than {MAX_PARSED} bytes").into());
+fn regex_error(pattern: &str) -> Option<Arc<str>> {
+    if pattern.len() > MAX_PATTERN_BYTES {
+        return Some(format!("it is longer than {MAX_PATTERN_BYTES} bytes").into());
     }
     Pattern::new(pattern).is_none().then(|| match Parser::new().parse(pattern) {
         Err(error) => error.kind().to_string().into(),
@@ -119,9 +122,9 @@ fn refusal(error: &ApiError) -> Response {
     Response::default().with_error_code(error.code.0).with_error_message(message(error))
 }
 
-fn response(answer: ConsumerAnswer) -> Response {
-    let assignment = answer.assignment.map(|current| match current.assigned.len() > FEW_UNITS {
-        true => LARGE_ANSWERS.run(|| assignment(&current)),
+fn response(answer: ConsumerHeartbeatResult) -> Response {
+    let assignment = answer.assignment.map(|current| match current.assigned.len() > MAX_INLINE_ASSIGNMENT {
+        true => LARGE_GROUP_RESPONSES.run(|| assignment(&current)),
         false => assignment(&current),
     });
     Response::default()
@@ -131,7 +134,7 @@ fn response(answer: ConsumerAnswer) -> Response {
         .with_assignment(assignment)
 }
 
-fn assignment(current: &Current<Consumer>) -> Assignment {
+fn assignment(current: &CurrentAssignment<Consumer>) -> Assignment {
     let topics = grouped(current.assigned.keys().map(|tp| (tp.topic, tp.partition))).into_iter();
     let topics =
         topics.map(|(id, list)| TopicPartitions::default().with_topic_id(id.0).with_partitions(list));
@@ -163,7 +166,7 @@ mod tests {
     fn marks_regex_when_it_does_not_compile() {
         let is_invalid = |regex: &str| {
             let request = Request::default().with_subscribed_topic_regex(Some(wire(regex)));
-            heartbeat(&context(68, 1), &request).regex_mistake.is_some()
+            heartbeat(&context(68, 1), &request).regex_error.is_some()
         };
         assert_eq!(["", "orders.*", "("].map(is_invalid), [false, false, true]);
     }
@@ -186,10 +189,10 @@ mod tests {
 
     #[test]
     fn omits_partitions_when_member_must_give_them_up() {
-        let current = Current::<Consumer> {
+        let current = CurrentAssignment::<Consumer> {
             assigned: [(tp(5, 1), 2), (tp(6, 0), 2), (tp(5, 0), 3)].into(),
             revoking: [(tp(5, 2), 2)].into(),
-            ..Current::default()
+            ..CurrentAssignment::default()
         };
         let topics = assignment(&current).topic_partitions.into_iter();
         let topics: Vec<_> = topics.map(|topic| (topic.topic_id.as_u128(), topic.partitions)).collect();

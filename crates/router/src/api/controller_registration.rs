@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 
 use ottla_codec::messages::{ControllerRegistrationRequest, ControllerRegistrationResponse};
-use ottla_membership::controller::OwnRequest;
+use ottla_membership::controller::NodeRequest;
 use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
 
@@ -17,7 +17,7 @@ use crate::{
 pub(crate) type ControllerRegistration = OnController<ControllerRegistrationRequest>;
 
 impl ControllerRequest for ControllerRegistrationRequest {
-    const NEEDS: Operation = Operation::ClusterAction;
+    const REQUIRED_OPERATION: Operation = Operation::ClusterAction;
 
     fn refuse(&self, _: i16, error: &ApiError) -> ControllerRegistrationResponse {
         ControllerRegistrationResponse::default()

@@ -40,7 +40,7 @@ impl ControllerRequest for CreateAclsRequest {
 impl CommandRequest for CreateAclsRequest {
     const SUPPORTED: RangeInclusive<i16> = 1..=3;
 
-    fn problem(&self, ctx: &RequestContext) -> Option<ApiError> {
+    fn precheck(&self, ctx: &RequestContext) -> Option<ApiError> {
         without_authorizer(ctx)
     }
 }

@@ -38,16 +38,19 @@ impl TokenRequest for CreateDelegationTokenRequest {
             .with_token_requester_principal_name(wire(client.name()))
     }
 
-    fn problem(&self, ctx: &RequestContext) -> Option<ErrorCode> {
+    fn precheck(&self, ctx: &RequestContext) -> Option<ErrorCode> {
         let owner = token::owner(self, &ctx.principal);
         let is_own = owner.as_str() == ctx.principal.as_str();
         if !is_own && !ctx.allows(Operation::CreateTokens, Resource::user(owner.as_str())) {
             return Some(ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED);
         }
-        (!token::are_users(self)).then_some(ErrorCode::INVALID_PRINCIPAL_TYPE)
+        (!token::renewers_are_users(self)).then_some(ErrorCode::INVALID_PRINCIPAL_TYPE)
     }
 
-    fn fit(response: CreateDelegationTokenResponse, version: i16) -> CreateDelegationTokenResponse {
+    fn strip_for_version(
+        response: CreateDelegationTokenResponse,
+        version: i16,
+    ) -> CreateDelegationTokenResponse {
         if names_requester(version) {
             return response;
         }

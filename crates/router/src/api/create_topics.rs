@@ -13,7 +13,7 @@ use ottla_codec::{
         create_topics_response::CreatableTopicResult,
     },
 };
-use ottla_membership::controller::OwnRequest;
+use ottla_membership::controller::NodeRequest;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, millis};
 

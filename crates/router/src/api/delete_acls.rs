@@ -37,7 +37,7 @@ impl ControllerRequest for DeleteAclsRequest {
 impl CommandRequest for DeleteAclsRequest {
     const SUPPORTED: RangeInclusive<i16> = 1..=3;
 
-    fn problem(&self, ctx: &RequestContext) -> Option<ApiError> {
+    fn precheck(&self, ctx: &RequestContext) -> Option<ApiError> {
         without_authorizer(ctx)
     }
 }

@@ -14,7 +14,7 @@ use ottla_codec::messages::{
     delete_records_request::DeleteRecordsPartition,
     delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
 };
-use ottla_replica_manager::{Replica, ReplicaManager, Ticket};
+use ottla_replica_manager::{PendingAck, Replica, ReplicaManager};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Offset, is_protected_topic, millis};
 
@@ -36,28 +36,28 @@ pub(crate) struct DeleteRecords {
 type Deleted = (Arc<Replica>, Offset);
 
 /// The result for one partition.
-type Outcome = (TopicKey, i32, Result<Deleted, ErrorCode>);
+type PartitionDeletion = (TopicKey, i32, Result<Deleted, ErrorCode>);
 
 impl DeleteRecords {
     /// Deletes records and syncs the new log start offsets to disk, which blocks the thread. Returns a
     /// pending acknowledgement for each successful deletion.
-    fn delete(&self, wanted: BTreeMap<(TopicKey, i32), Offset>) -> (Vec<Outcome>, Vec<Ticket>) {
+    fn delete(&self, wanted: BTreeMap<(TopicKey, i32), Offset>) -> (Vec<PartitionDeletion>, Vec<PendingAck>) {
         let found: Vec<_> = wanted.keys().map(|(topic, partition)| self.find(topic, *partition)).collect();
         let permitted = found.iter().zip(wanted.values());
         let deletions: Vec<(&Replica, Offset)> =
             permitted.filter_map(|(found, before)| Some((&**found.as_ref().ok()?, *before))).collect();
         let mut results = self.replicas.delete_records(&deletions).into_iter();
-        let mut tickets = Vec::with_capacity(deletions.len());
+        let mut pending_acks = Vec::with_capacity(deletions.len());
         let mut outcome = |replica: Arc<Replica>| {
-            let ticket: Ticket = results.next().expect("a result for each deletion")?;
-            tickets.push(ticket);
+            let pending_ack: PendingAck = results.next().expect("a result for each deletion")?;
+            pending_acks.push(pending_ack);
             let low_watermark = replica.low_watermark();
             Ok((replica, low_watermark))
         };
         let outcomes = wanted.into_keys().zip(found);
         let outcomes =
             outcomes.map(|((topic, partition), found)| (topic, partition, found.and_then(&mut outcome)));
-        (outcomes.collect(), tickets)
+        (outcomes.collect(), pending_acks)
     }
 
     fn find(&self, topic: &str, partition: i32) -> Result<Arc<Replica>, ErrorCode> {
@@ -106,20 +106,20 @@ impl Handler for DeleteRecords {
                 wanted.insert((name.clone(), partition.partition_index), partition.offset);
             }
         }
-        let (done, tickets) = self.delete(wanted);
-        if tickets.iter().all(|ticket| ticket.ready().is_some()) {
-            let codes = tickets.iter().filter_map(Ticket::ready).collect();
+        let (done, pending_acks) = self.delete(wanted);
+        if pending_acks.iter().all(|pending_ack| pending_ack.ready().is_some()) {
+            let codes = pending_acks.iter().filter_map(PendingAck::ready).collect();
             return Reply::Now(response(done, codes));
         }
         Reply::later(async move {
-            let codes = Ticket::wait_all(&tickets, timeout).await;
+            let codes = PendingAck::wait_all(&pending_acks, timeout).await;
             response(done, codes)
         })
     }
 }
 
 /// `codes` are the results of the successful deletions, in their order.
-fn response(done: Vec<Outcome>, codes: Vec<ErrorCode>) -> DeleteRecordsResponse {
+fn response(done: Vec<PartitionDeletion>, codes: Vec<ErrorCode>) -> DeleteRecordsResponse {
     let mut codes = codes.into_iter();
     let mut topics: Vec<DeleteRecordsTopicResult> = Vec::new();
     let mut last = None;

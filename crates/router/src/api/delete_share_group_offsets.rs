@@ -21,7 +21,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::ask,
-        modern::{LARGE_ANSWERS, ModernGroups, flatten},
+        modern::{LARGE_GROUP_RESPONSES, ModernGroups, flatten},
     },
     text::{explanation, shared},
 };
@@ -49,7 +49,7 @@ impl Handler for DeleteShareGroupOffsets {
             results.iter().filter(|topic| topic.error_code == 0).map(|topic| TopicId(topic.topic_id));
         let question = DeleteShareOffsets { group_id: shared(&request.group_id), topics: topics.collect() };
         ask(&self.0.coordinators, &request.group_id, question).map(move |outcome| match flatten(outcome) {
-            Ok(failed) => LARGE_ANSWERS.run(|| response(results, &failed)),
+            Ok(failed) => LARGE_GROUP_RESPONSES.run(|| response(results, &failed)),
             Err(error) => refusal(&error),
         })
     }

@@ -145,7 +145,7 @@ mod tests {
         persisted::metadata::TopicRecord,
     };
     use ottla_controller_core::Command;
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
     use ottla_types::TopicId;
 
     use super::*;
@@ -196,7 +196,7 @@ mod tests {
         let absent = vec![(3, text(UNKNOWN_NAME)), (100, text(UNKNOWN_ID))];
         assert_eq!(delete(&image, Operation::Describe, "secret", SECRET).await, (absent, 0));
         let topic = TopicRecord::default().with_name("secret".into()).with_topic_id(SECRET);
-        image.apply(&Fact::at_level(topic, 33));
+        image.apply(&MetadataEntry::at_level(topic, 33));
         let forbidden = vec![(29, text("Topic authorization failed.")); 2];
         assert_eq!(delete(&image, Operation::Describe, "secret", SECRET).await, (forbidden, 0));
         assert_eq!(delete(&image, Operation::Delete, "secret", SECRET).await.1, 2);

@@ -45,7 +45,7 @@ impl Handler for DescribeClientQuotas {
     }
 
     fn handle(&self, _: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        let wanted = match wanted(&request.components) {
+        let wanted = match parse_filter(&request.components) {
             Ok(wanted) => wanted,
             Err(error) => return Reply::Now(refused(&error)),
         };
@@ -84,7 +84,7 @@ fn refused(error: &ApiError) -> DescribeClientQuotasResponse {
 ///
 /// # Errors
 /// INVALID_REQUEST or UNSUPPORTED_VERSION with Kafka's texts.
-fn wanted(components: &[ComponentData]) -> Result<BTreeMap<&str, Match<'_>>, ApiError> {
+fn parse_filter(components: &[ComponentData]) -> Result<BTreeMap<&str, Match<'_>>, ApiError> {
     let invalid = |text: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, text));
     let mut wanted = BTreeMap::new();
     for component in components {
@@ -141,7 +141,7 @@ fn accepts(wanted: &BTreeMap<&str, Match<'_>>, strict: bool, entity: &QuotaEntit
 #[cfg(test)]
 mod tests {
     use ottla_codec::persisted::metadata::{ClientQuotaRecord, client_quota_record};
-    use ottla_metadata::{Fact, Image};
+    use ottla_metadata::{Image, MetadataEntry};
 
     use super::*;
     use crate::testing::ask;
@@ -165,7 +165,10 @@ mod tests {
             };
             let record = ClientQuotaRecord::default().with_entity(entity.iter().map(part).collect());
             for key in ["b", "a"] {
-                image.apply(&Fact::at_level(record.clone().with_key(key.into()).with_value(2.0), i16::MAX));
+                image.apply(&MetadataEntry::at_level(
+                    record.clone().with_key(key.into()).with_value(2.0),
+                    i16::MAX,
+                ));
             }
         }
         Arc::new(ImageCell::new(Arc::new(image)))

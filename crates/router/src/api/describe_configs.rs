@@ -47,12 +47,12 @@ const DESCRIBED: [ResourceType; 5] = [
 
 /// Everything that determines a resource's config entries: its type, whether its name is empty, and its
 /// overrides.
-type Described<'a> = (ResourceType, bool, &'a ConfigValues);
+type EntriesCacheKey<'a> = (ResourceType, bool, &'a ConfigValues);
 
 pub(crate) struct DescribeConfigs {
     pub(crate) image: Arc<ImageCell>,
     /// The static configuration, as read at startup from the file, the environment and the arguments.
-    pub(crate) started_with: Arc<Settings>,
+    pub(crate) static_settings: Arc<Settings>,
     pub(crate) node_id: NodeId,
     pub(crate) loggers: Loggers,
 }
@@ -93,7 +93,7 @@ impl DescribeConfigs {
     /// Returns all entries of a valid resource.
     fn entries(
         &self,
-        (kind, is_default, own): Described<'_>,
+        (kind, is_default, own): EntriesCacheKey<'_>,
         layers: &Layers,
         request: &DescribeConfigsRequest,
     ) -> Vec<DescribeConfigsResourceResult> {
@@ -139,13 +139,13 @@ impl Handler for DescribeConfigs {
         let configs = &image.configs;
         let cluster = configs.broker_default().as_ref().clone();
         let layers =
-            Layers::new(self.started_with.clone(), cluster, configs.broker(self.node_id).as_ref().clone());
-        let resources = each_once(&request.resources);
+            Layers::new(self.static_settings.clone(), cluster, configs.broker(self.node_id).as_ref().clone());
+        let resources = dedup_resources(&request.resources);
         // As in Kafka, an unknown type fails the whole request.
         let mut kinds = resources.iter().map(|resource| ResourceType(resource.resource_type));
         let unknown = kinds.find(|kind| !DESCRIBED.contains(kind));
         // Most resources have identical overrides, so cache their entries and share the strings.
-        let mut described: HashMap<Described<'_>, Vec<DescribeConfigsResourceResult>> = HashMap::new();
+        let mut described: HashMap<EntriesCacheKey<'_>, Vec<DescribeConfigsResourceResult>> = HashMap::new();
         let results = resources.iter().map(|resource| {
             let result = DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
@@ -159,7 +159,7 @@ impl Handler for DescribeConfigs {
             let own: &ConfigValues = configs.get(&ConfigResource { kind, name: name.into() });
             let key = (kind, name.is_empty(), own);
             let entries = described.entry(key).or_insert_with(|| self.entries(key, &layers, &request));
-            result.with_configs(shown(entries, resource))
+            result.with_configs(requested_entries(entries, resource))
         });
         Reply::Now(DescribeConfigsResponse::default().with_results(results.collect()))
     }
@@ -167,7 +167,7 @@ impl Handler for DescribeConfigs {
 
 /// Merges duplicate resources, so that a small request cannot cause a huge response. Brokers are compared by
 /// their parsed id, because an id has several spellings (`1`, `01`).
-fn each_once(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> {
+fn dedup_resources(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> {
     let key = |resource: &DescribeConfigsResource| {
         let kind = resource.resource_type;
         let name = &resource.resource_name;
@@ -186,7 +186,7 @@ fn each_once(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> 
 }
 
 /// Returns the requested entries. Returns all entries if the request names no keys.
-fn shown(
+fn requested_entries(
     entries: &[DescribeConfigsResourceResult],
     resource: &DescribeConfigsResource,
 ) -> Vec<DescribeConfigsResourceResult> {
@@ -225,13 +225,13 @@ mod tests {
 
     #[test]
     fn encodes_the_response_in_every_version() {
-        let layers = Layers::fixed_only(Settings::default());
+        let layers = Layers::static_only(Settings::default());
         let request =
             DescribeConfigsRequest::default().with_include_synonyms(true).with_include_documentation(true);
         let resource = DescribeConfigsResource::default().with_configuration_keys(None);
         let entries = describe_topic(&Default::default(), &layers).into_iter();
         let entries: Vec<_> = entries.map(|entry| result(entry, &request)).collect();
-        let configs = shown(&entries, &resource);
+        let configs = requested_entries(&entries, &resource);
         assert_eq!(configs.len(), 37);
         let response = DescribeConfigsResponse::default()
             .with_results(vec![DescribeConfigsResult::default().with_configs(configs)]);

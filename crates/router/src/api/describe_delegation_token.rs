@@ -57,10 +57,12 @@ impl Handler for DescribeDelegationToken {
         // Null stands for all tokens, and an empty list for none.
         let owners = request.owners.map(|owners| owners.into_iter().map(name).collect::<HashSet<_>>());
         let is_wanted = |one: &&DelegationTokenRecord| {
-            owners.as_ref().is_none_or(|owners| token::concerns(one, |principal| owners.contains(principal)))
+            owners
+                .as_ref()
+                .is_none_or(|owners| token::involves_principal(one, |principal| owners.contains(principal)))
         };
         let is_visible = |one: &&DelegationTokenRecord| {
-            token::concerns(one, |principal| principal == ctx.principal.as_str())
+            token::involves_principal(one, |principal| principal == ctx.principal.as_str())
                 || ctx.would_allow(Operation::Describe, Resource::delegation_token(&one.token_id))
                 || ctx.would_allow(Operation::DescribeTokens, Resource::user(&one.owner))
         };
@@ -104,7 +106,7 @@ fn names_requester(version: i16) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_metadata::{Fact, Image};
+    use ottla_metadata::{Image, MetadataEntry};
     use ottla_net::SecurityProtocol;
     use ottla_security_core::Principal;
 
@@ -121,7 +123,7 @@ mod tests {
             let token = DelegationTokenRecord::default()
                 .with_token_id(token.to_string().into())
                 .with_renewers(names(0..1000).collect());
-            image.apply(&Fact::at_level(token, i16::MAX));
+            image.apply(&MetadataEntry::at_level(token, i16::MAX));
         }
         let node = DescribeDelegationToken::new(Arc::new(ImageCell::new(Arc::new(image))), Some("secret"));
         let ctx = RequestContext { protocol: Some(SecurityProtocol::SaslSsl), ..context(41, 3) };
@@ -140,7 +142,7 @@ mod tests {
                 .with_owner(owner.into())
                 .with_requester("User:bot".into())
                 .with_renewers(vec![renewer.into()]);
-            image.apply(&Fact::at_level(token, i16::MAX));
+            image.apply(&MetadataEntry::at_level(token, i16::MAX));
         }
         let node = DescribeDelegationToken::new(Arc::new(ImageCell::new(Arc::new(image))), Some("secret"));
         let list = async |client: &str, owners: Option<&[&'static str]>| {

@@ -120,7 +120,7 @@ impl Handler for DescribeQuorum {
 }
 
 impl ControllerRequest for DescribeQuorumRequest {
-    const NEEDS: Operation = Operation::Describe;
+    const REQUIRED_OPERATION: Operation = Operation::Describe;
     const CHANGES_METADATA: bool = false;
 
     fn refuse(&self, _: i16, error: &ApiError) -> DescribeQuorumResponse {
@@ -188,7 +188,7 @@ mod tests {
     use ottla_types::Millis;
 
     use super::*;
-    use crate::testing::{FakeQuorum, Stopped, ask, body, image};
+    use crate::testing::{FakeQuorum, FrozenClock, ask, body, image};
 
     fn request(topic: &'static str) -> DescribeQuorumRequest {
         let topic = RequestTopic::default()
@@ -216,7 +216,7 @@ mod tests {
         let view =
             QuorumView { leader: Some(1), epoch: 1, high_watermark: 906, voters, ..QuorumView::default() };
         *quorum.view.lock() = view;
-        DescribeQuorum { quorum, image: image(), clock: Arc::new(Stopped) }
+        DescribeQuorum { quorum, image: image(), clock: Arc::new(FrozenClock) }
     }
 
     async fn response(node: &DescribeQuorum, version: i16, request: DescribeQuorumRequest) -> String {
@@ -267,7 +267,7 @@ mod tests {
         *quorum.view.lock() = QuorumView { voters: view.voters.into_iter().map(old).collect(), ..view };
         let view = DescribeQuorum { quorum, ..node }.view();
         let times: Vec<_> = view.voters.iter().map(|voter| voter.last_caught_up).collect();
-        assert_eq!(times, [Stopped.wall(), Millis(7), Millis(7)]);
+        assert_eq!(times, [FrozenClock.wall(), Millis(7), Millis(7)]);
     }
 
     #[tokio::test]

@@ -25,7 +25,7 @@ use ottla_codec::messages::{
     },
 };
 use ottla_coordinator_manager::{
-    Pending, StateStore,
+    PendingResponse, ShareStateClient,
     groups::share::{InitializedPartitions, StateTopic},
 };
 use ottla_metadata::Image;
@@ -37,9 +37,9 @@ use tokio::time::Instant;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::modern::{LARGE_ANSWERS, ModernGroups},
+    coordinators::modern::{LARGE_GROUP_RESPONSES, ModernGroups},
     text::{explanation, shared, wire},
-    topics::log_ends::{Ends, LogEnds, Side},
+    topics::log_ends::{LogBound, OffsetLookup, PartitionOffsets},
 };
 
 /// Maximum number of state summaries that one request reads concurrently.
@@ -52,15 +52,15 @@ type Summaries = BTreeMap<ShareKey, StateSummary>;
 
 pub(crate) struct DescribeShareGroupOffsets {
     pub(crate) groups: ModernGroups,
-    pub(crate) store: Arc<StateStore>,
-    pub(crate) log_ends: Arc<LogEnds>,
+    pub(crate) store: Arc<ShareStateClient>,
+    pub(crate) log_ends: Arc<OffsetLookup>,
 }
 
 /// One group of the request. If the client wants all of its partitions, `all` is the pending query for them
 /// to the group coordinator.
-struct Wanted {
+struct RequestedGroup {
     group: Group,
-    all: Option<Pending<BTreeMap<TopicId, StateTopic>>>,
+    all: Option<PendingResponse<BTreeMap<TopicId, StateTopic>>>,
 }
 
 impl Handler for DescribeShareGroupOffsets {
@@ -75,22 +75,25 @@ impl Handler for DescribeShareGroupOffsets {
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
         // Brokers skip the ACL checks, because they use this API to find the share groups of the partitions
         // that they lead.
-        let ctx = &super::share_group_describe::rights(ctx);
+        let ctx = &super::share_group_describe::authorization_context(ctx);
         let image = self.groups.image.get();
         // Drop repeated requests for all partitions of a group, which could cause a huge response.
         let mut seen = HashSet::new();
         let named = request.groups.into_iter();
         let named = named.filter(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
-        let wanted: Vec<Wanted> = named.map(|group| self.wanted(ctx, group.group_id, group.topics)).collect();
+        let wanted: Vec<RequestedGroup> =
+            named.map(|group| self.wanted(ctx, group.group_id, group.topics)).collect();
         let ctx = ctx.clone();
         let store = self.store.clone();
         let log_ends = self.log_ends.clone();
         Reply::later(async move {
             let mut groups = Vec::with_capacity(wanted.len());
-            for Wanted { mut group, all } in wanted {
+            for RequestedGroup { mut group, all } in wanted {
                 if let Some(all) = all {
                     match all.outcome().await {
-                        Ok(all) => group.topics = LARGE_ANSWERS.run(|| visible_topics(&ctx, &image, &all)),
+                        Ok(all) => {
+                            group.topics = LARGE_GROUP_RESPONSES.run(|| visible_topics(&ctx, &image, &all))
+                        }
                         Err(code) => {
                             group.error_code = code.0;
                             group.error_message = explanation(&code.into());
@@ -99,21 +102,21 @@ impl Handler for DescribeShareGroupOffsets {
                 }
                 groups.push(group);
             }
-            let summaries = summaries(&store, LARGE_ANSWERS.run(|| keys(&groups, &image))).await;
+            let summaries = summaries(&store, LARGE_GROUP_RESPONSES.run(|| keys(&groups, &image))).await;
             let with_lag: BTreeSet<TopicPartitionId> = summaries
                 .iter()
                 .filter(|(_, found)| shows_lag(ctx.api_version) && has_lag(found))
                 .map(|(key, _)| key.partition)
                 .collect();
-            let ends = log_ends.of(&image, with_lag, Side::HighWatermark).await;
-            LARGE_ANSWERS.run(|| groups.iter_mut().for_each(|group| fill(group, &summaries, &ends)));
+            let ends = log_ends.of(&image, with_lag, LogBound::HighWatermark).await;
+            LARGE_GROUP_RESPONSES.run(|| groups.iter_mut().for_each(|group| fill(group, &summaries, &ends)));
             Response::default().with_groups(groups)
         })
     }
 }
 
 impl DescribeShareGroupOffsets {
-    fn wanted(&self, ctx: &RequestContext, id: GroupId, topics: Option<Vec<NamedTopic>>) -> Wanted {
+    fn wanted(&self, ctx: &RequestContext, id: GroupId, topics: Option<Vec<NamedTopic>>) -> RequestedGroup {
         let mut group = Group::default();
         let mut all = None;
         match (self.groups.check(ctx, Operation::Describe, &id), topics) {
@@ -123,7 +126,7 @@ impl DescribeShareGroupOffsets {
                 all = Some(self.groups.coordinators.submit(&id, InitializedPartitions(shared(&id))));
             }
         }
-        Wanted { group: group.with_group_id(id), all }
+        RequestedGroup { group: group.with_group_id(id), all }
     }
 }
 
@@ -185,7 +188,7 @@ fn keys(groups: &[Group], image: &Image) -> Vec<ShareKey> {
 }
 
 /// Reads the state summaries from the share coordinators, omitting the share partitions that fail.
-async fn summaries(store: &Arc<StateStore>, keys: Vec<ShareKey>) -> Summaries {
+async fn summaries(store: &Arc<ShareStateClient>, keys: Vec<ShareKey>) -> Summaries {
     let mut summaries = Summaries::new();
     let deadline = Instant::now() + SUMMARIES_TIMEOUT;
     for keys in keys.chunks(SUMMARIES_AT_ONCE) {
@@ -214,7 +217,7 @@ fn shows_lag(version: i16) -> bool {
 }
 
 /// Writes start offsets and lags into the partitions of a group.
-fn fill(group: &mut Group, summaries: &Summaries, ends: &Ends) {
+fn fill(group: &mut Group, summaries: &Summaries, ends: &PartitionOffsets) {
     let id = shared(&group.group_id);
     for topic in &mut group.topics {
         for partition in &mut topic.partitions {
@@ -289,7 +292,7 @@ mod tests {
             (key, StateSummary { state_epoch: 1, leader_epoch: 7, start: 10, finished })
         };
         let ends = [(0, Ok(100)), (1, Ok(100)), (2, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER))];
-        let ends = Ends::from(ends.map(|(partition, end)| (topic_partition(1, partition), end)));
+        let ends = PartitionOffsets::from(ends.map(|(partition, end)| (topic_partition(1, partition), end)));
         fill(&mut group, &Summaries::from([summary(0, 5), summary(1, -1), summary(2, 0)]), &ends);
         let found = group.topics[0].partitions.iter();
         let found: Vec<_> =

@@ -32,7 +32,7 @@ impl ControllerRequest for ElectLeadersRequest {
                 .with_partition_result(topic.partitions.iter().map(failed).collect())
         });
         ElectLeadersResponse::default()
-            .with_error_code(if has_whole_error(version) { error.code.0 } else { ErrorCode::NONE.0 })
+            .with_error_code(if has_top_level_error(version) { error.code.0 } else { ErrorCode::NONE.0 })
             .with_replica_election_results(topics.collect())
     }
 
@@ -48,7 +48,7 @@ impl CommandRequest for ElectLeadersRequest {
 }
 
 /// True if the version has a top-level error.
-fn has_whole_error(version: i16) -> bool {
+fn has_top_level_error(version: i16) -> bool {
     version >= 1
 }
 

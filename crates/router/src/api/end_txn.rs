@@ -8,7 +8,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 use ottla_codec::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    transactions::{EndTxn as End, ProducerAnswer, Transactions},
+    transactions::{EndTxn as End, ProducerResult, Transactions},
 };
 use ottla_security_core::acl::{Operation, Resource};
 
@@ -52,9 +52,9 @@ impl Handler for EndTxn {
     }
 }
 
-fn response(version: i16, outcome: Outcome<ProducerAnswer>) -> EndTxnResponse {
-    let ProducerAnswer { error, producer_id, producer_epoch } =
-        outcome.unwrap_or_else(|error| ProducerAnswer { error, producer_id: -1, producer_epoch: -1 });
+fn response(version: i16, outcome: Outcome<ProducerResult>) -> EndTxnResponse {
+    let ProducerResult { error, producer_id, producer_epoch } =
+        outcome.unwrap_or_else(|error| ProducerResult { error, producer_id: -1, producer_epoch: -1 });
     EndTxnResponse::default()
         .with_error_code(error_for_client(error, knows_fenced(version)).0)
         .with_producer_id(ProducerId(producer_id))

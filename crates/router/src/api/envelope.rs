@@ -13,16 +13,18 @@ use ottla_codec::{
     messages::{EnvelopeRequest, EnvelopeResponse},
 };
 use ottla_metadata::ImageCell;
-use ottla_net::{Frame, Next, Part};
+use ottla_net::{Frame, FramePart, NextRequest};
 use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
-    relay::{self, Relay},
+    relay::{self, RelaySender},
 };
 use ottla_types::ErrorCode;
 use tracing::{debug, error, warn};
 
-use crate::{Authorization, Handler, Reply, RequestContext, Table, erased::Encoded, quotas::Meter};
+use crate::{
+    Authorization, DispatchTable, Handler, Reply, RequestContext, erased::Encoded, quotas::QuotaMeter,
+};
 
 /// APIs that brokers forward.
 pub(crate) const FORWARDED: [i16; 21] = [
@@ -60,8 +62,8 @@ pub(crate) fn is_forwarded(key: i16) -> bool {
 
 pub(crate) struct Envelope {
     /// Handlers of the forwardable APIs.
-    pub(crate) inner: Arc<Table>,
-    pub(crate) meter: Arc<Meter>,
+    pub(crate) inner: Arc<DispatchTable>,
+    pub(crate) meter: Arc<QuotaMeter>,
     pub(crate) image: Arc<ImageCell>,
 }
 
@@ -83,7 +85,8 @@ impl Envelope {
         let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
         let address = address(&request.client_host_address).ok_or(ErrorCode::INVALID_REQUEST)?;
         if self.is_from_node(ctx, request) {
-            let console = request.unknown_tagged_fields.get(&Relay::TAG).cloned().and_then(Relay::decode);
+            let console =
+                request.unknown_tagged_fields.get(&RelaySender::TAG).cloned().and_then(RelaySender::decode);
             let relays = console.into_iter().chain([ctx.as_relay()]).collect();
             return Ok(RequestContext {
                 protocol: None,
@@ -113,7 +116,7 @@ impl Envelope {
         Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
     }
 
-    fn open(
+    fn serve_inner_request(
         &self,
         ctx: &RequestContext,
         request: EnvelopeRequest,
@@ -160,10 +163,10 @@ impl Handler for Envelope {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    /// Not `Work::Long` even if the inner request is, because the connection carries the requests of many
+    /// Not `WorkClass::Long` even if the inner request is, because the connection carries the requests of many
     /// clients.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
-        ottla_net::Work::Large
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
+        ottla_net::WorkClass::Large
     }
 
     /// Authorizes the forwarding broker. The inner request is authorized separately, as the original client.
@@ -172,10 +175,12 @@ impl Handler for Envelope {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
-        match self.open(ctx, request) {
+        match self.serve_inner_request(ctx, request) {
             // This connection carries the requests of many clients, so the next request need not wait for
             // this response. The forwarding broker keeps the order of each client's requests.
-            Ok(reply @ (Reply::Now(_) | Reply::Later { .. })) => reply.map(seal).with_next(Next::AtOnce),
+            Ok(reply @ (Reply::Now(_) | Reply::Later { .. })) => {
+                reply.map(wrap_response).with_next(NextRequest::AtOnce)
+            }
             // Unreachable, because every forwarded API always sends a response.
             Ok(Reply::None | Reply::NoneLater(_) | Reply::Close(_)) => {
                 Reply::Now(refused(ErrorCode::UNKNOWN_SERVER_ERROR))
@@ -189,7 +194,7 @@ fn refused(code: ErrorCode) -> EnvelopeResponse {
     EnvelopeResponse::default().with_response_data(None).with_error_code(code.0)
 }
 
-fn seal(answer: Option<Encoded>) -> EnvelopeResponse {
+fn wrap_response(answer: Option<Encoded>) -> EnvelopeResponse {
     match answer {
         None => refused(ErrorCode::NOT_CONTROLLER),
         Some(Ok(frame)) => match in_memory(frame) {
@@ -207,8 +212,8 @@ fn seal(answer: Option<Encoded>) -> EnvelopeResponse {
 /// region, which never happens for forwarded APIs.
 fn in_memory(frame: Frame) -> Option<Bytes> {
     let mut parts = frame.0.into_iter().map(|part| match part {
-        Part::Bytes(bytes) => Some(bytes),
-        Part::File { .. } => None,
+        FramePart::Bytes(bytes) => Some(bytes),
+        FramePart::File { .. } => None,
     });
     let mut first = parts.next()??;
     if first.len() < PREFIX {
@@ -242,35 +247,38 @@ mod tests {
         messages::{CreateTopicsRequest, CreateTopicsResponse, EnvelopeRequest as Wire, HeartbeatRequest},
         persisted::metadata::RegisterBrokerRecord,
     };
-    use ottla_controller_core::{Answer, Command};
-    use ottla_metadata::{Fact, Image};
+    use ottla_controller_core::{Command, CommandResponse};
+    use ottla_metadata::{Image, MetadataEntry};
     use ottla_raft::SubmitError;
     use ottla_security_core::quotas::{QuotaType, Quotas};
     use ottla_types::{Clock, Millis};
 
     use super::*;
-    use crate::{api::create_topics::CreateTopics, handler::serve, table::Line, testing};
+    use crate::{api::create_topics::CreateTopics, handler::serve, table::ApiRegistration, testing};
 
     struct Services(Arc<testing::FakeQuorum>);
 
-    fn meter(quotas: Quotas) -> Arc<Meter> {
-        Meter::new(Arc::new(quotas), Arc::new(testing::Stopped))
+    fn meter(quotas: Quotas) -> Arc<QuotaMeter> {
+        QuotaMeter::new(Arc::new(quotas), Arc::new(testing::FrozenClock))
     }
 
     /// Returns metadata with one Kafka broker. Unless it is fenced, envelopes need no signature.
     fn with_kafka(is_fenced: bool) -> Arc<ImageCell> {
         let mut image = Image::new();
-        image.apply(&Fact::at_level(RegisterBrokerRecord::default().with_fenced(is_fenced), i16::MAX));
+        image.apply(&MetadataEntry::at_level(
+            RegisterBrokerRecord::default().with_fenced(is_fenced),
+            i16::MAX,
+        ));
         ImageCell::new(image.into()).into()
     }
 
-    fn node(answer: Result<Answer, SubmitError>) -> (Envelope, Arc<testing::FakeQuorum>) {
+    fn node(answer: Result<CommandResponse, SubmitError>) -> (Envelope, Arc<testing::FakeQuorum>) {
         let quorum = testing::FakeQuorum::new(true);
         quorum.answers.lock().push_back(answer);
-        let lines = vec![Line::<Services>::new(|s| CreateTopics::new(s.0.clone()))];
+        let lines = vec![ApiRegistration::<Services>::new(|s| CreateTopics::new(s.0.clone()))];
         (
             Envelope {
-                inner: Arc::new(Table::of(lines, &Services(quorum.clone()))),
+                inner: Arc::new(DispatchTable::of(lines, &Services(quorum.clone()))),
                 meter: meter(Quotas::default()),
                 image: with_kafka(false),
             },
@@ -302,9 +310,9 @@ mod tests {
     #[tokio::test]
     async fn serves_the_inner_request_for_its_sender() {
         let senders = Arc::new(Senders::default());
-        let lines = vec![Line::<Arc<Senders>>::new(Clone::clone)];
+        let lines = vec![ApiRegistration::<Arc<Senders>>::new(Clone::clone)];
         let node = Envelope {
-            inner: Arc::new(Table::of(lines, &senders)),
+            inner: Arc::new(DispatchTable::of(lines, &senders)),
             meter: meter(Quotas::default()),
             image: with_kafka(false),
         };
@@ -325,8 +333,8 @@ mod tests {
         encode_request(7, 33, Some("admin"), &request).expect("encodes").slice(PREFIX..)
     }
 
-    fn created() -> Result<Answer, SubmitError> {
-        Ok(Answer::CreateTopics(CreateTopicsResponse::default().with_throttle_time_ms(9)))
+    fn created() -> Result<CommandResponse, SubmitError> {
+        Ok(CommandResponse::CreateTopics(CreateTopicsResponse::default().with_throttle_time_ms(9)))
     }
 
     #[tokio::test]
@@ -405,9 +413,9 @@ mod tests {
     #[tokio::test]
     async fn time_of_forwarded_requests_counts_for_the_client() {
         let senders = Arc::new(Senders::default());
-        let inner = Table::of(vec![Line::<Arc<Senders>>::new(Clone::clone)], &senders);
+        let inner = DispatchTable::of(vec![ApiRegistration::<Arc<Senders>>::new(Clone::clone)], &senders);
         let quotas = testing::quota_of_all_users(QuotaType::Request, 1.0);
-        let meter = Meter::new(Arc::new(quotas), Arc::<Advancing>::default());
+        let meter = QuotaMeter::new(Arc::new(quotas), Arc::<Advancing>::default());
         let node = Envelope { inner: Arc::new(inner), meter, image: with_kafka(false) };
         let mut throttled = Vec::new();
         for _ in 0..2 {
@@ -423,7 +431,7 @@ mod tests {
     fn does_not_hold_the_brokers_connection() {
         let (node, _) = node(created());
         let reply = node.handle(&testing::context(api::ENVELOPE, 0), envelope(create_topics()));
-        assert!(matches!(reply, Reply::Later { next: Next::AtOnce, .. }));
+        assert!(matches!(reply, Reply::Later { next: NextRequest::AtOnce, .. }));
     }
 
     #[tokio::test]

@@ -31,7 +31,7 @@
 //! `remote.fetch.max.wait.ms` or `max_wait_ms`, whichever is longer. A follower gets
 //! OFFSET_MOVED_TO_TIERED_STORAGE instead.
 
-mod answer;
+mod build_reply;
 #[cfg(test)]
 mod cluster_tests;
 mod preferred;
@@ -49,29 +49,30 @@ mod waiting_tests;
 use std::{sync::Arc, time::Duration};
 
 use ottla_codec::{StrBytes, messages::FetchRequest};
-use ottla_config::MemoryPart;
+use ottla_config::MemoryPool;
 use ottla_metrics::Metrics;
-use ottla_net::{Work, blocking::block_in_place_if};
-use ottla_replica_manager::{LongPoll, ReadAs, ReplicaManager};
+use ottla_net::{WorkClass, blocking::block_in_place_if};
+use ottla_replica_manager::{FetchIsolation, LongPoll, ReplicaManager};
 use ottla_types::{ErrorCode, millis};
 use tokio::time::Instant;
 
 pub(crate) use preferred::RACK_AWARE;
-use read::{Found, bytes, is_enough, is_loading, plan_rests};
+use read::{PartitionRead, bytes, can_complete, is_loading, schedule_pauses};
 pub(crate) use reply::{FetchReply, PartitionReply, TopicReply};
 use request::{allowed, partitions, refuse_isolation};
 
 use crate::{
     Authorization, Charge, Handler, RawRequest, Reply, RequestContext,
     fetch_session::{
-        Begun, FetchSessions, Mode, PartitionKey, SessionLimits, SessionRequest, Wanted, Watched,
+        ChangeWatch, FetchPlan, FetchSessions, Mode, PartitionKey, PartitionRequest, SessionLimits,
+        SessionRequest,
     },
     topics::topic_ref::TopicRef,
 };
 
 /// Maximum number of topics and partitions in a request that is served directly on a Tokio worker thread.
 /// Most partitions have no new records and are cheap to read.
-const FEW_PARTITIONS: u32 = 2048;
+const MAX_INLINE_PARTITIONS: u32 = 2048;
 
 /// Maximum number of partitions in a session for which a connection may have several requests waiting at
 /// once.
@@ -108,8 +109,8 @@ struct FetchContext {
 
 /// The parameters of a request that apply to all its partitions.
 #[derive(Clone, Debug)]
-struct Terms {
-    reader: ReadAs,
+struct FetchParams {
+    reader: FetchIsolation,
     /// Broker epoch of the follower; -1 before version 15.
     broker_epoch: i64,
     /// True if only the leader may serve the request.
@@ -126,14 +127,14 @@ struct Terms {
     mode: Mode,
     /// True if the sender is a broker that is repairing its replica. It reads like a consumer, but is
     /// authorized like a follower.
-    repairs: bool,
+    is_repair: bool,
     /// False for the first read of the request, and true for the reads after a wait.
     has_waited: bool,
     /// Charges the response to the consumer's quota. `None` without quotas, and for followers.
     charge: Option<Charge>,
 }
 
-impl Terms {
+impl FetchParams {
     fn topic<'a>(&self, key: &'a PartitionKey) -> TopicRef<'a> {
         TopicRef::new(self.uses_ids, key.topic_id, &key.topic)
     }
@@ -147,7 +148,7 @@ impl Fetch {
         let limits = SessionLimits { slots: session_slots, bytes: session_bytes, full_check_interval_ms };
         let sessions = FetchSessions::new(limits, seed, Arc::clone(&metrics.fetch_sessions));
         let shared = Arc::new(FetchContext { replicas, sessions, max_bytes, by_rack });
-        metrics.memory.add(MemoryPart::FetchSessions.name(), &shared, |shared| shared.sessions.bytes());
+        metrics.memory.add(MemoryPool::FetchSessions.name(), &shared, |shared| shared.sessions.bytes());
         Self { shared }
     }
 }
@@ -157,8 +158,8 @@ impl Handler for Fetch {
     type Response = FetchReply;
     const VERSIONS: std::ops::RangeInclusive<i16> = 4..=18;
 
-    fn work(&self, request: RawRequest<'_>) -> Work {
-        request.work_by_entries(FEW_PARTITIONS)
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
+        request.work_by_entries(MAX_INLINE_PARTITIONS)
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -175,32 +176,37 @@ impl Handler for Fetch {
 
 /// True if reading this many partitions is too much work for a Tokio worker thread.
 fn is_large(partitions: usize) -> bool {
-    partitions > FEW_PARTITIONS as usize
+    partitions > MAX_INLINE_PARTITIONS as usize
 }
 
-/// Returns a reply that is sent after the throttling delay `rest`.
-fn after(rest: Duration, reply: FetchReply) -> Reply<FetchReply> {
-    if rest.is_zero() {
+/// Returns a reply that is sent after the throttling delay `pause`.
+fn delayed_reply(pause: Duration, reply: FetchReply) -> Reply<FetchReply> {
+    if pause.is_zero() {
         return Reply::Now(reply);
     }
     let partitions: usize = reply.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let rested = Reply::later(async move {
-        tokio::time::sleep(rest).await;
+    let throttled = Reply::later(async move {
+        tokio::time::sleep(pause).await;
         reply
     });
     // The request memory budget does not count the records, so allow only one delayed response per
     // connection.
-    rested.holding(partitions * size_of::<PartitionReply>()).before_next_request()
+    throttled.holding(partitions * size_of::<PartitionReply>()).before_next_request()
 }
 
 impl Fetch {
-    fn serve(&self, ctx: &RequestContext, request: FetchRequest, mut terms: Terms) -> Reply<FetchReply> {
+    fn serve(
+        &self,
+        ctx: &RequestContext,
+        request: FetchRequest,
+        mut terms: FetchParams,
+    ) -> Reply<FetchReply> {
         let shared = &self.shared;
         let unknown_isolation = !matches!(request.isolation_level, 0 | 1);
         let (wanted, forgotten) = partitions(request);
         let image = shared.replicas.image();
         let refusal = unknown_isolation.then(|| refuse_isolation(&wanted, &terms.session));
-        let Begun { mode, wanted, watched } =
+        let FetchPlan { mode, wanted, watched } =
             match shared.sessions.begin(&terms.session, wanted, &forgotten, &image) {
                 Ok(begun) => begun,
                 Err(code) => return Reply::Now(FetchReply::refused(code)),
@@ -209,7 +215,7 @@ impl Fetch {
         // Authorize only the partitions to read. The session's other partitions have already passed this
         // check under the same ACLs.
         let allowed =
-            (ctx.authorizer.is_some() && !terms.repairs).then(|| allowed(ctx, &wanted, &terms, &image));
+            (ctx.authorizer.is_some() && !terms.is_repair).then(|| allowed(ctx, &wanted, &terms, &image));
         let may_read = |at: usize| allowed.as_ref().is_none_or(|allowed| allowed[at].is_ok());
         // As in Kafka, an unknown isolation level is refused only if a requested partition exists and the
         // client may read it. The session continues.
@@ -223,13 +229,13 @@ impl Fetch {
         }
         let found = shared.read(&wanted, allowed.as_deref(), &terms, watched.as_ref());
         let nothing = wanted.is_empty() && watched.is_none();
-        if shared.patience(&found, &terms).is_zero() || nothing || is_enough(&found, &terms) {
-            let rest = plan_rests(&found);
-            return after(rest, shared.reply(wanted, found, &terms));
+        if shared.wait_limit(&found, &terms).is_zero() || nothing || can_complete(&found, &terms) {
+            let pause = schedule_pauses(&found);
+            return delayed_reply(pause, shared.reply(wanted, found, &terms));
         }
         let began = Instant::now();
         let shared = Arc::clone(shared);
-        let holds = wanted.capacity() * size_of::<Wanted>();
+        let holds = wanted.capacity() * size_of::<PartitionRequest>();
         let exceeds_request = terms.mode.session().is_some_and(|session| session.size() > SMALL_SESSION);
         let reply = Reply::later(async move {
             terms.has_waited = true;
@@ -249,28 +255,28 @@ impl Fetch {
 impl FetchContext {
     /// Returns how long the request may wait. The limit is extended for remote downloads if no records have
     /// been found yet.
-    fn patience(&self, found: &[Found], terms: &Terms) -> Duration {
+    fn wait_limit(&self, found: &[PartitionRead], terms: &FetchParams) -> Duration {
         if !found.iter().any(is_loading) || found.iter().any(|one| bytes(one) > 0) {
             return terms.max_wait;
         }
         terms.max_wait.max(millis(self.replicas.config().remote.fetch_max_wait_ms))
     }
 
-    /// Waits until enough records are available or the time from `patience` has passed. Records that were
+    /// Waits until enough records are available or the time from `wait_limit` has passed. Records that were
     /// already read are dropped during the wait, and read again afterwards.
     async fn wait(
         &self,
-        mut wanted: Vec<Wanted>,
-        mut found: Vec<Found>,
-        mut watched: Option<Watched>,
-        terms: &Terms,
+        mut wanted: Vec<PartitionRequest>,
+        mut found: Vec<PartitionRead>,
+        mut watched: Option<ChangeWatch>,
+        terms: &FetchParams,
         began: Instant,
-    ) -> Result<(Vec<Wanted>, Vec<Found>), ErrorCode> {
+    ) -> Result<(Vec<PartitionRequest>, Vec<PartitionRead>), ErrorCode> {
         loop {
-            let deadline = began + self.patience(&found, terms);
+            let deadline = began + self.wait_limit(&found, terms);
             let have: usize = found.iter().map(bytes).sum();
             let poll = LongPoll::new(terms.min_bytes.saturating_sub(have));
-            let follower = matches!(terms.reader, ReadAs::Follower(_));
+            let follower = matches!(terms.reader, FetchIsolation::Follower(_));
             let mut is_unchanged =
                 watched.as_ref().is_none_or(|watched| watched.changes.watch(&poll, watched.mark));
             if watched.is_none() {
@@ -283,12 +289,12 @@ impl FetchContext {
             drop(found);
             let in_time = !is_unchanged || poll.until(deadline).await;
             if let Some(session) = terms.mode.session() {
-                let (unread, now_watched) = session.again()?;
+                let (unread, now_watched) = session.partitions_to_reread()?;
                 wanted = unread;
                 watched = Some(now_watched);
             }
             found = self.read(&wanted, None, terms, watched.as_ref());
-            if !in_time || is_enough(&found, terms) || began.elapsed() >= self.patience(&found, terms) {
+            if !in_time || can_complete(&found, terms) || began.elapsed() >= self.wait_limit(&found, terms) {
                 return Ok((wanted, found));
             }
         }

@@ -30,7 +30,7 @@ use ottla_types::{
 
 use super::metadata;
 use crate::{
-    Authorization, Controllers, Handler, PeerHealth, Reply, RequestContext,
+    Authorization, ControllerForwarder, Handler, PeerHealth, Reply, RequestContext,
     access::denied::denied,
     text::{MALFORMED, message, wire},
 };
@@ -44,7 +44,7 @@ const SHARE: i8 = 2;
 
 pub(crate) struct FindCoordinator {
     pub(crate) image: Arc<ImageCell>,
-    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) controllers: Arc<ControllerForwarder>,
     pub(crate) health: Arc<PeerHealth>,
 }
 
@@ -67,7 +67,7 @@ impl Handler for FindCoordinator {
             if ctx.allows(Operation::Describe, resource(&request.key)) {
                 return Authorization::Pass;
             }
-            let text = if says_none(ctx.api_version) { message(&denied(code)) } else { None };
+            let text = if has_none_error_message(ctx.api_version) { message(&denied(code)) } else { None };
             let refused = FindCoordinatorResponse::default().with_error_code(code.0).with_error_message(text);
             return Authorization::refuse(refused.with_node_id(BrokerId(-1)).with_port(-1));
         }
@@ -87,7 +87,9 @@ impl Handler for FindCoordinator {
         let image = self.image.get();
         let missing = topic_of(request.key_type)
             .filter(|topic| image.topic(topic).is_none() && has_valid_key(ctx.api_version, &request));
-        if missing.is_none() && !self.health.is_in_doubt(|broker| names(&image, &request, broker)) {
+        if missing.is_none()
+            && !self.health.needs_liveness_check(|broker| names_broker(&image, &request, broker))
+        {
             return Reply::Now(answer(&image, ctx, &request));
         }
         let cell = self.image.clone();
@@ -98,7 +100,7 @@ impl Handler for FindCoordinator {
             if let Some(topic) = missing {
                 controllers.create_internal(topic).await;
             }
-            health.verified(|image, broker| names(image, &request, broker)).await;
+            health.wait_for_liveness(|image, broker| names_broker(image, &request, broker)).await;
             answer(&cell.get(), &ctx, &request)
         })
     }
@@ -138,7 +140,7 @@ fn topic_of(key_type: i8) -> Option<&'static str> {
 }
 
 /// True if the response would name the broker.
-fn names(image: &Image, request: &FindCoordinatorRequest, broker: NodeId) -> bool {
+fn names_broker(image: &Image, request: &FindCoordinatorRequest, broker: NodeId) -> bool {
     let keys = request.coordinator_keys.iter().chain([&request.key]);
     let mut partitions = keys.filter_map(|key| partition_of(image, request.key_type, key));
     partitions.any(|partition| partition.leader == broker)
@@ -163,7 +165,7 @@ fn has_share_groups(version: i16) -> bool {
 }
 
 /// True if a successful response has the literal error message `NONE`.
-fn says_none(version: i16) -> bool {
+fn has_none_error_message(version: i16) -> bool {
     (1..=3).contains(&version)
 }
 
@@ -174,7 +176,7 @@ fn answer(image: &Image, ctx: &RequestContext, request: &FindCoordinatorRequest)
     }
     let found = find(image, ctx, request.key_type, &request.key);
     let message = match ErrorCode(found.error_code) {
-        _ if !says_none(ctx.api_version) => None,
+        _ if !has_none_error_message(ctx.api_version) => None,
         ErrorCode::NONE => Some(wire("NONE")),
         _ => found.error_message,
     };

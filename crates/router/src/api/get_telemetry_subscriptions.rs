@@ -29,10 +29,10 @@ impl Handler for GetTelemetrySubscriptions {
     type Response = GetTelemetrySubscriptionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    /// Clients interleave this request with their other requests, so it must not queue behind `Work::Long`
+    /// Clients interleave this request with their other requests, so it must not queue behind `WorkClass::Long`
     /// requests.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
-        ottla_net::Work::Large
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
+        ottla_net::WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {

@@ -22,9 +22,9 @@ use ottla_types::{ApiError, ErrorCode, NodeId};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     access::denied::{check_broker_change, check_config, denied},
+    configs::broker_config::{BrokerConfigValidator, LocalResourceCounts},
     configs::direct::{self, ConfigRequest, ControllerConfigs},
     configs::loggers::Loggers,
-    configs::own_config::{OwnConfig, OwnResources},
     controller_request::{CommandRequest, ControllerRequest},
     handler::serve,
     text::message,
@@ -42,7 +42,7 @@ pub(crate) struct IncrementalAlterConfigs<H> {
     node_id: NodeId,
     /// `None` on controllers, which may change the settings of any broker. A broker refuses changes for other
     /// brokers.
-    own: Option<OwnConfig>,
+    own: Option<BrokerConfigValidator>,
     loggers: Loggers,
 }
 
@@ -53,7 +53,12 @@ impl IncrementalAlterConfigs<Decide> {
 }
 
 impl<H> IncrementalAlterConfigs<H> {
-    pub(crate) fn on_broker(controller: H, node_id: NodeId, own: OwnConfig, loggers: Loggers) -> Self {
+    pub(crate) fn on_broker(
+        controller: H,
+        node_id: NodeId,
+        own: BrokerConfigValidator,
+        loggers: Loggers,
+    ) -> Self {
         Self { controller, node_id, own: Some(own), loggers }
     }
 
@@ -101,8 +106,8 @@ where
     const VERSIONS: RangeInclusive<i16> = IncrementalAlterConfigsRequest::SUPPORTED;
 
     /// The request may be forwarded, see `Forwarded`.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
-        ottla_net::Work::Large
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
+        ottla_net::WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -113,7 +118,7 @@ where
         let mut answered = Vec::new();
         let validate_only = request.validate_only;
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
-        let own = OwnResources::count(self.node_id, named);
+        let own = LocalResourceCounts::count(self.node_id, named);
         request.resources.retain(|resource| {
             let once = own.check_once(resource.resource_type, &resource.resource_name);
             let result = match once.and_then(|()| self.check(ctx, resource, validate_only)) {
@@ -156,7 +161,7 @@ impl ControllerRequest for IncrementalAlterConfigsRequest {
 }
 
 impl ConfigRequest for IncrementalAlterConfigsRequest {
-    fn take_unchecked(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send> {
+    fn take_invalid(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send> {
         let refused = take_refused(&mut self.resources, |it| {
             let added = it.configs.iter().filter(|config| matches!(config.config_operation, SET | APPEND));
             let values = added.map(|config| (&config.name, &config.value));

@@ -11,7 +11,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 use ottla_codec::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    transactions::{self, ProducerAnswer, ProducerIds, Transactions},
+    transactions::{self, ProducerIds, ProducerResult, Transactions},
 };
 use ottla_security_core::acl::{Operation, Resource, ResourceKind};
 use ottla_types::ErrorCode;
@@ -92,12 +92,12 @@ impl Handler for InitProducerId {
     }
 }
 
-fn response(version: i16, outcome: Outcome<ProducerAnswer>) -> InitProducerIdResponse {
+fn response(version: i16, outcome: Outcome<ProducerResult>) -> InitProducerIdResponse {
     match outcome {
-        Ok(ProducerAnswer { error: ErrorCode::NONE, producer_id, producer_epoch }) => {
+        Ok(ProducerResult { error: ErrorCode::NONE, producer_id, producer_epoch }) => {
             given(producer_id, producer_epoch)
         }
-        Ok(ProducerAnswer { error, .. }) | Err(error) => {
+        Ok(ProducerResult { error, .. }) | Err(error) => {
             refused(error_for_client(error, knows_fenced(version)))
         }
     }

@@ -14,13 +14,13 @@ use ottla_codec::messages::{
 };
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    groups::{JoinAnswer, JoinGroup as Join, JoinedMember, Protocol},
+    groups::{JoinGroup as Join, JoinResult, JoinedMember, Protocol},
 };
 use ottla_security_core::acl::{Operation, Resource};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::groups::ask_for,
+    coordinators::groups::ask_as_client,
     text::{owned, shared, wire, wire_option},
 };
 
@@ -43,7 +43,7 @@ impl Handler for JoinGroup {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let member_id = shared(&request.member_id);
-        let answer = ask_for(ctx, &self.coordinators, &request.group_id, join(ctx, &request));
+        let answer = ask_as_client(ctx, &self.coordinators, &request.group_id, join(ctx, &request));
         // The coordinator has its own copy of the data, so the request's frame can be freed.
         answer.map(move |outcome| response(version, &member_id, outcome)).holding(0)
     }
@@ -88,8 +88,8 @@ fn may_lack_protocol(version: i16) -> bool {
     version >= 7
 }
 
-fn response(version: i16, member_id: &Arc<str>, outcome: Outcome<JoinAnswer>) -> JoinGroupResponse {
-    let join = outcome.unwrap_or_else(|error| JoinAnswer::refusal(member_id, error));
+fn response(version: i16, member_id: &Arc<str>, outcome: Outcome<JoinResult>) -> JoinGroupResponse {
+    let join = outcome.unwrap_or_else(|error| JoinResult::refusal(member_id, error));
     let member = |member: &JoinedMember| {
         JoinGroupResponseMember::default()
             .with_member_id(wire(&member.member_id))

@@ -9,7 +9,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 use ottla_codec::messages::{LeaveGroupRequest, LeaveGroupResponse, leave_group_response::MemberResponse};
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    groups::{LeaveAnswer, LeaveGroup as Leave, LeavingMember, LeftMember},
+    groups::{LeaveGroup as Leave, LeaveResult, LeavingMember, LeftMember},
 };
 use ottla_security_core::acl::{Operation, Resource};
 
@@ -56,8 +56,8 @@ fn names_several(version: i16) -> bool {
     version >= 3
 }
 
-fn response(version: i16, outcome: Outcome<LeaveAnswer>) -> LeaveGroupResponse {
-    let leave = outcome.unwrap_or_else(|error| LeaveAnswer { error, members: Vec::new() });
+fn response(version: i16, outcome: Outcome<LeaveResult>) -> LeaveGroupResponse {
+    let leave = outcome.unwrap_or_else(|error| LeaveResult { error, members: Vec::new() });
     if !names_several(version) {
         let of_member = leave.members.first().map_or(leave.error, |member| member.error);
         return LeaveGroupResponse::default().with_error_code(of_member.0);
@@ -95,7 +95,7 @@ mod tests {
         for (version, body) in UNKNOWN_MEMBER {
             let error = ErrorCode::UNKNOWN_MEMBER_ID;
             let members = vec![LeftMember { member_id: "m".into(), group_instance_id: None, error }];
-            let answer = LeaveAnswer { error: ErrorCode::NONE, members };
+            let answer = LeaveResult { error: ErrorCode::NONE, members };
             recorded::check(13, version, &response(version, Ok(answer)), body);
         }
     }

@@ -90,7 +90,7 @@ mod tests {
         api,
         persisted::metadata::{ConfigRecord, TopicRecord},
     };
-    use ottla_metadata::{BrokerRegistration, Endpoint, Fact};
+    use ottla_metadata::{BrokerRegistration, Endpoint, MetadataEntry};
     use uuid::Uuid;
 
     use super::*;
@@ -100,20 +100,20 @@ mod tests {
     /// subscription are configured.
     fn image() -> Arc<ImageCell> {
         let mut image = Image::new();
-        let facts = [
-            Fact::at_level(
+        let entries = [
+            MetadataEntry::at_level(
                 TopicRecord { name: "foo".into(), topic_id: Uuid::from_u128(7), ..Default::default() },
                 33,
             ),
             config(32, "g1", "consumer.session.timeout.ms"),
             config(16, "cm", "interval.ms"),
         ];
-        facts.iter().for_each(|fact| image.apply(fact));
+        entries.iter().for_each(|entry| image.apply(entry));
         image.brokers = Arc::new((1..=3).map(|id| (id, Arc::new(broker(id)))).collect());
         Arc::new(ImageCell::new(Arc::new(image)))
     }
 
-    fn config(kind: i8, resource: &'static str, name: &'static str) -> Fact {
+    fn config(kind: i8, resource: &'static str, name: &'static str) -> MetadataEntry {
         let record = ConfigRecord {
             resource_type: kind,
             resource_name: resource.into(),
@@ -121,7 +121,7 @@ mod tests {
             value: Some("5000".into()),
             ..Default::default()
         };
-        Fact::at_level(record, 33)
+        MetadataEntry::at_level(record, 33)
     }
 
     fn broker(id: i32) -> BrokerRegistration {

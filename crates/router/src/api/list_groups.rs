@@ -12,7 +12,7 @@ use ottla_codec::messages::{
     GroupId, ListGroupsRequest, ListGroupsResponse, list_groups_response::ListedGroup,
 };
 use ottla_coordinator_manager::{
-    Coordinators, Listing,
+    Coordinators, GroupListing,
     groups::{ListGroups as Filter, ListedGroup as Listed},
 };
 use ottla_security_core::acl::{Operation, Resource};
@@ -32,9 +32,9 @@ impl Handler for ListGroups {
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
         // Brokers may list all share groups, because partition leaders have to find those that have no
         // consumers.
-        let is_survey =
+        let is_broker_listing_share_groups =
             matches!(&request.types_filter[..], [only] if only.as_str() == "share") && ctx.is_broker();
-        if is_survey || ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
+        if is_broker_listing_share_groups || ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
             return Authorization::Pass;
         }
         let ctx = ctx.clone();
@@ -52,7 +52,7 @@ impl Handler for ListGroups {
     }
 }
 
-fn response(listing: Listing) -> ListGroupsResponse {
+fn response(listing: GroupListing) -> ListGroupsResponse {
     let group = |group: &Listed| {
         ListedGroup::default()
             .with_group_id(GroupId(wire(&group.group_id)))

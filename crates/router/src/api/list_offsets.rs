@@ -29,10 +29,10 @@ use ottla_codec::messages::{
     list_offsets_request::ListOffsetsPartition,
     list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse},
 };
-use ottla_config::MemoryPart;
+use ottla_config::MemoryPool;
 use ottla_metadata::ImageCell;
-use ottla_net::Work;
-use ottla_replica_manager::{FoundOffset, Isolation, OffsetQuery, ReplicaManager};
+use ottla_net::WorkClass;
+use ottla_replica_manager::{Isolation, OffsetQuery, ReplicaManager, TimestampAndOffset};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
 use tokio::time::Instant;
@@ -59,18 +59,18 @@ impl Handler for ListOffsets {
     type Response = ListOffsetsResponse;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=11;
 
-    /// A search by timestamp is `Work::Long`, because it may read a lot from disk. A request that is too
+    /// A search by timestamp is `WorkClass::Long`, because it may read a lot from disk. A request that is too
     /// large to decode here is assumed to contain one.
-    fn work(&self, request: RawRequest<'_>) -> Work {
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
         let Some((request, version)) = request.decode_if_small::<ListOffsetsRequest>() else {
-            return Work::Long;
+            return WorkClass::Long;
         };
         let searches =
             |partition: &ListOffsetsPartition| query(partition.timestamp, version).is_some_and(is_search);
         if request.topics.iter().flat_map(|topic| &topic.partitions).any(searches) {
-            Work::Long
+            WorkClass::Long
         } else {
-            Work::Query
+            WorkClass::Query
         }
     }
 
@@ -111,9 +111,9 @@ const MAX_WAIT_MS: u64 = i32::MAX as u64;
 
 impl ListOffsets {
     pub(crate) fn new(services: &Services) -> Self {
-        let part = MemoryPart::Decompression;
-        let memory = SearchMemory::new(services.config.memory.of(part));
-        services.metrics.memory.add(part.name(), &memory, SearchMemory::used);
+        let pool = MemoryPool::Decompression;
+        let memory = SearchMemory::new(services.config.memory.of(pool));
+        services.metrics.memory.add(pool.name(), &memory, SearchMemory::used);
         Self { replicas: services.replicas.clone(), image: services.image.clone(), memory }
     }
 
@@ -150,7 +150,13 @@ impl ListOffsets {
                             let place = (at, partitions.len());
                             let leader_epoch = partition.current_leader_epoch;
                             let replica = Arc::clone(replica);
-                            searches.push(Search { place, replica, query, isolation, leader_epoch });
+                            searches.push(Search {
+                                response_index: place,
+                                replica,
+                                query,
+                                isolation,
+                                leader_epoch,
+                            });
                             Err(ErrorCode::REQUEST_TIMED_OUT)
                         }
                         Some(replica) => {
@@ -177,8 +183,8 @@ fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
         -2 => Some(OffsetQuery::Earliest),
         -3 if version >= 7 => Some(OffsetQuery::MaxTimestamp),
         -4 if version >= 8 => Some(OffsetQuery::EarliestLocal),
-        -5 if version >= 9 => Some(OffsetQuery::LastCopied),
-        -6 if version >= 11 => Some(OffsetQuery::FirstUncopied),
+        -5 if version >= 9 => Some(OffsetQuery::LatestTiered),
+        -6 if version >= 11 => Some(OffsetQuery::EarliestPendingUpload),
         _ => None,
     }
 }
@@ -189,15 +195,15 @@ fn is_search(query: OffsetQuery) -> bool {
 
 fn partition_response(
     index: i32,
-    found: Result<FoundOffset, ErrorCode>,
+    found: Result<TimestampAndOffset, ErrorCode>,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
     let (found, code) = match found {
         Ok(found) => (found, ErrorCode::NONE),
         Err(ErrorCode::OFFSET_NOT_AVAILABLE) if !knows_offset_not_available(version) => {
-            (FoundOffset::NONE, ErrorCode::LEADER_NOT_AVAILABLE)
+            (TimestampAndOffset::NONE, ErrorCode::LEADER_NOT_AVAILABLE)
         }
-        Err(code) => (FoundOffset::NONE, code),
+        Err(code) => (TimestampAndOffset::NONE, code),
     };
     let mut partition = ListOffsetsPartitionResponse::default()
         .with_partition_index(index)

@@ -13,7 +13,7 @@ use crate::controller_request::{CommandRequest, ControllerRequest, OnController}
 pub(crate) type ListPartitionReassignments = OnController<ListPartitionReassignmentsRequest>;
 
 impl ControllerRequest for ListPartitionReassignmentsRequest {
-    const NEEDS: Operation = Operation::Describe;
+    const REQUIRED_OPERATION: Operation = Operation::Describe;
     fn refuse(&self, _: i16, error: &ApiError) -> ListPartitionReassignmentsResponse {
         ListPartitionReassignmentsResponse::default().with_error_code(error.code.0)
     }

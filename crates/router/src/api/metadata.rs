@@ -32,7 +32,7 @@ use ottla_codec::{
     },
 };
 use ottla_metadata::{BrokerRegistration, Image, ImageCell, Partition, Topic};
-use ottla_net::Work;
+use ottla_net::WorkClass;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{
     ErrorCode, NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId, is_internal_topic, is_topic_name,
@@ -40,7 +40,8 @@ use ottla_types::{
 use uuid::Uuid;
 
 use crate::{
-    Authorization, Controllers, DeletedTopics, Handler, PeerHealth, RawRequest, Reply, RequestContext,
+    Authorization, ControllerForwarder, DeletedTopics, Handler, PeerHealth, RawRequest, Reply,
+    RequestContext,
     access::OMITTED,
     text::wire,
     topics::topic_ref::{TopicRef, take_refused},
@@ -50,7 +51,7 @@ use crate::{
 /// shorter than the request timeout of clients.
 const CREATION_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of partitions in a response that is built directly on a Tokio worker thread.
-const FEW_PARTITIONS: usize = 2048;
+const MAX_INLINE_PARTITIONS: usize = 2048;
 /// Directory id that stands for a lost log directory. It is the largest of the three reserved ids.
 const LOST_DIR: u128 = 2;
 
@@ -60,7 +61,7 @@ type IsHosted = dyn Fn(TopicRef<'_>) -> bool + Send + Sync;
 pub(crate) struct Metadata {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) is_hosted: Arc<IsHosted>,
-    pub(crate) controllers: Arc<Controllers>,
+    pub(crate) controllers: Arc<ControllerForwarder>,
     pub(crate) health: Arc<PeerHealth>,
     pub(crate) deleted_topics: Arc<DeletedTopics>,
     pub(crate) cluster_id: StrBytes,
@@ -73,16 +74,16 @@ impl Handler for Metadata {
     type Response = MetadataResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=13;
 
-    fn work(&self, request: RawRequest<'_>) -> Work {
-        let Some((request, version)) = request.decode_if_small() else { return Work::Long };
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
+        let Some((request, version)) = request.decode_if_small() else { return WorkClass::Long };
         let image = self.image.get();
-        let partitions = match &Wanted::from(request, version).topics {
+        let partitions = match &MetadataQuery::from(request, version).topics {
             None => image.topics.partition_count(),
             Some(asked) => {
                 asked.iter().filter_map(|one| find(&image, one)).map(|topic| topic.partitions.len()).sum()
             }
         };
-        if partitions <= FEW_PARTITIONS { Work::Quick } else { Work::Long }
+        if partitions <= MAX_INLINE_PARTITIONS { WorkClass::Quick } else { WorkClass::Long }
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -93,7 +94,7 @@ impl Handler for Metadata {
         if !may_leave_name_out(ctx.api_version) && request.topics.iter().flatten().any(is_by_id) {
             return Reply::Now(refuse_all(request));
         }
-        let mut request = Wanted::from(request, ctx.api_version);
+        let mut request = MetadataQuery::from(request, ctx.api_version);
         let image = self.image.get();
         request.hide_topics(ctx, &image);
         let missing =
@@ -104,8 +105,8 @@ impl Handler for Metadata {
         let cluster = ClusterInfo { cluster_id: self.cluster_id.clone(), health: self.health.clone() };
         let controllers = self.controllers.clone();
         if new.is_empty()
-            && !request.names_unlisted(&image, &*self.is_hosted)
-            && !self.health.is_in_doubt(|broker| request.names_leader(&image, broker))
+            && !request.names_unpublished_topic(&image, &*self.is_hosted)
+            && !self.health.needs_liveness_check(|broker| request.names_leader(&image, broker))
         {
             let answer = request.answer(&image, ctx, &cluster, &forbidden);
             controllers.create_later(deleted, ctx, CREATION_WAIT);
@@ -120,9 +121,9 @@ impl Handler for Metadata {
                 refused.extend(controllers.auto_create(new, &ctx, CREATION_WAIT).await);
             }
             // If this wait times out, the client gets a retriable error.
-            let is_listed = |image: &Image| !request.names_unlisted(image, &*is_hosted);
+            let is_listed = |image: &Image| !request.names_unpublished_topic(image, &*is_hosted);
             let _ = tokio::time::timeout(CREATION_WAIT, cell.watch().until(is_listed)).await;
-            cluster.health.verified(|image, broker| request.names_leader(image, broker)).await;
+            cluster.health.wait_for_liveness(|image, broker| request.names_leader(image, broker)).await;
             let answer = request.answer(&cell.get(), &ctx, &cluster, &refused);
             controllers.create_later(deleted, &ctx, CREATION_WAIT);
             answer
@@ -147,7 +148,7 @@ fn may_leave_name_out(version: i16) -> bool {
 
 /// Removes duplicate topics, so that a small request cannot cause a huge response. As in Kafka, if a request
 /// names any topic by id, the topics that it names only by name are ignored.
-fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
+fn dedup_topics(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     let by_id = topics.iter().any(|topic| !topic.topic_id.is_nil());
     let mut seen = HashSet::with_capacity(topics.len());
     topics.retain(|topic| {
@@ -201,7 +202,7 @@ struct ClusterInfo {
 }
 
 /// A request, without the differences between versions.
-struct Wanted {
+struct MetadataQuery {
     /// `None` for all topics.
     topics: Option<Vec<MetadataRequestTopic>>,
     /// Errors for requested topics that the client may not see. They are no longer in `topics`.
@@ -211,11 +212,11 @@ struct Wanted {
     cluster_operations: bool,
 }
 
-impl Wanted {
+impl MetadataQuery {
     fn from(request: MetadataRequest, version: i16) -> Self {
         let all = request.topics.as_ref().is_none_or(|topics| topics.is_empty() && empty_means_all(version));
         Self {
-            topics: if all { None } else { request.topics.map(each_once) },
+            topics: if all { None } else { request.topics.map(dedup_topics) },
             hidden: Vec::new(),
             may_create: request.allow_auto_topic_creation || always_creates(version),
             topic_operations: request.include_topic_authorized_operations,
@@ -260,7 +261,7 @@ impl Wanted {
     /// True if the request names a topic that is not in the image yet, but whose replicas are already open.
     /// Replicas are opened just before their image is published, so they may already have acknowledged a
     /// write from this client.
-    fn names_unlisted(&self, image: &Image, is_hosted: &IsHosted) -> bool {
+    fn names_unpublished_topic(&self, image: &Image, is_hosted: &IsHosted) -> bool {
         self.topics.iter().flatten().any(|asked| find(image, asked).is_none() && is_hosted(topic_ref(asked)))
     }
 

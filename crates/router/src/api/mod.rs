@@ -98,6 +98,6 @@ pub(crate) mod write_share_group_state;
 pub(crate) mod write_txn_markers;
 
 #[cfg(test)]
-mod command_tests;
+mod broker_loss_tests;
 #[cfg(test)]
-mod loss_tests;
+mod command_tests;

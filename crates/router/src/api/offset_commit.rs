@@ -16,7 +16,7 @@ use ottla_codec::messages::{
 };
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    groups::{CommitPartition, CommitTopic, OffsetCommit as Commit, OffsetCommitAnswer},
+    groups::{CommitPartition, CommitTopic, OffsetCommit as Commit, OffsetCommitResult},
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_security_core::acl::{Operation, Resource};
@@ -60,7 +60,8 @@ impl Handler for OffsetCommit {
 
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
-        let (topics, mut response) = sort_out(&self.image.load(), has_topic_ids(version), &request.topics);
+        let (topics, mut response) =
+            split_known_partitions(&self.image.load(), has_topic_ids(version), &request.topics);
         if topics.is_empty() {
             merge_topics(&mut response);
             return Reply::Now(response);
@@ -110,8 +111,8 @@ fn has_topic_ids(version: i16) -> bool {
 }
 
 /// Returns the offsets to pass to the coordinator, and the preliminary response. Partitions whose result
-/// depends on the coordinator have the placeholder code [`OPEN`].
-pub(super) fn sort_out(
+/// depends on the coordinator have the placeholder code [`PENDING_CODE`].
+pub(super) fn split_known_partitions(
     image: &Image,
     by_id: bool,
     topics: &[OffsetCommitRequestTopic],
@@ -127,7 +128,7 @@ pub(super) fn sort_out(
         let code = |partition: i32| match &known {
             Err(error) => error.0,
             Ok(known) if known.partition(partition).is_none() => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0,
-            Ok(_) => OPEN,
+            Ok(_) => PENDING_CODE,
         };
         let partitions = topic.partitions.iter().map(|partition| {
             OffsetCommitResponsePartition::default()
@@ -139,7 +140,8 @@ pub(super) fn sort_out(
             .with_topic_id(topic.topic_id)
             .with_partitions(partitions.collect());
         answers.push(answer);
-        let open = topic.partitions.iter().filter(|partition| code(partition.partition_index) == OPEN);
+        let open =
+            topic.partitions.iter().filter(|partition| code(partition.partition_index) == PENDING_CODE);
         let open: Vec<CommitPartition> = open.map(commit).collect();
         if let Ok(known) = &known
             && !open.is_empty()
@@ -151,7 +153,7 @@ pub(super) fn sort_out(
 }
 
 /// Placeholder for the coordinator's code. Kafka has no such code.
-const OPEN: i16 = i16::MAX;
+const PENDING_CODE: i16 = i16::MAX;
 
 fn commit(partition: &OffsetCommitRequestPartition) -> CommitPartition {
     CommitPartition {
@@ -163,15 +165,19 @@ fn commit(partition: &OffsetCommitRequestPartition) -> CommitPartition {
 }
 
 /// Replaces the placeholders with the coordinator's codes, which have the same order.
-pub(super) fn fill_in(response: &mut OffsetCommitResponse, outcome: Outcome<OffsetCommitAnswer>) {
-    let answer =
-        outcome.unwrap_or_else(|error| OffsetCommitAnswer { error, topics: Vec::new(), first_of: None });
+pub(super) fn fill_in(response: &mut OffsetCommitResponse, outcome: Outcome<OffsetCommitResult>) {
+    let answer = outcome.unwrap_or_else(|error| OffsetCommitResult {
+        error,
+        topics: Vec::new(),
+        first_commit_group: None,
+    });
     let has_refusals = response.topics.iter().any(|topic| {
-        topic.partitions.is_empty() || topic.partitions.iter().any(|partition| partition.error_code != OPEN)
+        topic.partitions.is_empty()
+            || topic.partitions.iter().any(|partition| partition.error_code != PENDING_CODE)
     });
     let mut codes = answer.topics.into_iter().flatten();
     let partitions = response.topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut());
-    for open in partitions.filter(|partition| partition.error_code == OPEN) {
+    for open in partitions.filter(|partition| partition.error_code == PENDING_CODE) {
         open.error_code = codes.next().unwrap_or(answer.error).0;
     }
     if has_refusals {
@@ -205,11 +211,11 @@ mod tests {
     #[test]
     fn refuses_unknown_groups_as_kafka_does() {
         for (version, error, body) in UNKNOWN_GROUP {
-            let open = OffsetCommitResponsePartition::default().with_error_code(OPEN);
+            let open = OffsetCommitResponsePartition::default().with_error_code(PENDING_CODE);
             let topic = OffsetCommitResponseTopic::default();
             let topic = topic.with_name(TopicName(wire("t"))).with_partitions(vec![open]);
             let mut ours = OffsetCommitResponse::default().with_topics(vec![topic]);
-            let answer = OffsetCommitAnswer { error, topics: Vec::new(), first_of: None };
+            let answer = OffsetCommitResult { error, topics: Vec::new(), first_commit_group: None };
             fill_in(&mut ours, Ok(answer));
             recorded::check(8, version, &ours, body);
         }
@@ -225,7 +231,7 @@ mod tests {
             [(9, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION), (10, ErrorCode::UNKNOWN_TOPIC_ID)]
         {
             let (commits, answer) =
-                sort_out(&Image::new(), has_topic_ids(version), std::slice::from_ref(&topic));
+                split_known_partitions(&Image::new(), has_topic_ids(version), std::slice::from_ref(&topic));
             assert!(commits.is_empty());
             assert_eq!(answer.topics[0].partitions[0].error_code, error.0);
         }

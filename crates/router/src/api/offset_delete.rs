@@ -12,7 +12,7 @@ use ottla_codec::messages::{
 };
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    groups::{OffsetDelete as Delete, OffsetDeleteAnswer, OffsetDeleteTopic},
+    groups::{OffsetDelete as Delete, OffsetDeleteResult, OffsetDeleteTopic},
 };
 use ottla_metadata::{Image, ImageCell};
 use ottla_security_core::acl::{Operation, Resource};
@@ -91,8 +91,8 @@ fn split(image: &Image, topics: &[OffsetDeleteRequestTopic]) -> (Topics, Topics)
 }
 
 /// Returns the error of the group, or the errors of all partitions. Partitions that do not exist come first.
-fn response(known: Topics, unknown: Topics, outcome: Outcome<OffsetDeleteAnswer>) -> OffsetDeleteResponse {
-    let answer = outcome.unwrap_or_else(|error| OffsetDeleteAnswer { error, topics: Vec::new() });
+fn response(known: Topics, unknown: Topics, outcome: Outcome<OffsetDeleteResult>) -> OffsetDeleteResponse {
+    let answer = outcome.unwrap_or_else(|error| OffsetDeleteResult { error, topics: Vec::new() });
     if answer.error != ErrorCode::NONE {
         return OffsetDeleteResponse::default().with_error_code(answer.error.0);
     }
@@ -128,13 +128,13 @@ mod tests {
     /// Compares with a response of Kafka 4.4 to a group without members.
     fn check(known: Topics, unknown: Topics, body: &str) {
         let topics = vec![ErrorCode::NONE; known.len()];
-        let ours = response(known, unknown, Ok(OffsetDeleteAnswer { error: ErrorCode::NONE, topics }));
+        let ours = response(known, unknown, Ok(OffsetDeleteResult { error: ErrorCode::NONE, topics }));
         recorded::check(47, 0, &ours, body);
     }
 
     #[test]
     fn returns_only_the_error_when_the_group_is_unknown() {
-        let answer = OffsetDeleteAnswer { error: ErrorCode::GROUP_ID_NOT_FOUND, topics: Vec::new() };
+        let answer = OffsetDeleteResult { error: ErrorCode::GROUP_ID_NOT_FOUND, topics: Vec::new() };
         let ours = response(vec![], vec![(name("t"), vec![0])], Ok(answer));
         recorded::check(47, 0, &ours, "00450000000000000000");
     }

@@ -7,7 +7,7 @@
 //! consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is set on every partition, because
 //! an empty response would mean that nothing is committed.
 //!
-//! Unlike in Kafka, a response that tells the client to retry also lists the partitions; see [`to_repeat`].
+//! Unlike in Kafka, a response that tells the client to retry also lists the partitions; see [`retriable_partitions`].
 
 mod restored;
 
@@ -23,20 +23,20 @@ use ottla_codec::messages::{
 };
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    groups::{FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch, OffsetFetchAnswer},
+    groups::{FetchTopic, FetchedPartition, FetchedTopic, OffsetFetch as Fetch, OffsetFetchResult},
 };
 use ottla_metadata::{Image, ImageCell};
-use ottla_net::Work;
+use ottla_net::WorkClass;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{Clock, ErrorCode, TopicId};
 
-use self::restored::Restored;
+use self::restored::RestoredOffsets;
 use crate::{
     Authorization, Handler, RawRequest, Reply, RequestContext,
     coordinators::groups::ask_all,
     repeats::{distinct, merge_repeats},
     text::{shared, wire},
-    topics::{log_ends::LogEnds, topic_ref::TopicRef},
+    topics::{log_ends::OffsetLookup, topic_ref::TopicRef},
 };
 
 /// librdkafka's special offset that means "fetch the committed offset from the coordinator". If the
@@ -47,7 +47,7 @@ const STORED_OFFSET: i64 = -1000;
 pub(crate) struct OffsetFetch {
     pub(crate) image: Arc<ImageCell>,
     pub(crate) coordinators: Arc<Coordinators>,
-    pub(crate) log_ends: Arc<LogEnds>,
+    pub(crate) log_ends: Arc<OffsetLookup>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
@@ -61,7 +61,7 @@ fn authorize_single(
     if !ctx.allows(Operation::Describe, Resource::group(&request.group_id)) {
         let refused = Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
         return Authorization::refuse(
-            Wanted::single(request).answer(image, version, refused).single(version),
+            GroupOffsetsQuery::single(request).answer(image, version, refused).single(version),
         );
     }
     let Some(topics) = &mut request.topics else {
@@ -74,7 +74,7 @@ fn authorize_single(
     Authorization::without(denied, move |response: &mut OffsetFetchResponse, denied| {
         if response.error_code == ErrorCode::NONE.0 {
             let denied = OffsetFetchRequest::default().with_topics(Some(denied));
-            response.topics.extend(Wanted::single(&denied).denied().single(version).topics);
+            response.topics.extend(GroupOffsetsQuery::single(&denied).denied().single(version).topics);
         }
     })
 }
@@ -104,8 +104,9 @@ fn authorize_groups(
             );
         }
     }
-    let denied = Wanted::groups(image, version, &denied).into_iter();
-    let mut denied: HashMap<GroupId, Wanted> = denied.map(|group| (group.group_id.clone(), group)).collect();
+    let denied = GroupOffsetsQuery::groups(image, version, &denied).into_iter();
+    let mut denied: HashMap<GroupId, GroupOffsetsQuery> =
+        denied.map(|group| (group.group_id.clone(), group)).collect();
     let ctx = ctx.clone();
     Authorization::then(move |response: &mut OffsetFetchResponse| {
         for group in response.groups.iter_mut().filter(|group| group.error_code == ErrorCode::NONE.0) {
@@ -128,12 +129,12 @@ impl Handler for OffsetFetch {
     type Response = OffsetFetchResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=10;
 
-    /// A request for all offsets of a group is `Work::Long`, because the group may have any number of them.
-    fn work(&self, request: RawRequest<'_>) -> Work {
+    /// A request for all offsets of a group is `WorkClass::Long`, because the group may have any number of them.
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
         let names_topics = |(request, _): (OffsetFetchRequest, i16)| {
             request.topics.is_some() && request.groups.iter().all(|group| group.topics.is_some())
         };
-        if request.decode_if_small().is_some_and(names_topics) { Work::Query } else { Work::Long }
+        if request.decode_if_small().is_some_and(names_topics) { WorkClass::Query } else { WorkClass::Long }
     }
 
     fn authorize(&self, ctx: &RequestContext, request: &mut Self::Request) -> Authorization<Self::Response> {
@@ -148,16 +149,16 @@ impl Handler for OffsetFetch {
         let version = ctx.api_version;
         let image = self.image.get();
         let stable = request.require_stable;
-        let wanted: Vec<Wanted> = if has_several_groups(version) {
-            Wanted::groups(&image, version, &request.groups)
+        let wanted: Vec<GroupOffsetsQuery> = if has_several_groups(version) {
+            GroupOffsetsQuery::groups(&image, version, &request.groups)
         } else {
-            vec![Wanted::single(&request)]
+            vec![GroupOffsetsQuery::single(&request)]
         };
         let requests = wanted.iter().map(|wanted| wanted.request(stable)).map(|it| (it.group_id.clone(), it));
         let mut reply = ask_all(&self.coordinators, requests);
         // Adjust restored offsets only for consumers, which name their partitions. Tools that list all
         // offsets must keep working when partition leaders are unavailable.
-        if let Some(restored) = Restored::of(&image, self.clock.earliest())
+        if let Some(restored) = RestoredOffsets::of(&image, self.clock.earliest())
             && wanted.iter().any(|group| group.topics.is_some())
         {
             reply = restored.raise(reply, self.log_ends.clone());
@@ -166,7 +167,7 @@ impl Handler for OffsetFetch {
             let mut answers =
                 wanted.iter().zip(outcomes).map(|(wanted, outcome)| wanted.answer(&image, version, outcome));
             if has_several_groups(version) {
-                OffsetFetchResponse::default().with_groups(answers.map(Answered::group).collect())
+                OffsetFetchResponse::default().with_groups(answers.map(GroupOffsetsResult::group).collect())
             } else {
                 answers.next().map(|answer| answer.single(version)).unwrap_or_default()
             }
@@ -186,12 +187,12 @@ fn has_topic_ids(version: i16) -> bool {
     version >= 10
 }
 
-fn has_whole_error(version: i16) -> bool {
+fn has_top_level_error(version: i16) -> bool {
     version >= 2
 }
 
 /// The request for one group.
-struct Wanted {
+struct GroupOffsetsQuery {
     group_id: GroupId,
     /// The requesting member (KIP-848). `None` for admin tools and before version 9.
     member_id: Option<Arc<str>>,
@@ -202,7 +203,7 @@ struct Wanted {
     topics: Option<Vec<(FetchTopic, bool)>>,
 }
 
-impl Wanted {
+impl GroupOffsetsQuery {
     fn single(request: &OffsetFetchRequest) -> Self {
         let topics = request.topics.as_ref().map(|topics| {
             let by_name = topics.iter().map(|topic| {
@@ -249,10 +250,10 @@ impl Wanted {
     }
 
     /// Returns the response for topics that the client may not see.
-    fn denied(self) -> Answered {
+    fn denied(self) -> GroupOffsetsResult {
         let code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
         let topics = self.topics.iter().flatten().map(|(topic, _)| failed(topic, code)).collect();
-        Answered { group_id: self.group_id, error: ErrorCode::NONE, topics }
+        GroupOffsetsResult { group_id: self.group_id, error: ErrorCode::NONE, topics }
     }
 
     fn request(&self, require_stable: bool) -> Fetch {
@@ -265,8 +266,8 @@ impl Wanted {
         Fetch { group_id: shared(&self.group_id), member_id, member_epoch, topics, require_stable }
     }
 
-    fn answer(&self, image: &Image, version: i16, outcome: Outcome<OffsetFetchAnswer>) -> Answered {
-        let mut answer = outcome.unwrap_or_else(|error| OffsetFetchAnswer { error, topics: Vec::new() });
+    fn answer(&self, image: &Image, version: i16, outcome: Outcome<OffsetFetchResult>) -> GroupOffsetsResult {
+        let mut answer = outcome.unwrap_or_else(|error| OffsetFetchResult { error, topics: Vec::new() });
         let is_late = answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE;
         let must_repeat = is_late || answer.error == ErrorCode::NOT_COORDINATOR;
         if is_late {
@@ -276,11 +277,11 @@ impl Wanted {
         }
         let topics = match &self.topics {
             // Version 1 has no top-level error, so every partition gets the error.
-            Some(wanted) if answer.error != ErrorCode::NONE && !has_whole_error(version) => {
+            Some(wanted) if answer.error != ErrorCode::NONE && !has_top_level_error(version) => {
                 wanted.iter().map(|(topic, _)| failed(topic, answer.error)).collect()
             }
             Some(wanted) if must_repeat && has_unstable_offsets(version) => {
-                wanted.iter().map(|(topic, _)| to_repeat(topic)).collect()
+                wanted.iter().map(|(topic, _)| retriable_partitions(topic)).collect()
             }
             _ if answer.error != ErrorCode::NONE => Vec::new(),
             Some(wanted) => {
@@ -299,7 +300,7 @@ impl Wanted {
             }
             None => answer.topics,
         };
-        Answered { group_id: self.group_id.clone(), error: answer.error, topics }
+        GroupOffsetsResult { group_id: self.group_id.clone(), error: answer.error, topics }
     }
 }
 
@@ -315,7 +316,8 @@ fn merged(topics: impl Iterator<Item = (FetchTopic, bool)>) -> Vec<(FetchTopic, 
 }
 
 fn failed(topic: &FetchTopic, error: ErrorCode) -> FetchedTopic {
-    let partitions = topic.partitions.iter().map(|partition| FetchedPartition::nothing(*partition, error));
+    let partitions =
+        topic.partitions.iter().map(|partition| FetchedPartition::without_offset(*partition, error));
     FetchedTopic { name: topic.name.clone(), topic_id: topic.topic_id, partitions: partitions.collect() }
 }
 
@@ -326,7 +328,7 @@ fn failed(topic: &FetchTopic, error: ErrorCode) -> FetchedTopic {
 /// likely here than in Kafka, which responds immediately, because Ottla's coordinator waits for its
 /// followers. The Java client and franz-go look only at the group-level error, and Sarama fails whether or
 /// not the partitions are listed.
-fn to_repeat(topic: &FetchTopic) -> FetchedTopic {
+fn retriable_partitions(topic: &FetchTopic) -> FetchedTopic {
     let mut topic = failed(topic, ErrorCode::UNSTABLE_OFFSET_COMMIT);
     for partition in &mut topic.partitions {
         partition.offset = STORED_OFFSET;
@@ -335,13 +337,13 @@ fn to_repeat(topic: &FetchTopic) -> FetchedTopic {
 }
 
 /// The response for one group.
-struct Answered {
+struct GroupOffsetsResult {
     group_id: GroupId,
     error: ErrorCode,
     topics: Vec<FetchedTopic>,
 }
 
-impl Answered {
+impl GroupOffsetsResult {
     fn group(self) -> OffsetFetchResponseGroup {
         let partition = |found: &FetchedPartition| {
             OffsetFetchResponsePartitions::default()
@@ -377,7 +379,7 @@ impl Answered {
                 .with_name(TopicName(wire(&topic.name)))
                 .with_partitions(topic.partitions.iter().map(partition).collect())
         };
-        let error = if has_whole_error(version) { self.error } else { ErrorCode::NONE };
+        let error = if has_top_level_error(version) { self.error } else { ErrorCode::NONE };
         OffsetFetchResponse::default()
             .with_error_code(error.0)
             .with_topics(self.topics.iter().map(topic).collect())
@@ -421,7 +423,7 @@ mod tests {
                 error,
             }];
             let topics = vec![FetchedTopic { name: "t".into(), topic_id, partitions }];
-            let answered = Answered { group_id: GroupId(wire("probe")), error, topics };
+            let answered = GroupOffsetsResult { group_id: GroupId(wire("probe")), error, topics };
             let ours = if has_several_groups(version) {
                 OffsetFetchResponse::default().with_groups(vec![answered.group()])
             } else {
@@ -434,11 +436,11 @@ mod tests {
     #[test]
     fn passes_on_the_member_and_returns_its_error() {
         let group = OffsetFetchRequestGroup::default().with_member_id(Some(wire("m"))).with_member_epoch(4);
-        let wanted = Wanted::group(&Image::new(), 9, &group);
+        let wanted = GroupOffsetsQuery::group(&Image::new(), 9, &group);
         let fetch = wanted.request(false);
         assert_eq!((fetch.member_id.as_deref(), fetch.member_epoch), (Some("m"), 4));
         let error = ErrorCode::STALE_MEMBER_EPOCH;
-        let stale = Ok(OffsetFetchAnswer { error, topics: Vec::new() });
+        let stale = Ok(OffsetFetchResult { error, topics: Vec::new() });
         assert_eq!(wanted.answer(&Image::new(), 9, stale).group().error_code, error.0);
     }
 
@@ -447,7 +449,8 @@ mod tests {
     fn failure(version: i16, error: ErrorCode) -> (i16, Vec<(i64, i16)>) {
         let topic = FetchTopic { name: "t".into(), topic_id: TopicId::ZERO, partitions: vec![0, 1] };
         let topics = Some(vec![(topic, true)]);
-        let wanted = Wanted { group_id: GroupId(wire("g")), member_id: None, member_epoch: -1, topics };
+        let wanted =
+            GroupOffsetsQuery { group_id: GroupId(wire("g")), member_id: None, member_epoch: -1, topics };
         let answered = wanted.answer(&Image::new(), version, Err(error));
         if has_several_groups(version) {
             let group = answered.group();

@@ -11,7 +11,7 @@ use ottla_metadata::ImageCell;
 use ottla_security_core::{
     Principal,
     acl::{Operation, Resource},
-    relay::{self, Relay},
+    relay::{self, RelaySender},
 };
 use ottla_types::ErrorCode;
 use tracing::warn;
@@ -30,7 +30,7 @@ pub(crate) struct ConsoleUser {
     /// Address of the browser.
     pub(crate) address: SocketAddr,
     /// The node that has opened the connection.
-    pub(crate) node: Relay,
+    pub(crate) node: RelaySender,
 }
 
 fn answer(code: ErrorCode) -> OttlaActAsResponse {
@@ -74,7 +74,7 @@ impl Handler for OttlaActAs {
 #[cfg(test)]
 mod tests {
     use ottla_codec::persisted::metadata::{AccessControlEntryRecord, RegisterBrokerRecord};
-    use ottla_metadata::{Fact, Image};
+    use ottla_metadata::{Image, MetadataEntry};
     use ottla_security_core::acl::{Authorizer, AuthorizerOptions};
 
     use super::*;
@@ -84,7 +84,7 @@ mod tests {
         let mut image = Image::new();
         let key = uuid::Builder::from_custom_bytes([7; 16]).into_uuid();
         let record = RegisterBrokerRecord::default().with_broker_id(1).with_incarnation_id(key);
-        image.apply(&Fact::at_level(record, i16::MAX));
+        image.apply(&MetadataEntry::at_level(record, i16::MAX));
         let principal = Principal::user("ann").encode();
         let request = OttlaActAsRequest { principal, address: "10.0.0.1:9".into(), ..Default::default() };
         let request = relay::sign(request, &image, &[1]);

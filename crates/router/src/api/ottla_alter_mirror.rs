@@ -25,7 +25,7 @@ impl ControllerRequest for OttlaAlterMirrorRequest {
 impl CommandRequest for OttlaAlterMirrorRequest {
     const SUPPORTED: RangeInclusive<i16> = 0..=0;
 
-    fn problem(&self, _: &RequestContext) -> Option<ApiError> {
+    fn precheck(&self, _: &RequestContext) -> Option<ApiError> {
         (self.json.len() > MAX_JSON).then(|| ErrorCode::MESSAGE_TOO_LARGE.into())
     }
 }

@@ -14,8 +14,8 @@ use ottla_codec::{
 };
 use ottla_net::Frame;
 use ottla_report::{
-    Condition, Report, part,
-    progress::{MAX_PROBE_BYTES, MAX_PROBES, Next, Probe},
+    PartitionCondition, Report, part,
+    progress::{MAX_PROBE_BYTES, MAX_PROBES, NextRecord, Probe},
 };
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_service::TaskThread;
@@ -144,7 +144,7 @@ fn probes(ctx: &RequestContext, json: &[u8]) -> Option<Vec<Probe>> {
 /// Removes the producer ids that DescribeProducers would not reveal to this client.
 fn hide_producers(ctx: &RequestContext, probes: &[Probe], report: &mut Report) {
     for ((topic, ..), log) in probes.iter().zip(&mut report.logs) {
-        if let Some(Next::Record { producer, .. }) = log.as_mut().map(|log| &mut log.next) {
+        if let Some(NextRecord::Record { producer, .. }) = log.as_mut().map(|log| &mut log.next) {
             producer.take_if(|_| !ctx.would_allow(Operation::Read, Resource::topic(topic)));
         }
     }
@@ -192,10 +192,10 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
             queue.dead_letter_error = queue.dead_letter_error.as_ref().map(|_| hidden.to_owned());
         }
     }
-    report.hides_groups = removes(&mut report.groups, |group| !sees_group(&group.id));
+    report.hides_groups = remove_hidden(&mut report.groups, |group| !sees_group(&group.id));
     for group in &mut report.groups {
-        group.hides_topics = removes(&mut group.topics, |(topic, _)| !sees_topic(topic));
-        group.hides_topics |= removes(&mut group.places, |(topic, _)| !sees_topic(topic));
+        group.hides_topics = remove_hidden(&mut group.topics, |(topic, _)| !sees_topic(topic));
+        group.hides_topics |= remove_hidden(&mut group.places, |(topic, _)| !sees_topic(topic));
         group.grows &= !group.hides_topics;
     }
 }
@@ -206,15 +206,15 @@ fn hide_states(ctx: &RequestContext, report: &mut Report) {
         report.shares.clear();
         report.hides_shares = true;
         report.has_throttle = false;
-        report.states.iter_mut().for_each(|topic| _ = topic.conditions.remove(&Condition::Moving));
+        report.states.iter_mut().for_each(|topic| _ = topic.conditions.remove(&PartitionCondition::Moving));
     }
-    report.hides_topics = removes(&mut report.states, |topic| denies(Operation::Describe, &topic.name));
+    report.hides_topics = remove_hidden(&mut report.states, |topic| denies(Operation::Describe, &topic.name));
     for topic in &mut report.states {
         // These two conditions reveal `min.insync.replicas`, which requires DescribeConfigs.
         if !topic.conditions.is_empty() && denies(Operation::DescribeConfigs, &topic.name) {
-            report.hides_topics |= topic.conditions.remove(&Condition::NeedsRack).is_some();
-            let blocked = topic.conditions.remove(&Condition::BelowMinimum).unwrap_or_default();
-            let behind = topic.conditions.entry(Condition::OutOfSync).or_default();
+            report.hides_topics |= topic.conditions.remove(&PartitionCondition::NeedsRack).is_some();
+            let blocked = topic.conditions.remove(&PartitionCondition::BelowMinimum).unwrap_or_default();
+            let behind = topic.conditions.entry(PartitionCondition::OutOfSync).or_default();
             behind.extend(blocked);
             behind.sort_unstable();
         }
@@ -222,6 +222,6 @@ fn hide_states(ctx: &RequestContext, report: &mut Report) {
 }
 
 /// Removes the hidden items. True if there were any.
-fn removes<T>(items: &mut Vec<T>, is_hidden: impl Fn(&T) -> bool) -> bool {
+fn remove_hidden<T>(items: &mut Vec<T>, is_hidden: impl Fn(&T) -> bool) -> bool {
     items.extract_if(.., |item| is_hidden(item)).count() > 0
 }

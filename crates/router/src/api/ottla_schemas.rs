@@ -17,11 +17,11 @@ use futures::{FutureExt as _, future::BoxFuture};
 use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse, SchemasAction};
 use ottla_config::SchemaRegistryConfig;
 use ottla_coordinator_manager::{Coordinators, groups::DescribeGroup};
-use ottla_membership::internal_topic::{LeaderRead, Position, check_position, wait_for_records};
+use ottla_membership::internal_topic::{LeaderRead, ReadPosition, check_position, wait_for_records};
 use ottla_net::blocking::block_in_place;
 use ottla_records::BatchHeader;
-use ottla_replica_core::View;
-use ottla_replica_manager::{Replica, ReplicaManager, Ticket};
+use ottla_replica_core::PartitionView;
+use ottla_replica_manager::{PendingAck, Replica, ReplicaManager};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 
@@ -36,7 +36,7 @@ const CLAIM_MS: i64 = 15_000;
 /// A read adds no further batch once it has this many bytes. The next read returns the remainder.
 const READ_BYTES: usize = 512 << 10;
 
-type Answer = Result<OttlaSchemasResponse, ErrorCode>;
+type SchemasResult = Result<OttlaSchemasResponse, ErrorCode>;
 
 /// Serves the requests of schema registries, including the one on this node.
 #[derive(Clone)]
@@ -99,18 +99,18 @@ impl OttlaSchemas {
         if is_topic { Ok(replica) } else { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) }
     }
 
-    fn find_end(&self, replica: &Replica) -> Answer {
+    fn find_end(&self, replica: &Replica) -> SchemasResult {
         // Once its session has expired, this broker may have been replaced by a leader with newer records
         // without knowing it.
         let has_session = self.replicas.has_session();
-        let view = check_position(replica, or_log_start(replica, Position::default()))?;
+        let view = check_position(replica, or_log_start(replica, ReadPosition::default()))?;
         if !has_session && !replica.commits_alone(view.leader_epoch) {
             return Err(ErrorCode::STALE_BROKER_EPOCH);
         }
         Ok(progress(&view, 0))
     }
 
-    async fn check_group(&self) -> Answer {
+    async fn check_group(&self) -> SchemasResult {
         let id = SchemaRegistryConfig::GROUP;
         match self.groups.submit(id, DescribeGroup(id.into())).outcome().await? {
             Ok(group) if !group.members.is_empty() => Err(ErrorCode::NON_EMPTY_GROUP),
@@ -134,33 +134,33 @@ fn refusal(code: ErrorCode) -> OttlaSchemasResponse {
 }
 
 /// Returns a response without batches.
-fn progress(view: &View, next: Offset) -> OttlaSchemasResponse {
+fn progress(view: &PartitionView, next: Offset) -> OttlaSchemasResponse {
     // The previous leader may have acknowledged records beyond a new leader's high watermark.
     let end = view.high_watermark.max(view.epoch_start);
     OttlaSchemasResponse { end, next, ..OttlaSchemasResponse::default() }
 }
 
-fn position(request: &OttlaSchemasRequest) -> Position {
-    Position { next: request.offset, epoch: request.last_epoch }
+fn position(request: &OttlaSchemasRequest) -> ReadPosition {
+    ReadPosition { next: request.offset, epoch: request.last_epoch }
 }
 
 /// Moves the position of a sender that has read nothing yet to the log start offset.
-fn or_log_start(replica: &Replica, from: Position) -> Position {
-    if from.next == 0 { Position { next: replica.view().log_start, ..from } } else { from }
+fn or_log_start(replica: &Replica, from: ReadPosition) -> ReadPosition {
+    if from.next == 0 { ReadPosition { next: replica.view().log_start, ..from } } else { from }
 }
 
-async fn read(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> Answer {
+async fn read(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> SchemasResult {
     wait_for_records(&[(replica.clone(), position(request))], WAIT).await;
     let read = LeaderRead::read(replica, or_log_start(replica, position(request)), READ_BYTES)?;
     Ok(OttlaSchemasResponse { batches: read.batches, ..progress(&read.view, read.next) })
 }
 
-async fn append(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> Answer {
+async fn append(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> SchemasResult {
     // Within one leader epoch the log only grows, so this check is still valid when `append_at` takes the
     // lock.
     let view = check_position(replica, or_log_start(replica, position(request)))?;
     let code = match block_in_place(|| replica.append_at(&request.batch, view.leader_epoch, request.offset)) {
-        Ok(ticket) => match Ticket::wait_all(&[ticket], WAIT).await[0] {
+        Ok(pending_ack) => match PendingAck::wait_all(&[pending_ack], WAIT).await[0] {
             ErrorCode::NONE => ErrorCode::NONE,
             _ => ErrorCode::REQUEST_TIMED_OUT,
         },

@@ -11,7 +11,7 @@
 //! not appended again, and the response has the offsets of the original.
 //!
 //! If a batch was refused, by this leader or by an earlier one, the producer's next batch arrives with a gap
-//! in its sequence numbers. It then gets the same error as the first one ([`Refused`]), so that the producer
+//! in its sequence numbers. It then gets the same error as the first one ([`RecentRefusals`]), so that the producer
 //! resends both in order. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER for the second one.
 //!
 //! Versions: 0–2 are advertised but not served, because librdkafka before 2.11 probes for them (KAFKA-18659);
@@ -39,11 +39,11 @@ use ottla_coordinator_manager::{Coordinators, transactions::Transactions};
 use ottla_metadata::Image;
 use ottla_net::blocking::TimeSlice;
 use ottla_records::{
-    Refusal,
+    BatchRejection,
     validate::{self, is_transactional},
 };
-use ottla_replica_core::refused::Refused;
-use ottla_replica_manager::{FrameRef, ReplicaManager, Ticket};
+use ottla_replica_core::refused::RecentRefusals;
+use ottla_replica_manager::{FrameRef, PendingAck, ReplicaManager};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId, millis};
 use parking_lot::Mutex;
@@ -52,7 +52,7 @@ pub use self::schemas::SchemaChecks;
 use self::{
     appending::Appending,
     postponed::Postponed,
-    transaction::{Joined, Joining},
+    transaction::{PendingVerification, VerifiedPartitions},
 };
 use crate::{
     Authorization, Handler, Reply, RequestContext,
@@ -80,24 +80,24 @@ pub(crate) struct Produce {
 struct Appender {
     replicas: Arc<ReplicaManager>,
     schemas: Arc<dyn SchemaChecks>,
-    refused: Mutex<Refused>,
+    refused: Mutex<RecentRefusals>,
 }
 
 /// The state of a request after each of its batches has been appended, refused or postponed.
-struct Written {
+struct ProduceProgress {
     acks: i16,
     /// The partitions that a transaction writes to for the first time.
-    joined: Joined,
+    joined: VerifiedPartitions,
     /// `None` once all batches are appended.
     frame: Option<FrameRef>,
     response: ProduceResponse,
     failed: bool,
     /// Total size in bytes of the per-record error messages in the response.
-    reason_bytes: usize,
+    record_error_bytes: usize,
     /// Pending acknowledgements.
-    tickets: Vec<Ticket>,
-    /// For each entry of `tickets`, the positions of its topic and partition in the response.
-    places: Vec<(usize, usize)>,
+    pending_acks: Vec<PendingAck>,
+    /// For each entry of `pending_acks`, the positions of its topic and partition in the response.
+    response_indexes: Vec<(usize, usize)>,
     postponed: Postponed,
     timeout: Duration,
     version: i16,
@@ -115,12 +115,12 @@ impl Produce {
     }
 
     /// Returns the reply to a request with postponed batches.
-    fn reply_after_wait(&self, ctx: &RequestContext, written: Written) -> Reply<ProduceResponse> {
+    fn reply_after_wait(&self, ctx: &RequestContext, written: ProduceProgress) -> Reply<ProduceResponse> {
         let appender = self.appender.clone();
         let ctx = ctx.clone();
         if written.acks == 0 {
             return Reply::NoneLater(
-                async move { appender.resume(&ctx, written).await.unacknowledged() }.boxed(),
+                async move { appender.resume(&ctx, written).await.check_acks_zero() }.boxed(),
             );
         }
         Reply::later(async move { appender.resume(&ctx, written).await.acknowledged(appender).await })
@@ -142,7 +142,7 @@ impl Handler for Produce {
         {
             let code = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
             if request.acks == 0 {
-                return Authorization::Refuse(Reply::Close(without_response(code)));
+                return Authorization::Refuse(Reply::Close(acks_zero_close_reason(code)));
             }
             let refused = std::mem::take(request);
             return Authorization::refuse(refuse_all(refused, code, None));
@@ -167,19 +167,19 @@ impl Handler for Produce {
         let acks = request.acks;
         // As in Kafka, the response omits topics without partitions.
         request.topic_data.retain(|topic| !topic.partition_data.is_empty());
-        let joining = match request_fault(&request) {
-            Some(fault) => Err(fault),
-            None => Joining::begin(&self.appender.replicas, ctx.api_version, &request),
+        let joining = match request_error(&request) {
+            Some(error) => Err(error),
+            None => PendingVerification::begin(&self.appender.replicas, ctx.api_version, &request),
         };
         let joining = match joining {
-            Err((code, _)) if acks == 0 => return Reply::Close(without_response(code)),
+            Err((code, _)) if acks == 0 => return Reply::Close(acks_zero_close_reason(code)),
             Ok(Some(_)) if acks == 0 => {
                 return Reply::Close("a transaction needs acks=all, not acks=0".into());
             }
             Err((code, message)) => return Reply::Now(refuse_all(request, code, message)),
             Ok(joining) => joining,
         };
-        let mut joined = Joined::default();
+        let mut joined = VerifiedPartitions::default();
         if let Some(joining) = joining {
             let transactions = self.transactions.clone();
             let mut answer = async move { joining.finish(&transactions).await }.boxed();
@@ -203,30 +203,35 @@ impl Handler for Produce {
             return self.reply_after_wait(ctx, written);
         }
         if acks == 0 {
-            return written.unacknowledged().map_or_else(Reply::Close, |()| Reply::None);
+            return written.check_acks_zero().map_or_else(Reply::Close, |()| Reply::None);
         }
-        if written.tickets.iter().all(|ticket| ticket.ready() == Some(ErrorCode::NONE)) {
+        if written.pending_acks.iter().all(|pending_ack| pending_ack.ready() == Some(ErrorCode::NONE)) {
             return Reply::Now(written.response);
         }
         // Release the request's frame during the wait. Otherwise a slow follower of one partition could tie
         // up the request memory that all producers need.
-        let holds = detach(&mut written.response.responses) + written.tickets.len() * WAITING_BYTES;
+        let holds = detach(&mut written.response.responses) + written.pending_acks.len() * WAITING_BYTES;
         Reply::later(written.acknowledged(self.appender.clone())).holding(holds)
     }
 }
 
 impl Appender {
     /// Appends all batches of a request.
-    fn append(&self, ctx: &RequestContext, request: ProduceRequest, joined: Joined) -> Written {
-        let written = Written {
+    fn append(
+        &self,
+        ctx: &RequestContext,
+        request: ProduceRequest,
+        joined: VerifiedPartitions,
+    ) -> ProduceProgress {
+        let written = ProduceProgress {
             acks: request.acks,
             joined,
             frame: Some(FrameRef::new(ctx.frame_bytes)),
             response: ProduceResponse::default().with_responses(Vec::with_capacity(request.topic_data.len())),
             failed: false,
-            reason_bytes: 0,
-            tickets: Vec::new(),
-            places: Vec::new(),
+            record_error_bytes: 0,
+            pending_acks: Vec::new(),
+            response_indexes: Vec::new(),
             postponed: Postponed::default(),
             timeout: millis(request.timeout_ms),
             version: ctx.api_version,
@@ -240,25 +245,25 @@ impl Appender {
 }
 
 /// Returns the reason for closing the connection of a producer with acks=0 whose batch has failed.
-fn without_response(code: ErrorCode) -> String {
+fn acks_zero_close_reason(code: ErrorCode) -> String {
     format!("a batch failed with {}, and acks=0 allows no response", code.name())
 }
 
-impl Written {
+impl ProduceProgress {
     /// Returns the reason for closing the connection if a batch of a request with acks=0 has failed.
-    fn unacknowledged(&self) -> Result<(), String> {
+    fn check_acks_zero(&self) -> Result<(), String> {
         if !self.failed {
             return Ok(());
         }
         let partitions = self.response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let code = partitions.map(|partition| ErrorCode(partition.error_code)).find(|code| !code.is_ok());
-        Err(without_response(code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)))
+        Err(acks_zero_close_reason(code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)))
     }
 
     /// Returns the response after all in-sync replicas have the batches.
     async fn acknowledged(self, appender: Arc<Appender>) -> ProduceResponse {
-        let Self { mut response, tickets, places, .. } = self;
-        let results = Ticket::wait_all(&tickets, self.timeout).await;
+        let Self { mut response, pending_acks, response_indexes: places, .. } = self;
+        let results = PendingAck::wait_all(&pending_acks, self.timeout).await;
         let failed = results.iter().any(|code| *code != ErrorCode::NONE);
         for ((topic, partition), code) in places.into_iter().zip(results) {
             response.responses[topic].partition_responses[partition].error_code = code.0;
@@ -338,10 +343,10 @@ fn name_leaders(response: &mut ProduceResponse, image: &Image, version: i16, lis
 /// Returns the error and message that fail the whole request, if any. As in Kafka, the first batch of any
 /// partition can cause this, by having an unknown format or by being transactional in a request without a
 /// transactional id.
-fn request_fault(request: &ProduceRequest) -> Option<(ErrorCode, Option<String>)> {
+fn request_error(request: &ProduceRequest) -> Option<(ErrorCode, Option<String>)> {
     let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     partitions.filter_map(|partition| partition.records.as_deref()).find_map(|records| {
-        if let Some(Refusal { code, message, .. }) = validate::request_fault(records) {
+        if let Some(BatchRejection { code, message, .. }) = validate::request_error(records) {
             return Some((code, (code != ErrorCode::UNKNOWN_SERVER_ERROR).then_some(message)));
         }
         let unnamed = request.transactional_id.is_none() && is_transactional(records);

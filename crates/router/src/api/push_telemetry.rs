@@ -25,8 +25,8 @@ impl Handler for PushTelemetry {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
     /// Clients send this between their other requests, so it must not queue behind long-running requests.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
-        ottla_net::Work::Large
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
+        ottla_net::WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {

@@ -10,7 +10,7 @@ use ottla_codec::messages::{
     read_share_group_state_request::PartitionData,
     read_share_group_state_response::{PartitionResult, ReadStateResult},
 };
-use ottla_share_state::{LogHistory, ShareKey, StoredState, state::Read};
+use ottla_share_state::{LeaderEpochHistory, ShareKey, StoredState, state::Read};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};
@@ -32,7 +32,7 @@ impl StateApi for ReadShareGroupState {
         Ok(Read {
             key,
             leader_epoch: entry.leader_epoch,
-            history: LogHistory::from_fields(&entry.unknown_tagged_fields),
+            history: LeaderEpochHistory::from_fields(&entry.unknown_tagged_fields),
         })
     }
 

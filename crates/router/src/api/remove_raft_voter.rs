@@ -20,7 +20,7 @@ pub(crate) struct RemoveRaftVoter(pub(crate) Voters);
 impl RemoveRaftVoter {
     fn change(&self, request: &RemoveRaftVoterRequest) -> Result<VoterChange, ApiError> {
         self.0.check_cluster(request.cluster_id.as_ref())?;
-        Voters::check_name("Remove", request.voter_id, request.voter_directory_id)?;
+        Voters::check_voter_id("Remove", request.voter_id, request.voter_directory_id)?;
         Ok(VoterChange::Remove { id: request.voter_id, directory_id: request.voter_directory_id })
     }
 }

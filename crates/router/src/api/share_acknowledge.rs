@@ -12,11 +12,11 @@ use ottla_types::ErrorCode;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    share::{Readable, ShareParts, ShareReply, acknowledgements},
+    share::{ReadAccessCache, ShareReply, ShareServices, acknowledgements},
 };
 
 /// Serves ShareAcknowledge.
-pub(crate) struct ShareAcknowledge(pub(crate) ShareParts);
+pub(crate) struct ShareAcknowledge(pub(crate) ShareServices);
 
 impl Handler for ShareAcknowledge {
     type Request = ShareAcknowledgeRequest;
@@ -42,8 +42,11 @@ impl ShareAcknowledge {
         let parts = &self.0;
         let member = parts.member(ctx, request.group_id.as_ref(), request.member_id.as_ref())?;
         parts.deliveries.begin_acknowledge(&member, request.share_session_epoch)?;
-        let applied =
-            parts.apply(&member, acknowledgements!(request), &mut Readable::new(ctx, parts.image.get()));
+        let applied = parts.apply(
+            &member,
+            acknowledgements!(request),
+            &mut ReadAccessCache::new(ctx, parts.image.get()),
+        );
         if request.share_session_epoch == CLOSE {
             parts.deliveries.close_session(&member);
         }

@@ -12,10 +12,10 @@
 use std::collections::BTreeSet;
 
 use ottla_codec::messages::ShareFetchRequest;
-use ottla_net::{Part, Work, blocking::block_in_place_if};
+use ottla_net::{FramePart, WorkClass, blocking::block_in_place_if};
 use ottla_share_core::{
     delivery::AcquireMode,
-    sessions::{CLOSE, Member, OPEN, Selection, SessionFetch},
+    sessions::{CLOSE, Member, OPEN, SessionFetch, SessionPartitions},
 };
 use ottla_share_manager::Fetch;
 use ottla_types::{ErrorCode, TopicId, TopicPartitionId, millis};
@@ -23,8 +23,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Authorization, Charge, Handler, RawRequest, Reply, RequestContext,
-    client::Purpose,
-    share::{Readable, ShareParts, ShareReply, acknowledgements},
+    client::CloseCallbackKind,
+    share::{ReadAccessCache, ShareReply, ShareServices, acknowledgements},
 };
 
 /// Maximum number of entries in a request that is served on a Tokio worker thread. The limit is high because
@@ -33,7 +33,7 @@ const FEW_ENTRIES: u32 = 2048;
 
 /// Serves ShareFetch.
 pub(crate) struct ShareFetch {
-    pub(crate) parts: ShareParts,
+    pub(crate) parts: ShareServices,
     /// `fetch.max.bytes`.
     pub(crate) max_bytes: usize,
 }
@@ -43,7 +43,7 @@ impl Handler for ShareFetch {
     type Response = ShareReply<true>;
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=2;
 
-    fn work(&self, request: RawRequest<'_>) -> Work {
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
         request.work_by_entries(FEW_ENTRIES)
     }
 
@@ -83,7 +83,7 @@ impl ShareFetch {
         let holds =
             (selection.partitions.len() + acknowledgements.len()) * size_of::<[TopicPartitionId; 8]>();
         let mut reply = ShareReply::new(parts.lock_ms(&member));
-        let mut readable = Readable::new(ctx, parts.image.get());
+        let mut readable = ReadAccessCache::new(ctx, parts.image.get());
         let has_acknowledgements = has_acknowledgements(request);
         let listed = acknowledgements.into_iter().filter(|(id, _)| {
             reply.partition(*id);
@@ -128,7 +128,8 @@ impl ShareFetch {
                 Err(code) => return ShareReply::refused(code),
             };
             if let Some(charge) = charge {
-                let bytes = found.iter().flat_map(|(_, delivered)| &delivered.records).map(Part::len).sum();
+                let bytes =
+                    found.iter().flat_map(|(_, delivered)| &delivered.records).map(FramePart::len).sum();
                 reply.throttle_time_ms = reply.throttle_time_ms.max(charge.add_sent(bytes));
             }
             found.into_iter().for_each(|(id, delivered)| reply.partition(id).delivered = delivered);
@@ -144,7 +145,7 @@ impl ShareFetch {
         member: &Member,
         request: &ShareFetchRequest,
         listed: &BTreeSet<TopicPartitionId>,
-    ) -> Result<Selection, ErrorCode> {
+    ) -> Result<SessionPartitions, ErrorCode> {
         let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
             topic
                 .partitions
@@ -167,7 +168,8 @@ impl ShareFetch {
             );
         }
         if epoch == OPEN {
-            ctx.client.at_close(Purpose::ShareSessions, move || deliveries.close_connection(connection));
+            ctx.client
+                .at_close(CloseCallbackKind::ShareSessions, move || deliveries.close_connection(connection));
         }
         Ok(selection)
     }

@@ -19,7 +19,7 @@ use ottla_types::ApiError;
 
 use crate::{
     Authorization, Handler, Reply, RequestContext,
-    coordinators::modern::{Found, LARGE_ANSWERS, ModernGroups, check_described, grouped},
+    coordinators::modern::{GroupResult, LARGE_GROUP_RESPONSES, ModernGroups, check_described, grouped},
     text::{message, wire, wire_option},
 };
 
@@ -35,14 +35,18 @@ impl Handler for ShareGroupDescribe {
     }
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
-        let rights = rights(ctx);
+        let rights = authorization_context(ctx);
         let image = self.0.image.clone();
         let found = self.0.describe(&rights, &request.group_ids, DescribeShareGroup);
         let operations_of = request.include_authorized_operations.then(|| ctx.clone());
         found.map(move |found| {
-            let viewer =
-                Viewer { rights: &rights, image: &image.get(), operations_of: operations_of.as_ref() };
-            let groups = LARGE_ANSWERS.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
+            let viewer = GroupDescriber {
+                rights: &rights,
+                image: &image.get(),
+                operations_of: operations_of.as_ref(),
+            };
+            let groups =
+                LARGE_GROUP_RESPONSES.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
             Response::default().with_groups(groups)
         })
     }
@@ -50,21 +54,21 @@ impl Handler for ShareGroupDescribe {
 
 /// Returns the context in which groups and topics are authorized. For a broker it has no authorizer, so that
 /// every check passes.
-pub(super) fn rights(ctx: &RequestContext) -> RequestContext {
+pub(super) fn authorization_context(ctx: &RequestContext) -> RequestContext {
     let authorizer = if ctx.is_broker() { None } else { ctx.authorizer.clone() };
     RequestContext { authorizer, ..ctx.clone() }
 }
 
 /// Describes groups for one client.
-struct Viewer<'a> {
+struct GroupDescriber<'a> {
     rights: &'a RequestContext,
     image: &'a Image,
     /// The client, if it asks for its authorized operations.
     operations_of: Option<&'a RequestContext>,
 }
 
-impl Viewer<'_> {
-    fn describe(&self, found: Found<DescribedShareGroup>) -> DescribedGroup {
+impl GroupDescriber<'_> {
+    fn describe(&self, found: GroupResult<DescribedShareGroup>) -> DescribedGroup {
         let (id, group) = found;
         let described = group.and_then(|group| self.group(&id, &group)).unwrap_or_else(|error| {
             DescribedGroup::default().with_error_code(error.code.0).with_error_message(message(&error))
@@ -113,7 +117,7 @@ mod tests {
     use std::sync::Arc;
 
     use ottla_codec::{messages::GroupId, persisted::metadata::AccessControlEntryRecord};
-    use ottla_coordinator_manager::groups::modern::{Current, Described, GroupState};
+    use ottla_coordinator_manager::groups::modern::{CurrentAssignment, DescribedModernGroup, GroupState};
     use ottla_security_core::acl::Operation;
     use ottla_security_core::acl::{Authorizer, AuthorizerOptions};
     use ottla_types::ErrorCode;
@@ -127,14 +131,19 @@ mod tests {
         let member = MemberView {
             id: "m".into(),
             profile: Arc::default(),
-            current: Arc::new(Current::<Share> { assigned, ..Current::default() }),
+            current: Arc::new(CurrentAssignment::<Share> { assigned, ..CurrentAssignment::default() }),
             target: Arc::default(),
         };
-        let group = Described { state: GroupState::Stable, epoch: 3, target_epoch: 3, members: vec![member] };
+        let group = DescribedModernGroup {
+            state: GroupState::Stable,
+            epoch: 3,
+            target_epoch: 3,
+            members: vec![member],
+        };
         let ctx = RequestContext { authorizer, ..context(77, 1) };
         let image = image_with_topics(&["t"], 2);
-        let rights = rights(&ctx);
-        let viewer = Viewer { rights: &rights, image: &image, operations_of: Some(&ctx) };
+        let rights = authorization_context(&ctx);
+        let viewer = GroupDescriber { rights: &rights, image: &image, operations_of: Some(&ctx) };
         viewer.describe((GroupId(wire("g")), Ok(group)))
     }
 

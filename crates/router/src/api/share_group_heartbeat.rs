@@ -7,8 +7,8 @@ use ottla_codec::messages::{
     share_group_heartbeat_response::{Assignment, TopicPartitions},
 };
 use ottla_coordinator_manager::groups::{
-    modern::{Current, MemberHeartbeat},
-    share::{Share, ShareAnswer, ShareHeartbeat},
+    modern::{CurrentAssignment, MemberHeartbeat},
+    share::{Share, ShareHeartbeat, ShareHeartbeatResult},
 };
 use ottla_security_core::acl::Operation;
 use ottla_share_core::MAX_GROUP_ID_BYTES;
@@ -17,9 +17,10 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
-        groups::ask_for,
+        groups::ask_as_client,
         modern::{
-            FEW_UNITS, LARGE_ANSWERS, ModernGroups, flatten, grouped, is_share_member_id, may_describe,
+            LARGE_GROUP_RESPONSES, MAX_INLINE_ASSIGNMENT, ModernGroups, flatten, grouped, is_share_member_id,
+            may_describe,
         },
     },
     text::{message, shared, wire},
@@ -42,7 +43,7 @@ impl Handler for ShareGroupHeartbeat {
         if let Err(code) = allowed.and_then(|()| check(ctx, &request)) {
             return Reply::Now(refusal(&code.into()));
         }
-        let answer = ask_for(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
+        let answer = ask_as_client(ctx, &self.0.coordinators, &request.group_id, heartbeat(ctx, &request));
         // The coordinator has copies, so the request's frame can be freed.
         answer.map(|outcome| flatten(outcome).map_or_else(|error| refusal(&error), response)).holding(0)
     }
@@ -84,9 +85,9 @@ fn refusal(error: &ApiError) -> Response {
     Response::default().with_error_code(error.code.0).with_error_message(message(error))
 }
 
-fn response(answer: ShareAnswer) -> Response {
-    let assignment = answer.assignment.map(|current| match current.assigned.len() > FEW_UNITS {
-        true => LARGE_ANSWERS.run(|| assignment(&current)),
+fn response(answer: ShareHeartbeatResult) -> Response {
+    let assignment = answer.assignment.map(|current| match current.assigned.len() > MAX_INLINE_ASSIGNMENT {
+        true => LARGE_GROUP_RESPONSES.run(|| assignment(&current)),
         false => assignment(&current),
     });
     Response::default()
@@ -96,7 +97,7 @@ fn response(answer: ShareAnswer) -> Response {
         .with_assignment(assignment)
 }
 
-fn assignment(current: &Current<Share>) -> Assignment {
+fn assignment(current: &CurrentAssignment<Share>) -> Assignment {
     let topics = grouped(current.assigned.keys().map(|tp| (tp.topic, tp.partition))).into_iter();
     let topics =
         topics.map(|(id, list)| TopicPartitions::default().with_topic_id(id.0).with_partitions(list));

@@ -23,7 +23,7 @@ use ottla_types::{ApiError, ErrorCode};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     api::streams_group_topology_description_update::decode_description,
-    coordinators::modern::{Found, LARGE_ANSWERS, ModernGroups, may_describe, tasks_with},
+    coordinators::modern::{GroupResult, LARGE_GROUP_RESPONSES, ModernGroups, may_describe, tasks_with},
     text::{message, wire, wire_option},
 };
 
@@ -47,27 +47,28 @@ impl Handler for StreamsGroupDescribe {
 
     fn handle(&self, ctx: &RequestContext, request: Request) -> Reply<Response> {
         let found = self.0.describe(ctx, &request.group_ids, DescribeStreamsGroup);
-        let viewer = Viewer {
+        let viewer = GroupDescriber {
             ctx: ctx.clone(),
             with_operations: request.include_authorized_operations,
             with_description: request.include_topology_description,
         };
         found.map(move |found| {
-            let groups = LARGE_ANSWERS.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
+            let groups =
+                LARGE_GROUP_RESPONSES.run(|| found.into_iter().map(|one| viewer.describe(one)).collect());
             Response::default().with_groups(groups)
         })
     }
 }
 
 /// Describes groups for one client.
-struct Viewer {
+struct GroupDescriber {
     ctx: RequestContext,
     with_operations: bool,
     with_description: bool,
 }
 
-impl Viewer {
-    fn describe(&self, found: Found<DescribedStreamsGroup>) -> DescribedGroup {
+impl GroupDescriber {
+    fn describe(&self, found: GroupResult<DescribedStreamsGroup>) -> DescribedGroup {
         let (id, group) = found;
         let described = group.and_then(|group| self.group(&id, group)).unwrap_or_else(|error| {
             DescribedGroup::default().with_error_code(error.code.0).with_error_message(message(&error))
@@ -197,7 +198,7 @@ mod tests {
 
     use ottla_codec::messages::GroupId;
     use ottla_coordinator_manager::groups::{
-        modern::{Described, GroupState},
+        modern::{DescribedModernGroup, GroupState},
         streams::{ConfiguredSubtopology, ConfiguredTopology, Status, StatusCode},
     };
     use ottla_security_core::acl::Operation;
@@ -217,7 +218,12 @@ mod tests {
         };
         let subtopologies = [("0".into(), ConfiguredSubtopology { tasks: 4, topics: part(4) })].into();
         DescribedStreamsGroup {
-            group: Described { state: GroupState::Empty, epoch: 2, target_epoch: 2, members: Vec::new() },
+            group: DescribedModernGroup {
+                state: GroupState::Empty,
+                epoch: 2,
+                target_epoch: 2,
+                members: Vec::new(),
+            },
             topology: Some(Arc::new(streams::Topology {
                 epoch: 0,
                 subtopologies: [("0".into(), part(0))].into(),
@@ -246,7 +252,7 @@ mod tests {
     fn hides_group_when_client_may_not_describe_a_topic() {
         let seen = |topic: &str| {
             let ctx = RequestContext { authorizer: allowing(Operation::Describe, topic), ..context(89, 1) };
-            let viewer = Viewer { ctx, with_operations: false, with_description: true };
+            let viewer = GroupDescriber { ctx, with_operations: false, with_description: true };
             let group = viewer.describe((GroupId(wire("g")), Ok(group(None))));
             (ErrorCode(group.error_code), group.topology.is_some(), group.topology_description_status)
         };

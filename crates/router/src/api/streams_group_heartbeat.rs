@@ -13,7 +13,7 @@ use ottla_codec::messages::{
     StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response, TopicName,
     streams_group_heartbeat_response::{Endpoint, EndpointToPartitions, Status, TaskIds, TopicPartition},
 };
-use ottla_coordinator_manager::groups::streams::{Endpoints, Role, StatusCode, StreamsAnswer};
+use ottla_coordinator_manager::groups::streams::{Endpoints, Role, StatusCode, StreamsHeartbeatResult};
 use ottla_metadata::{Image, ImageCell};
 use ottla_security_core::acl::Operation;
 use ottla_types::ApiError;
@@ -22,10 +22,10 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     controllers::StreamsTopics,
     coordinators::{
-        groups::ask_for,
-        modern::{FEW_UNITS, LARGE_ANSWERS, ModernGroups, flatten, tasks_with},
+        groups::ask_as_client,
+        modern::{LARGE_GROUP_RESPONSES, MAX_INLINE_ASSIGNMENT, ModernGroups, flatten, tasks_with},
     },
-    text::{message, wire, wire_cut},
+    text::{message, wire, wire_truncated},
 };
 
 pub(crate) struct StreamsGroupHeartbeat {
@@ -55,9 +55,9 @@ impl Handler for StreamsGroupHeartbeat {
             image: self.groups.image.clone(),
             topics: self.topics.clone(),
         };
-        let answer = ask_for(ctx, &self.groups.coordinators, &request.group_id, heartbeat);
+        let answer = ask_as_client(ctx, &self.groups.coordinators, &request.group_id, heartbeat);
         let answer = answer.map(move |outcome| match flatten(outcome) {
-            Ok(answer) if may_be_large(&answer) => LARGE_ANSWERS.run(|| responder.respond(&answer)),
+            Ok(answer) if may_be_large(&answer) => LARGE_GROUP_RESPONSES.run(|| responder.respond(&answer)),
             Ok(answer) => responder.respond(&answer),
             Err(error) => refusal(&error),
         });
@@ -76,7 +76,7 @@ struct Responder {
 
 impl Responder {
     /// Starts the creation of missing internal topics, and returns the response.
-    fn respond(&self, answer: &StreamsAnswer) -> Response {
+    fn respond(&self, answer: &StreamsHeartbeatResult) -> Response {
         let obstacle = self.topics.create(&self.client, &self.group_id, &answer.missing_topics);
         let endpoints = answer.endpoints.as_ref().map(|all| endpoints(all, &self.image.get()));
         response(answer, obstacle.as_deref()).with_partitions_by_user_endpoint(endpoints)
@@ -84,9 +84,9 @@ impl Responder {
 }
 
 /// True if the cost of building the response grows with the group or its topology.
-fn may_be_large(answer: &StreamsAnswer) -> bool {
+fn may_be_large(answer: &StreamsHeartbeatResult) -> bool {
     let tasks = answer.member.assignment.as_ref().map_or(0, |current| current.assigned.len());
-    tasks > FEW_UNITS || answer.endpoints.is_some() || !answer.missing_topics.is_empty()
+    tasks > MAX_INLINE_ASSIGNMENT || answer.endpoints.is_some() || !answer.missing_topics.is_empty()
 }
 
 fn refusal(error: &ApiError) -> Response {
@@ -95,13 +95,13 @@ fn refusal(error: &ApiError) -> Response {
 
 /// Returns the response without endpoints. `obstacle` is the reason why the internal topics could not be
 /// created.
-fn response(answer: &StreamsAnswer, obstacle: Option<&str>) -> Response {
+fn response(answer: &StreamsHeartbeatResult, obstacle: Option<&str>) -> Response {
     let status = answer.status.iter().map(|status| {
         let detail = match (status.code, obstacle) {
             (StatusCode::MissingInternalTopics, Some(obstacle)) => {
-                wire_cut(&format!("{}; {obstacle}", status.detail))
+                wire_truncated(&format!("{}; {obstacle}", status.detail))
             }
-            _ => wire_cut(&status.detail),
+            _ => wire_truncated(&status.detail),
         };
         Status::default().with_status_code(status.code as i8).with_status_detail(detail)
     });
@@ -151,16 +151,16 @@ fn partitions(topics: BTreeMap<Arc<str>, Vec<i32>>) -> Vec<TopicPartition> {
 mod tests {
     use ottla_codec::encode_response;
     use ottla_coordinator_manager::groups::{
-        modern::{Current, MemberAnswer},
+        modern::{CurrentAssignment, MemberHeartbeatResult},
         streams::{self, Streams, Task},
     };
 
     use super::*;
 
-    fn answer(assignment: Option<Current<Streams>>) -> StreamsAnswer {
+    fn answer(assignment: Option<CurrentAssignment<Streams>>) -> StreamsHeartbeatResult {
         let status = |code| streams::Status { code, detail: "Detail".into() };
-        StreamsAnswer {
-            member: MemberAnswer {
+        StreamsHeartbeatResult {
+            member: MemberHeartbeatResult {
                 member_id: "m".into(),
                 member_epoch: 2,
                 heartbeat_interval_ms: 1000,
@@ -180,7 +180,8 @@ mod tests {
     fn sends_all_three_lists_when_assignment_changes() {
         let task = |role, partition| (Task { role, subtopology: "0".into(), partition }, 0);
         let assigned = [task(Role::Active, 1), task(Role::Standby, 2), task(Role::Active, 0)].into();
-        let changed = response(&answer(Some(Current { assigned, ..Current::default() })), None);
+        let changed =
+            response(&answer(Some(CurrentAssignment { assigned, ..CurrentAssignment::default() })), None);
         let list = |list| Some(vec![TaskIds::default().with_subtopology_id(wire("0")).with_partitions(list)]);
         assert_eq!((&changed.active_tasks, &changed.standby_tasks), (&list(vec![0, 1]), &list(vec![2])));
         assert_eq!(changed.warmup_tasks, Some(Vec::new()));

@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The version of StreamsGroupDescribe in which stored descriptions are encoded.
-const KEPT_VERSION: i16 = 1;
+const STORED_VERSION: i16 = 1;
 /// Type of a node that reads topics.
 const SOURCE: i8 = 1;
 /// Type of a node that may use state stores.
@@ -89,7 +89,7 @@ impl Handler for StreamsGroupTopologyDescriptionUpdate {
 
 /// Decodes a description that the coordinator has stored.
 pub(crate) fn decode_description(mut kept: Bytes) -> Option<Description> {
-    Description::decode(&mut kept, KEPT_VERSION).ok()
+    Description::decode(&mut kept, STORED_VERSION).ok()
 }
 
 /// Checks a description, and encodes it for the coordinator.
@@ -110,7 +110,7 @@ fn encode_description(description: &sent::TopologyDescription) -> Result<Bytes, 
         kept.global_stores.push(GlobalStore::default().with_source(source).with_processor(processor));
     }
     let mut bytes = BytesMut::new();
-    kept.encode(&mut bytes, KEPT_VERSION).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    kept.encode(&mut bytes, STORED_VERSION).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     Ok(bytes.freeze())
 }
 

@@ -9,7 +9,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 use ottla_codec::messages::{SyncGroupRequest, SyncGroupResponse};
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    groups::{SyncAnswer, SyncGroup as Sync},
+    groups::{SyncGroup as Sync, SyncResult},
 };
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::ErrorCode;
@@ -63,8 +63,8 @@ fn must_name_protocol(version: i16) -> bool {
     version >= 5
 }
 
-fn response(outcome: Outcome<SyncAnswer>) -> SyncGroupResponse {
-    let sync = outcome.unwrap_or_else(SyncAnswer::refusal);
+fn response(outcome: Outcome<SyncResult>) -> SyncGroupResponse {
+    let sync = outcome.unwrap_or_else(SyncResult::refusal);
     SyncGroupResponse::default()
         .with_error_code(sync.error.0)
         .with_protocol_type(wire_option(sync.protocol_type.as_ref()))

@@ -19,19 +19,19 @@ use ottla_codec::messages::{
 };
 use ottla_coordinator_manager::{
     Coordinators, Outcome,
-    groups::{OffsetCommit, OffsetCommitAnswer, TxnOffsetCommit as Commit},
+    groups::{OffsetCommit, OffsetCommitResult, TxnOffsetCommit as Commit},
     transactions::{Producer, Transactions},
 };
 use ottla_replica_manager::{ReplicaManager, Verification};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, OFFSETS_TOPIC, TopicId};
 
-use super::offset_commit::{fill_in, merge_topics, refused, sort_out};
+use super::offset_commit::{fill_in, merge_topics, refused, split_known_partitions};
 use crate::{
     Authorization, Handler, Reply, RequestContext,
     coordinators::{
         groups::{committed, wait_for_commit},
-        transactions::{join, producer},
+        transactions::{add_or_verify_partitions, producer},
     },
     repeats::merge_repeats,
     text::shared,
@@ -116,7 +116,8 @@ impl Handler for TxnOffsetCommit {
     fn handle(&self, ctx: &RequestContext, request: Self::Request) -> Reply<Self::Response> {
         let version = ctx.api_version;
         let topics: Vec<_> = request.topics.iter().map(as_offset_commit).collect();
-        let (topics, mut response) = sort_out(&self.replicas.image(), has_topic_ids(version), &topics);
+        let (topics, mut response) =
+            split_known_partitions(&self.replicas.image(), has_topic_ids(version), &topics);
         if topics.is_empty() {
             merge_topics(&mut response);
             return Reply::Now(to_wire(version, response));
@@ -141,7 +142,7 @@ impl Handler for TxnOffsetCommit {
             let producer = (producer.producer_id, producer.producer_epoch);
             groups.submit_for(Some(&ctx.creator()), &group, Commit { producer, commit })
         };
-        let respond = move |outcome: Outcome<OffsetCommitAnswer>| {
+        let respond = move |outcome: Outcome<OffsetCommitResult>| {
             fill_in(&mut response, outcome);
             to_wire(version, response)
         };
@@ -154,7 +155,14 @@ impl Handler for TxnOffsetCommit {
         let ctx = ctx.clone();
         Reply::later(async move {
             let verified = if asks {
-                join(&transactions, producer.clone(), vec![verification], adds_partition(version)).await.pop()
+                add_or_verify_partitions(
+                    &transactions,
+                    producer.clone(),
+                    vec![verification],
+                    adds_partition(version),
+                )
+                .await
+                .pop()
             } else {
                 Some(Ok(verification))
             };

@@ -9,7 +9,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use ottla_controller_core::{Asker, FeatureUpdate, Requested};
+use ottla_controller_core::{FeatureUpdate, RequestSender, WithSender};
 use ottla_membership::{controller::is_not_controller, quorum::submit};
 use ottla_metadata::feature;
 use ottla_raft::VoterChange;
@@ -54,7 +54,7 @@ impl Handler for UpdateFeatures {
             }
             None => {
                 let question = FeatureUpdate { request: request.clone(), kraft_version: current };
-                PendingChange::new(submit(&*self.quorum, Requested { question, asker }))
+                PendingChange::new(submit(&*self.quorum, WithSender { request: question, sender: asker }))
             }
         };
         answer.reply_to(request, ctx.api_version)
@@ -77,7 +77,7 @@ fn kraft_version(request: &UpdateFeaturesRequest) -> Option<i16> {
 /// invalid.
 async fn upgrade(
     quorum: &dyn Quorum,
-    asker: Arc<Asker>,
+    asker: Arc<RequestSender>,
     request: UpdateFeaturesRequest,
     (current, wanted): (i16, i16),
 ) -> Result<UpdateFeaturesResponse, ApiError> {
@@ -88,15 +88,16 @@ async fn upgrade(
         return Ok(validated);
     }
     let upgrade = VoterChange::Upgrade { version: wanted, validate_only };
-    quorum.change_voters(upgrade).await.map_err(error_of_all)?;
+    quorum.change_voters(upgrade).await.map_err(top_level_error)?;
     if validate_only {
         return Ok(validated);
     }
-    submit(quorum, Requested { question: FeatureUpdate { request, kraft_version: wanted }, asker }).await
+    submit(quorum, WithSender { request: FeatureUpdate { request, kraft_version: wanted }, sender: asker })
+        .await
 }
 
 /// Returns the top-level error of the response after raft has refused to upgrade `kraft.version`.
-fn error_of_all(error: ApiError) -> ApiError {
+fn top_level_error(error: ApiError) -> ApiError {
     if is_not_controller(error.code.0) {
         return ErrorCode::NOT_CONTROLLER.into();
     }
@@ -108,7 +109,7 @@ fn error_of_all(error: ApiError) -> ApiError {
 #[cfg(test)]
 mod tests {
     use ottla_codec::messages::update_features_request::FeatureUpdateKey;
-    use ottla_controller_core::{Answer, Command};
+    use ottla_controller_core::{Command, CommandResponse};
 
     use super::*;
     use crate::testing::{FakeQuorum, ask};
@@ -123,8 +124,9 @@ mod tests {
 
     fn node(answers: impl IntoIterator<Item = i16>) -> (UpdateFeatures, Arc<FakeQuorum>) {
         let quorum = FakeQuorum::new(true);
-        let answer =
-            |code| Ok(Answer::UpdateFeatures(UpdateFeaturesResponse::default().with_error_code(code)));
+        let answer = |code| {
+            Ok(CommandResponse::UpdateFeatures(UpdateFeaturesResponse::default().with_error_code(code)))
+        };
         quorum.answers.lock().extend(answers.into_iter().map(answer));
         (UpdateFeatures::new(quorum.clone()), quorum)
     }

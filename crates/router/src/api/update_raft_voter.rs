@@ -34,7 +34,7 @@ impl UpdateRaftVoter {
         self.voters.check_cluster(request.cluster_id.as_ref())?;
         check_leader(&self.voters.quorum.status().borrow(), request.current_leader_epoch)
             .map_err(ApiError::from)?;
-        Voters::check_name("Update", request.voter_id, request.voter_directory_id)?;
+        Voters::check_voter_id("Update", request.voter_id, request.voter_directory_id)?;
         let endpoints = request.listeners.iter().map(|it| endpoint(&it.name, &it.host, it.port));
         let voter = Voter {
             id: request.voter_id,

@@ -12,7 +12,7 @@ use ottla_codec::messages::{
     write_share_group_state_request::PartitionData,
     write_share_group_state_response::{PartitionResult, WriteStateResult},
 };
-use ottla_share_state::{LogHistory, ShareKey, StateBatch, StateWrite, state::Write};
+use ottla_share_state::{LeaderEpochHistory, ShareKey, StateBatch, StateWrite, state::Write};
 use ottla_types::ApiError;
 
 use crate::coordinators::share_states::{StateApi, state_messages};
@@ -36,7 +36,7 @@ impl StateApi for WriteShareGroupState {
             start: entry.start_offset,
             finished: entry.delivery_complete_count,
             batches: entry.state_batches.iter().map(StateBatch::try_from).collect::<Result<_, _>>()?,
-            history: LogHistory::from_fields(&entry.unknown_tagged_fields),
+            history: LeaderEpochHistory::from_fields(&entry.unknown_tagged_fields),
         };
         Ok(Write { key, write })
     }

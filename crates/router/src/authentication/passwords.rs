@@ -1,7 +1,7 @@
 //! Checks passwords that arrive over HTTP. It runs both the client side and the server side of a SASL
 //! exchange in process, so that the same rules apply as for Kafka clients.
 
-use ottla_config::{PasswordLogin, SaslListener, SaslMechanism, SaslRules, Secret};
+use ottla_config::{PasswordCredentials, SaslListener, SaslMechanism, SaslMechanismConfig, Secret};
 use ottla_security_core::{
     Principal,
     sasl::{
@@ -20,12 +20,12 @@ pub struct AcceptedPassword {
     pub lifetime_ms: i64,
     listener: String,
     mechanism: SaslMechanism,
-    basis: Basis,
+    basis: CredentialSnapshot,
 }
 
 /// The credentials that an authentication was based on. It stays valid only as long as they do.
 #[derive(PartialEq)]
-enum Basis {
+enum CredentialSnapshot {
     Token(Secret),
     /// All stored credentials of a user, so that changing the password for one SCRAM hash also invalidates
     /// authentications that used the other.
@@ -45,7 +45,7 @@ impl Authenticator {
             let mechanism = own.mechanism;
             // The credentials are read first, so that a change during the exchange invalidates the result.
             let basis = match (mechanism, name) {
-                (SaslMechanism::OauthBearer, "") => Basis::Token(Secret(password.into())),
+                (SaslMechanism::OauthBearer, "") => CredentialSnapshot::Token(Secret(password.into())),
                 (SaslMechanism::OauthBearer | SaslMechanism::Gssapi, _) | (_, "") => return None,
                 _ => self.stored(own, name),
             };
@@ -56,21 +56,21 @@ impl Authenticator {
 
     /// True if the user's credentials are unchanged, or the token is still valid.
     #[must_use]
-    pub fn still_accepts(&self, login: &AcceptedPassword) -> bool {
-        let rules = self.rules(&login.listener);
-        rules.mechanism(login.mechanism.name()).is_some_and(|own| match &login.basis {
-            Basis::Token(token) => {
-                self.exchange(&rules, login.mechanism, "", &token.0).is_some_and(|it| it.0 == login.user)
+    pub fn still_accepts(&self, checked: &AcceptedPassword) -> bool {
+        let rules = self.rules(&checked.listener);
+        rules.mechanism(checked.mechanism.name()).is_some_and(|own| match &checked.basis {
+            CredentialSnapshot::Token(token) => {
+                self.exchange(&rules, checked.mechanism, "", &token.0).is_some_and(|it| it.0 == checked.user)
             }
-            stored => *stored == self.stored(own, login.user.name()),
+            stored => *stored == self.stored(own, checked.user.name()),
         })
     }
 
-    fn stored(&self, rules: &SaslRules, name: &str) -> Basis {
+    fn stored(&self, rules: &SaslMechanismConfig, name: &str) -> CredentialSnapshot {
         let image = self.image.load();
         let of_hash = |hash: Hash| image.security.scram.get(&(name.to_owned(), hash.id()));
         let scram = [Hash::Sha256, Hash::Sha512].into_iter().filter_map(of_hash).map(Credential::from);
-        Basis::Stored { plain: rules.users.get(name).cloned(), scram: scram.collect() }
+        CredentialSnapshot::Stored { plain: rules.users.get(name).cloned(), scram: scram.collect() }
     }
 
     /// Runs both sides of a SASL exchange. Returns the user and the session lifetime in milliseconds.
@@ -83,7 +83,7 @@ impl Authenticator {
     ) -> Option<(Principal, i64)> {
         let (mut client, mut token) = match mechanism {
             SaslMechanism::OauthBearer => Client::with_token(password, &Default::default()),
-            other => Client::with_password(&PasswordLogin::new(other, name, password), &self.random()),
+            other => Client::with_password(&PasswordCredentials::new(other, name, password), &self.random()),
         };
         let mut sasl = Authentication::default();
         sasl.handshake(rules, mechanism.name(), 1).ok()?;

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use ottla_config::{FileText, Inputs, PasswordLogin, load};
-use ottla_metadata::{Fact, Image};
-use ottla_net::{Part, SecurityProtocol};
+use ottla_config::{ConfigSources, FileText, PasswordCredentials, load};
+use ottla_metadata::{Image, MetadataEntry};
+use ottla_net::{FramePart, SecurityProtocol};
 use ottla_security_core::sasl::{
     Client,
     scram::{Credential, Hash, MIN_ITERATIONS},
 };
 
 use super::*;
-use crate::testing::Stopped;
+use crate::testing::FrozenClock;
 
 const SETTINGS: &str = r#"
 node.id=1
@@ -29,21 +29,22 @@ listener.name.clients.scram-sha-256.sasl.jaas.config=org.apache.kafka.common.sec
 /// Returns an authenticator whose only user is ann.
 fn authenticator() -> Authenticator {
     let file = FileText { path: "server.properties", text: SETTINGS };
-    let loaded = load(&Inputs { file: Some(file), ..Inputs::default() }).expect("valid settings");
+    let loaded =
+        load(&ConfigSources { file: Some(file), ..ConfigSources::default() }).expect("valid settings");
     let mut image = Image::new();
     let hash = Hash::Sha256;
     let salted = hash.salted_password("secret", b"salt", MIN_ITERATIONS);
     let record = Credential::new(hash, &salted, b"salt", MIN_ITERATIONS).record(hash, "ann");
-    image.apply(&Fact::at_level(record, i16::MAX));
+    image.apply(&MetadataEntry::at_level(record, i16::MAX));
     let configs = watch::channel(loaded.broker.into()).1;
     let image = ImageCell::new(Arc::new(image));
-    Authenticator::new(configs, Arc::new(image), Arc::default(), Arc::new(Stopped), Box::new(|| 7))
+    Authenticator::new(configs, Arc::new(image), Arc::default(), Arc::new(FrozenClock), Box::new(|| 7))
 }
 
 /// Runs a SASL exchange. Returns the first outcome that is not an immediate response, or `None` on success.
-fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcome> {
+fn authenticate(authenticator: &Authenticator, credentials: &PasswordCredentials) -> Option<CallOutcome> {
     let mut sasl = Box::<Authentication>::default();
-    sasl.handshake(&authenticator.rules("CLIENTS"), login.mechanism.name(), 0).expect("enabled");
+    sasl.handshake(&authenticator.rules("CLIENTS"), credentials.mechanism.name(), 0).expect("enabled");
     let mut session = Session {
         connection: 1,
         listener: "CLIENTS".into(),
@@ -53,18 +54,18 @@ fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcom
         client: Arc::default(),
         remote_client: None,
         sasl: Some(sasl),
-        is_querying: false,
+        cancels_on_disconnect: false,
         quotas: None,
         refusals: None,
-        logins: Default::default(),
+        auth_counts: Default::default(),
     };
-    let (mut client, mut token) = Client::with_password(login, &[7; 32]);
+    let (mut client, mut token) = Client::with_password(credentials, &[7; 32]);
     loop {
         let frame = match authenticator.serve(&mut session, token.into()) {
-            Outcome::Now(frame) => frame,
+            CallOutcome::Now(frame) => frame,
             other => return Some(other),
         };
-        let Part::Bytes(bytes) = &frame.0[0] else { panic!("a part in a file") };
+        let FramePart::Bytes(bytes) = &frame.0[0] else { panic!("a part in a file") };
         token = client.answer(&bytes[4..]).expect("a valid answer")?;
     }
 }
@@ -73,10 +74,12 @@ fn log_in(authenticator: &Authenticator, login: &PasswordLogin) -> Option<Outcom
 async fn delays_wrong_passwords_and_unknown_users_alike() {
     let authenticator = authenticator();
     for mechanism in [SaslMechanism::Plain, SaslMechanism::ScramSha256] {
-        assert!(log_in(&authenticator, &PasswordLogin::new(mechanism, "ann", "secret")).is_none());
+        assert!(
+            authenticate(&authenticator, &PasswordCredentials::new(mechanism, "ann", "secret")).is_none()
+        );
         for (user, password) in [("ann", "wrong"), ("eve", "secret")] {
-            let outcome = log_in(&authenticator, &PasswordLogin::new(mechanism, user, password));
-            let Some(Outcome::Last(mut answer)) = outcome else { panic!("{user} is not refused") };
+            let outcome = authenticate(&authenticator, &PasswordCredentials::new(mechanism, user, password));
+            let Some(CallOutcome::Last(mut answer)) = outcome else { panic!("{user} is not refused") };
             let early = tokio::time::timeout(Duration::from_millis(690), &mut answer).await;
             assert!(early.is_err(), "{mechanism:?} {user}");
             let due = tokio::time::timeout(Duration::from_millis(20), &mut answer).await;
@@ -86,9 +89,9 @@ async fn delays_wrong_passwords_and_unknown_users_alike() {
 }
 
 #[test]
-fn ends_a_login_when_its_plain_password_changes() {
+fn revokes_an_authentication_when_its_plain_password_changes() {
     let mut authenticator = authenticator();
-    let login = authenticator.check_password("CLIENTS", "ann", "secret").expect("the right password");
+    let credentials = authenticator.check_password("CLIENTS", "ann", "secret").expect("the right password");
     for (old, new, is_kept) in [
         ("user_ann", "user_bob=other user_ann", true),
         ("secret", "changed", false),
@@ -96,8 +99,9 @@ fn ends_a_login_when_its_plain_password_changes() {
         ("=PLAIN,", "=", false),
     ] {
         let file = FileText { path: "server.properties", text: &SETTINGS.replace(old, new) };
-        let loaded = load(&Inputs { file: Some(file), ..Inputs::default() }).expect("valid settings");
+        let loaded =
+            load(&ConfigSources { file: Some(file), ..ConfigSources::default() }).expect("valid settings");
         authenticator.configs = watch::channel(loaded.broker.into()).1;
-        assert_eq!(authenticator.still_accepts(&login), is_kept, "{new}");
+        assert_eq!(authenticator.still_accepts(&credentials), is_kept, "{new}");
     }
 }

@@ -6,7 +6,7 @@ use ottla_client_metrics::{Client, Telemetry};
 use ottla_codec::StrBytes;
 use uuid::Uuid;
 
-use super::Purpose;
+use super::CloseCallbackKind;
 use crate::RequestContext;
 
 /// Kafka's placeholder for a client that does not report its software.
@@ -27,7 +27,7 @@ pub(crate) fn with_client<T>(ctx: &RequestContext, run: impl FnOnce(&Client<'_>)
 /// Forgets the client instance when its connection closes, so that it starts afresh when it reconnects.
 pub(crate) fn forget_at_close(ctx: &RequestContext, telemetry: &Arc<Telemetry>, instance: Uuid) {
     let telemetry = Arc::downgrade(telemetry);
-    ctx.client.at_close(Purpose::Telemetry, move || {
+    ctx.client.at_close(CloseCallbackKind::Telemetry, move || {
         if let Some(telemetry) = telemetry.upgrade() {
             telemetry.disconnected(instance);
         }

@@ -16,7 +16,7 @@ use crate::{
 pub(crate) trait ConfigRequest: CommandRequest {
     /// Removes the resources that [`check`] rejects. Returns a function that adds their errors to the
     /// response.
-    fn take_unchecked(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send>;
+    fn take_invalid(&mut self, image: &Image) -> Box<dyn FnOnce(Self::Response) -> Self::Response + Send>;
 }
 
 /// Checks the keys and values that a request sets or appends on one resource.
@@ -50,7 +50,7 @@ impl<R: ConfigRequest> Handler for ControllerConfigs<R> {
         if is_forwarded {
             return self.controller.handle(ctx, request);
         }
-        let add_refused = request.take_unchecked(&self.image.get());
+        let add_refused = request.take_invalid(&self.image.get());
         self.controller.handle(ctx, request).map(add_refused)
     }
 }

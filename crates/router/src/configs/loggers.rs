@@ -66,9 +66,12 @@ impl Loggers {
     /// Changes levels. If one change is refused, nothing changes.
     pub(crate) fn alter(&self, changes: &[AlterableConfig], validate_only: bool) -> Result<(), ApiError> {
         let mut levels = self.0.levels.lock();
-        let wanted = changes.iter().map(|change| wanted(&levels, change)).collect::<Result<Vec<_>, _>>()?;
+        let wanted = changes
+            .iter()
+            .map(|change| parse_level_change(&levels, change))
+            .collect::<Result<Vec<_>, _>>()?;
         let set = wanted.iter().filter(|(_, level)| level.is_some());
-        if !levels.has_room(set.map(|(logger, _)| *logger)) {
+        if !levels.can_set_all(set.map(|(logger, _)| *logger)) {
             let message = "Too many loggers have their own level. Delete some of them first";
             return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
         }
@@ -88,7 +91,7 @@ impl Loggers {
 }
 
 /// Returns the logger and its new level. `None` lets the logger inherit its level again.
-fn wanted<'a>(
+fn parse_level_change<'a>(
     levels: &LogLevels,
     change: &'a AlterableConfig,
 ) -> Result<(&'a str, Option<LogLevel>), ApiError> {

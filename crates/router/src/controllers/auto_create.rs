@@ -10,21 +10,21 @@ use ottla_codec::{
     StrBytes,
     messages::{CreateTopicsRequest, CreateTopicsResponse, create_topics_request::CreatableTopic},
 };
-use ottla_coordinator_manager::{InternalTopic, StateStore};
+use ottla_coordinator_manager::{InternalTopic, ShareStateClient};
 use ottla_service::spawn_job;
 use ottla_types::{ErrorCode, SHARE_STATE_TOPIC, warn_once};
 use tokio::time::timeout;
 
-use super::Controllers;
+use super::ControllerForwarder;
 use crate::RequestContext;
 
 /// Maximum wait for the creation of a coordinator's topic. It is longer than a normal creation, but shorter
 /// than the request timeout of clients.
 const CREATION_WAIT: Duration = Duration::from_secs(5);
 
-impl Controllers {
+impl ControllerForwarder {
     /// Registers a callback that creates `__share_group_state` when the state store needs it.
-    pub fn create_topic_for(self: &Arc<Self>, store: &StateStore) {
+    pub fn create_topic_for(self: &Arc<Self>, store: &ShareStateClient) {
         // A strong reference would be a cycle: this node's controller passes its images to the store.
         let controllers = Arc::downgrade(self);
         store.create_topic_with(move || {

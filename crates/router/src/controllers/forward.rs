@@ -13,13 +13,13 @@ use futures::{
 use ottla_codec::{
     DecodeError, EncodeError, Request, decode_response, encode_request, header, messages::EnvelopeRequest,
 };
-use ottla_membership::controller::{ActiveController, Channel, Question, has_not_controller};
+use ottla_membership::controller::{ActiveController, ActiveControllerCall, Channel, has_not_controller};
 use ottla_net::peer::{Peer, PeerError};
-use ottla_security_core::relay::{self, Relay};
+use ottla_security_core::relay::{self, RelaySender};
 use ottla_types::{ApiError, ErrorCode};
 use tracing::warn;
 
-use super::Controllers;
+use super::ControllerForwarder;
 use crate::{
     Authorization, Handler, IntoFrame, Quorum, Reply, RequestContext,
     controller_request::{CommandRequest, ControllerRequest, OnController, PendingChange},
@@ -38,15 +38,18 @@ const ENVELOPE_BYTES: usize = 40;
 ///
 /// If this node is the active controller, `H` serves the request. Otherwise the request is forwarded.
 pub(crate) struct Forwarded<H> {
-    controllers: Arc<Controllers>,
-    here: Option<Arc<H>>,
+    controllers: Arc<ControllerForwarder>,
+    local_handler: Option<Arc<H>>,
 }
 
 impl<H> Forwarded<H> {
     /// `here` creates the handler that serves requests while this node is the active controller.
-    pub(crate) fn new(controllers: Arc<Controllers>, here: impl FnOnce(Arc<dyn Quorum>) -> H) -> Self {
+    pub(crate) fn new(
+        controllers: Arc<ControllerForwarder>,
+        here: impl FnOnce(Arc<dyn Quorum>) -> H,
+    ) -> Self {
         let here = controllers.active.access().quorum.clone().map(|quorum| Arc::new(here(quorum)));
-        Self { controllers, here }
+        Self { controllers, local_handler: here }
     }
 }
 
@@ -60,10 +63,10 @@ where
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
 
-    /// Not `Work::Long`, because a step of a long request may have to wait for its turn. That could delay
+    /// Not `WorkClass::Long`, because a step of a long request may have to wait for its turn. That could delay
     /// opening the connection to the controller, which all forwarded requests share.
-    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::Work {
-        ottla_net::Work::Large
+    fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
+        ottla_net::WorkClass::Large
     }
 
     fn authorize(&self, _: &RequestContext, _: &mut Self::Request) -> Authorization<Self::Response> {
@@ -90,13 +93,13 @@ where
         ctx: &RequestContext,
         request: R,
     ) -> impl Future<Output = Result<R::Response, ApiError>> + Send + use<H, R> {
-        let typed = TypedRequest { here: self.here.clone(), request };
+        let typed = TypedRequest { here: self.local_handler.clone(), request };
         let answer = self.controllers.forward(ctx.clone(), Box::new(typed));
         answer.map(|answer| answer.map(restore_type).map_err(ApiError::from))
     }
 }
 
-impl Controllers {
+impl ControllerForwarder {
     /// Sends a request on behalf of a client that has only caused it implicitly, such as the auto-creation of
     /// a topic. The controller applies the client's permissions and quotas.
     pub(crate) fn send_for<R>(
@@ -112,9 +115,15 @@ impl Controllers {
         self.forward(ctx, Box::new(TypedRequest { here, request })).map_ok(restore_type)
     }
 
-    fn forward(&self, ctx: RequestContext, request: Box<dyn AnyRequest>) -> BoxFuture<'static, Answer> {
+    fn forward(
+        &self,
+        ctx: RequestContext,
+        request: Box<dyn AnyRequest>,
+    ) -> BoxFuture<'static, ForwardResult> {
         let max_bytes = self.envelope_max_bytes();
-        self.active.find_answer(FromClient { ctx, request, max_bytes, sender: self.active.clone() }).boxed()
+        self.active
+            .send_with_retries(ForwardedRequest { ctx, request, max_bytes, sender: self.active.clone() })
+            .boxed()
     }
 
     /// Returns the maximum size of an Envelope's fields in bytes.
@@ -124,7 +133,7 @@ impl Controllers {
 }
 
 /// The active controller's response, or the reason why there is none.
-type Answer = Result<Box<dyn AnyResponse>, ErrorCode>;
+type ForwardResult = Result<Box<dyn AnyResponse>, ErrorCode>;
 
 fn restore_type<R: 'static>(response: Box<dyn AnyResponse>) -> R {
     *(response as Box<dyn Any>).downcast().expect("a request gets the response of its own API")
@@ -135,11 +144,11 @@ trait AnyRequest: Send + Sync {
     fn changes_metadata(&self) -> bool;
 
     /// Returns `None` if this node is not a controller.
-    fn serve_here(&self, ctx: &RequestContext) -> Option<Reply<Answer>>;
+    fn serve_here(&self, ctx: &RequestContext) -> Option<Reply<ForwardResult>>;
 
-    fn seal(&self, ctx: &RequestContext) -> Result<EnvelopeRequest, EncodeError>;
+    fn to_envelope(&self, ctx: &RequestContext) -> Result<EnvelopeRequest, EncodeError>;
 
-    fn open(&self, version: i16, body: Bytes) -> Result<Answer, DecodeError>;
+    fn decode_response(&self, version: i16, body: Bytes) -> Result<ForwardResult, DecodeError>;
 }
 
 /// A request, and the handler that serves it while this node is the active controller.
@@ -158,21 +167,21 @@ where
         R::CHANGES_METADATA
     }
 
-    fn serve_here(&self, ctx: &RequestContext) -> Option<Reply<Answer>> {
+    fn serve_here(&self, ctx: &RequestContext) -> Option<Reply<ForwardResult>> {
         Some(serve(self.here.as_deref()?, ctx, self.request.clone()).map(active::<R>))
     }
 
-    fn seal(&self, ctx: &RequestContext) -> Result<EnvelopeRequest, EncodeError> {
+    fn to_envelope(&self, ctx: &RequestContext) -> Result<EnvelopeRequest, EncodeError> {
         envelope(ctx, &self.request)
     }
 
-    fn open(&self, version: i16, body: Bytes) -> Result<Answer, DecodeError> {
+    fn decode_response(&self, version: i16, body: Bytes) -> Result<ForwardResult, DecodeError> {
         open::<R>(version, body).map(active::<R>)
     }
 }
 
 /// A client's request.
-struct FromClient {
+struct ForwardedRequest {
     ctx: RequestContext,
     request: Box<dyn AnyRequest>,
     /// Maximum size of the Envelope's fields in bytes.
@@ -180,7 +189,7 @@ struct FromClient {
     sender: ActiveController,
 }
 
-impl Question for FromClient {
+impl ActiveControllerCall for ForwardedRequest {
     type Answer = Box<dyn AnyResponse>;
 
     fn channel(&self) -> Channel {
@@ -191,7 +200,7 @@ impl Question for FromClient {
         self.request.changes_metadata()
     }
 
-    fn ask_here(&self, _: &dyn Quorum) -> BoxFuture<'static, Answer> {
+    fn submit_local(&self, _: &dyn Quorum) -> BoxFuture<'static, ForwardResult> {
         match self.request.serve_here(&self.ctx) {
             Some(Reply::Now(answer)) => ready(answer).boxed(),
             Some(Reply::Later { answer, .. }) => answer,
@@ -202,20 +211,21 @@ impl Question for FromClient {
         }
     }
 
-    async fn ask_peer(&self, peer: &Peer) -> Result<Answer, PeerError> {
+    async fn send_remote(&self, peer: &Peer) -> Result<ForwardResult, PeerError> {
         let node = self.sender.access();
-        let envelope = relay::sign_envelope(self.request.seal(&self.ctx)?, &node.newest.get(), node.node_id);
+        let envelope =
+            relay::sign_envelope(self.request.to_envelope(&self.ctx)?, &node.newest.get(), node.node_id);
         let senders = envelope.request_principal.iter().chain(envelope.unknown_tagged_fields.values());
         let fields = senders.chain([&envelope.request_data, &envelope.client_host_address]);
         if fields.map(Bytes::len).sum::<usize>() > self.max_bytes {
             // Every attempt would make the controller close the connection that all clients share.
             return Ok(Err(ErrorCode::MESSAGE_TOO_LARGE));
         }
-        let (_, answer) = peer.ask::<EnvelopeRequest>(0..=0, |_| envelope).await?;
+        let (_, answer) = peer.request::<EnvelopeRequest>(0..=0, |_| envelope).await?;
         match ErrorCode(answer.error_code) {
             ErrorCode::NONE => {
                 let body = answer.response_data.unwrap_or_default();
-                Ok(self.request.open(self.ctx.api_version, body)?)
+                Ok(self.request.decode_response(self.ctx.api_version, body)?)
             }
             ErrorCode::NOT_CONTROLLER => Ok(Err(ErrorCode::NOT_CONTROLLER)),
             code => {
@@ -229,7 +239,7 @@ impl Question for FromClient {
 }
 
 /// Returns the response, or NOT_CONTROLLER if its sender was not the active controller.
-fn active<R: ControllerRequest>(response: R::Response) -> Answer {
+fn active<R: ControllerRequest>(response: R::Response) -> ForwardResult {
     if has_not_controller(&response) { Err(ErrorCode::NOT_CONTROLLER) } else { Ok(erase(response)) }
 }
 
@@ -249,7 +259,7 @@ fn envelope_around(ctx: &RequestContext, mut frame: Bytes) -> EnvelopeRequest {
         .with_request_data(frame)
         .with_request_principal(Some(ctx.principal.encode()))
         .with_client_host_address(address)
-        .with_unknown_tagged_fields(ctx.relays.iter().map(|node| (Relay::TAG, node.encode())).collect())
+        .with_unknown_tagged_fields(ctx.relays.iter().map(|node| (RelaySender::TAG, node.encode())).collect())
 }
 
 /// Takes the inner response out of an Envelope response.

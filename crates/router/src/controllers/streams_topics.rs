@@ -16,10 +16,10 @@ use ottla_types::{ErrorCode, warn_once};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Controllers;
+use super::ControllerForwarder;
 use crate::{
     RequestContext,
-    text::{cut, shared},
+    text::{shared, truncate},
 };
 
 /// Timeout of one attempt, in milliseconds.
@@ -31,16 +31,16 @@ const REMEMBERED: Duration = Duration::from_secs(10);
 /// Length in bytes to which the reason for a failure is truncated.
 const MAX_REASON: usize = 1000;
 /// Maximum number of failed or forbidden topics that a response names.
-const NAMED: usize = 3;
+const MAX_LISTED_TOPICS: usize = 3;
 
 /// Creates the internal topics of all Streams groups of this broker.
 pub(crate) struct StreamsTopics {
-    controllers: Arc<Controllers>,
+    controllers: Arc<ControllerForwarder>,
     attempts: Mutex<Attempts>,
 }
 
 impl StreamsTopics {
-    pub(crate) fn new(controllers: Arc<Controllers>) -> Self {
+    pub(crate) fn new(controllers: Arc<ControllerForwarder>) -> Self {
         Self { controllers, attempts: Mutex::default() }
     }
 
@@ -102,7 +102,7 @@ fn denial(client: &RequestContext, topics: &[TopicInfo]) -> Option<String> {
     let names = topics.iter().map(|topic| &*topic.name);
     // Each denial is logged, so only as many topics are checked as the message needs.
     let mut denied = names.filter(|name| !client.allows(Operation::Create, Resource::topic(name)));
-    let named: Vec<&str> = denied.by_ref().take(NAMED).collect();
+    let named: Vec<&str> = denied.by_ref().take(MAX_LISTED_TOPICS).collect();
     let more = if denied.next().is_some() { " and more" } else { "" };
     (!named.is_empty()).then(|| format!("Unauthorized to CREATE on topics {}{more}.", named.join(", ")))
 }
@@ -123,7 +123,7 @@ fn failed(names: &[Arc<str>], answer: Result<CreateTopicsResponse, ErrorCode>) -
         let reason = topic.error_message.as_deref().filter(|text| !text.is_empty()).unwrap_or(code.name());
         // The coordinator may not know yet of a topic that was just created.
         let exists = code.is_ok() || code == ErrorCode::TOPIC_ALREADY_EXISTS;
-        (!exists).then(|| (shared(&topic.name), cut(reason, MAX_REASON).to_owned()))
+        (!exists).then(|| (shared(&topic.name), truncate(reason, MAX_REASON).to_owned()))
     });
     failed.collect()
 }
@@ -131,7 +131,7 @@ fn failed(names: &[Arc<str>], answer: Result<CreateTopicsResponse, ErrorCode>) -
 /// Returns Kafka's message about the topics that an attempt has not created.
 fn report(failed: &[(Arc<str>, String)]) -> Option<String> {
     let named: Vec<String> =
-        failed.iter().take(NAMED).map(|(name, reason)| format!("{name} ({reason})")).collect();
+        failed.iter().take(MAX_LISTED_TOPICS).map(|(name, reason)| format!("{name} ({reason})")).collect();
     let more = match failed.len() - named.len() {
         0 => String::new(),
         count => format!(" and {count} more"),

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use ottla_coordinator_manager::{
-    Ask, Coordinators, Outcome, Pending,
-    groups::{Groups, OffsetCommitAnswer},
+    Coordinators, CoreRequest, Outcome, PendingResponse,
+    groups::{Groups, OffsetCommitResult},
 };
 
 use crate::{Reply, RequestContext, coordinators::pending::all};
 
 /// Submits a request to the coordinator of a group.
-pub(crate) fn ask<Q: Ask<Groups>>(
+pub(crate) fn ask<Q: CoreRequest<Groups>>(
     coordinators: &Coordinators,
     group_id: &str,
     question: Q,
@@ -20,7 +20,7 @@ pub(crate) fn ask<Q: Ask<Groups>>(
 }
 
 /// Like [`ask`], for a request that may create a group or a member, and therefore identifies its client.
-pub(crate) fn ask_for<Q: Ask<Groups>>(
+pub(crate) fn ask_as_client<Q: CoreRequest<Groups>>(
     ctx: &RequestContext,
     coordinators: &Coordinators,
     group_id: &str,
@@ -32,31 +32,31 @@ pub(crate) fn ask_for<Q: Ask<Groups>>(
 /// Returns the outcome of an offset commit. A group's first commit for a topic also waits for the backup.
 pub(crate) fn committed(
     coordinators: &Arc<Coordinators>,
-    pending: Pending<OffsetCommitAnswer>,
-) -> Reply<Outcome<OffsetCommitAnswer>> {
+    pending: PendingResponse<OffsetCommitResult>,
+) -> Reply<Outcome<OffsetCommitResult>> {
     match pending {
-        Pending::Now(outcome) => match coordinators.backup_of(&outcome) {
+        PendingResponse::Now(outcome) => match coordinators.wait_for_backup(&outcome) {
             Some(backup) => Reply::later(backup.map(|()| outcome)),
             None => Reply::Now(outcome),
         },
-        later @ Pending::Later(_) => Reply::later(wait_for_commit(coordinators.clone(), later)),
+        later @ PendingResponse::Later(_) => Reply::later(wait_for_commit(coordinators.clone(), later)),
     }
 }
 
 /// The async form of [`committed`].
 pub(crate) async fn wait_for_commit(
     coordinators: Arc<Coordinators>,
-    pending: Pending<OffsetCommitAnswer>,
-) -> Outcome<OffsetCommitAnswer> {
+    pending: PendingResponse<OffsetCommitResult>,
+) -> Outcome<OffsetCommitResult> {
     let outcome = pending.outcome().await;
-    if let Some(backup) = coordinators.backup_of(&outcome) {
+    if let Some(backup) = coordinators.wait_for_backup(&outcome) {
         backup.await;
     }
     outcome
 }
 
 /// Submits each request to the coordinator of its group. The results are in the order of the requests.
-pub(crate) fn ask_all<Q: Ask<Groups>>(
+pub(crate) fn ask_all<Q: CoreRequest<Groups>>(
     coordinators: &Coordinators,
     questions: impl Iterator<Item = (Arc<str>, Q)>,
 ) -> Reply<Vec<Outcome<Q::Answer>>> {

@@ -7,25 +7,25 @@ use std::{
 
 use ottla_codec::messages::GroupId;
 use ottla_coordinator_manager::{
-    Ask, Coordinators, Outcome,
+    Coordinators, CoreRequest, Outcome,
     groups::{
         Groups,
         streams::{Role, Task},
     },
 };
 use ottla_metadata::{Image, ImageCell, feature};
-use ottla_net::blocking::Computations;
+use ottla_net::blocking::ComputationLimiter;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ApiError, ErrorCode, WarnOnce, warn_once};
 
 use crate::{Reply, RequestContext, Services, coordinators::groups::ask_all, text::shared};
 
 /// Maximum number of partitions or tasks in a response that is built on a Tokio worker thread.
-pub(crate) const FEW_UNITS: usize = 4096;
+pub(crate) const MAX_INLINE_ASSIGNMENT: usize = 4096;
 
 /// Moves the building of responses that grow with a group off the Tokio worker threads, which is where a
 /// result arrives if it had to wait for the log.
-pub(crate) static LARGE_ANSWERS: Computations = Computations::new();
+pub(crate) static LARGE_GROUP_RESPONSES: ComputationLimiter = ComputationLimiter::new();
 
 /// This broker's groups of one type.
 pub(crate) struct ModernGroups {
@@ -39,7 +39,7 @@ pub(crate) struct ModernGroups {
 }
 
 /// A group id from a request, with the group or an error.
-pub(crate) type Found<T> = (GroupId, Result<T, ApiError>);
+pub(crate) type GroupResult<T> = (GroupId, Result<T, ApiError>);
 
 impl ModernGroups {
     /// Returns the consumer groups.
@@ -78,10 +78,7 @@ impl ModernGroups {
                     true => format!("Run: kafka-features.sh upgrade --feature {}", highest(self.feature)),
                     false => "Add it to group.coordinator.rebalance.protocols".to_owned(),
                 };
-                warn_once!(
-                    self.warnings,
-                    "A client requested a group protocol that is disabled. {remedy}"
-                );
+                warn_once!(self.warnings, "A client requested a group protocol that is disabled. {remedy}");
             }
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
@@ -94,12 +91,12 @@ impl ModernGroups {
         ctx: &RequestContext,
         ids: &[GroupId],
         question: fn(Arc<str>) -> Q,
-    ) -> Reply<Vec<Found<T>>>
+    ) -> Reply<Vec<GroupResult<T>>>
     where
-        Q: Ask<Groups, Answer = Result<T, ApiError>> + 'static,
+        Q: CoreRequest<Groups, Answer = Result<T, ApiError>> + 'static,
         T: Send + 'static,
     {
-        let (mut found, asked) = sort_out::<T>(ids, |id| self.check(ctx, Operation::Describe, id));
+        let (mut found, asked) = partition_group_ids::<T>(ids, |id| self.check(ctx, Operation::Describe, id));
         let questions = asked.iter().map(|id| shared(id)).map(|id| (id.clone(), question(id)));
         let outcomes = ask_all(&self.coordinators, questions);
         outcomes.map(move |outcomes| {
@@ -127,10 +124,10 @@ fn highest(feature: &str) -> String {
 
 /// Splits the ids into rejected groups and groups to query. Drops duplicates, which could cause a huge
 /// response.
-fn sort_out<T>(
+fn partition_group_ids<T>(
     ids: &[GroupId],
     check: impl Fn(&str) -> Result<(), ErrorCode>,
-) -> (Vec<Found<T>>, Vec<GroupId>) {
+) -> (Vec<GroupResult<T>>, Vec<GroupId>) {
     let mut refused = Vec::new();
     let mut asked = Vec::new();
     let mut seen = HashSet::new();
@@ -221,8 +218,10 @@ mod tests {
     fn lists_each_group_once_when_ids_repeat() {
         let ids = ["b", "", "secret", "a", "b", "secret", ""].map(|id| GroupId(wire(id)));
         let denied = ErrorCode::GROUP_AUTHORIZATION_FAILED;
-        let (refused, asked) = sort_out::<()>(&ids, |id| if id == "secret" { Err(denied) } else { Ok(()) });
-        let refusal = |id: &str, code: ErrorCode| -> Found<()> { (GroupId(wire(id)), Err(code.into())) };
+        let (refused, asked) =
+            partition_group_ids::<()>(&ids, |id| if id == "secret" { Err(denied) } else { Ok(()) });
+        let refusal =
+            |id: &str, code: ErrorCode| -> GroupResult<()> { (GroupId(wire(id)), Err(code.into())) };
         assert_eq!(refused, [refusal("secret", denied), refusal("", ErrorCode::INVALID_GROUP_ID)]);
         assert_eq!(asked, [GroupId(wire("b")), GroupId(wire("a"))]);
     }

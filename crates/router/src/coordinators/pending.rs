@@ -1,21 +1,21 @@
 //! Turns the outcomes of coordinators into replies.
 
 use futures::FutureExt;
-use ottla_coordinator_manager::{Outcome, Pending};
+use ottla_coordinator_manager::{Outcome, PendingResponse};
 
 use crate::Reply;
 
-impl<A: Send + 'static> From<Pending<A>> for Reply<Outcome<A>> {
-    fn from(pending: Pending<A>) -> Self {
+impl<A: Send + 'static> From<PendingResponse<A>> for Reply<Outcome<A>> {
+    fn from(pending: PendingResponse<A>) -> Self {
         match pending {
-            Pending::Now(outcome) => Self::Now(outcome),
-            later @ Pending::Later(_) => Self::later(later.outcome()),
+            PendingResponse::Now(outcome) => Self::Now(outcome),
+            later @ PendingResponse::Later(_) => Self::later(later.outcome()),
         }
     }
 }
 
 /// Returns the outcomes in the order of `pending`.
-pub(crate) fn all<A: Send + 'static>(pending: Vec<Pending<A>>) -> Reply<Vec<Outcome<A>>> {
+pub(crate) fn all<A: Send + 'static>(pending: Vec<PendingResponse<A>>) -> Reply<Vec<Outcome<A>>> {
     let mut outcomes = async move {
         let mut outcomes = Vec::with_capacity(pending.len());
         for pending in pending {

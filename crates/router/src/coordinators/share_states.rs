@@ -6,12 +6,12 @@
 use std::{collections::BTreeMap, marker::PhantomData, ops::RangeInclusive, sync::Arc};
 
 use ottla_codec::{Request, StrBytes};
-use ottla_coordinator_manager::{Coordinators, Outcome, Pending};
-use ottla_net::Work;
+use ottla_coordinator_manager::{Coordinators, Outcome, PendingResponse};
+use ottla_net::WorkClass;
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_share_state::{
     ShareKey,
-    state::{Question, ShareStates},
+    state::{ShareStateRequest, ShareStates},
 };
 use ottla_types::{ApiError, ErrorCode, TopicId, TopicPartitionId};
 
@@ -20,14 +20,15 @@ use crate::{
     Authorization, Handler, IntoFrame, RawRequest, Reply, RequestContext, Throttled,
     access::denied::denied,
     text::{explanation, shared},
-    work::FEW_ENTRIES,
+    work::MAX_INLINE_ENTRIES,
 };
 
 /// The result of API `A` for one partition.
-pub(crate) type Answer<A> = Result<<<A as StateApi>::Question as Question>::Value, ApiError>;
+pub(crate) type PartitionOutcome<A> =
+    Result<<<A as StateApi>::Question as ShareStateRequest>::Value, ApiError>;
 
 /// The partitions of a request, in their original order.
-pub(crate) struct Entries<E> {
+pub(crate) struct RequestPartitions<E> {
     pub(crate) group: StrBytes,
     pub(crate) partitions: Vec<(TopicPartitionId, E)>,
     /// True if the request has a topic without partitions.
@@ -43,7 +44,7 @@ pub(crate) trait StateMessages: 'static {
     /// A partition of the response.
     type Result: Default;
 
-    fn entries(request: Self::Request) -> Entries<Self::Entry>;
+    fn entries(request: Self::Request) -> RequestPartitions<Self::Entry>;
 
     /// Returns a result with only this error.
     fn failure(error: &ApiError) -> Self::Result;
@@ -61,7 +62,7 @@ macro_rules! state_messages {
             type Entry = $entry;
             type Result = $result;
 
-            fn entries(request: $request) -> $crate::coordinators::share_states::Entries<$entry> {
+            fn entries(request: $request) -> $crate::coordinators::share_states::RequestPartitions<$entry> {
                 let has_empty_topic = request.topics.iter().any(|topic| topic.partitions.is_empty());
                 let partitions = request.topics.into_iter().flat_map(|asked| {
                     let topic = ottla_types::TopicId(asked.topic_id);
@@ -70,7 +71,7 @@ macro_rules! state_messages {
                 });
                 let group = request.group_id;
                 let partitions = partitions.collect();
-                $crate::coordinators::share_states::Entries { group, partitions, has_empty_topic }
+                $crate::coordinators::share_states::RequestPartitions { group, partitions, has_empty_topic }
             }
 
             fn failure(error: &ottla_types::ApiError) -> $result {
@@ -97,7 +98,7 @@ pub(crate) use state_messages;
 
 /// The rules of an API.
 pub(crate) trait StateApi: StateMessages {
-    type Question: Question;
+    type Question: ShareStateRequest;
     const VERSIONS: RangeInclusive<i16>;
     /// Prefix of the message for an error of the log or the shard.
     const FAILURE: &'static str;
@@ -109,7 +110,7 @@ pub(crate) trait StateApi: StateMessages {
     fn question(key: ShareKey, entry: Self::Entry) -> Result<Self::Question, ApiError>;
 
     /// Converts a successful result into a partition of the response.
-    fn success(_value: <Self::Question as Question>::Value) -> Self::Result {
+    fn success(_value: <Self::Question as ShareStateRequest>::Value) -> Self::Result {
         Self::Result::default()
     }
 }
@@ -132,8 +133,8 @@ impl<A: StateApi> Handler for OnShareCoordinator<A> {
     const VERSIONS: RangeInclusive<i16> = A::VERSIONS;
     const HAS_QUOTAS: bool = false;
 
-    fn work(&self, request: RawRequest<'_>) -> Work {
-        if A::RETURNS_BATCHES { Work::Long } else { request.work_by_entries(FEW_ENTRIES) }
+    fn work(&self, request: RawRequest<'_>) -> WorkClass {
+        if A::RETURNS_BATCHES { WorkClass::Long } else { request.work_by_entries(MAX_INLINE_ENTRIES) }
     }
 
     fn authorize(&self, ctx: &RequestContext, request: &mut A::Request) -> Authorization<A::Response> {
@@ -146,13 +147,13 @@ impl<A: StateApi> Handler for OnShareCoordinator<A> {
     }
 
     fn handle(&self, _: &RequestContext, request: A::Request) -> Reply<A::Response> {
-        let Entries { group, mut partitions, has_empty_topic } = A::entries(request);
+        let RequestPartitions { group, mut partitions, has_empty_topic } = A::entries(request);
         if group.is_empty() || (has_empty_topic && A::REFUSES_EMPTY_TOPICS) {
             return Reply::Now(Default::default());
         }
         // Kafka's leaders may send several writes for one partition. In all other APIs, only the last entry
         // for a partition is used.
-        if !<A::Question as Question>::IS_WRITE {
+        if !<A::Question as ShareStateRequest>::IS_WRITE {
             let mut distinct: BTreeMap<TopicPartitionId, A::Entry> = BTreeMap::new();
             distinct.extend(partitions);
             partitions = distinct.into_iter().collect();
@@ -161,7 +162,7 @@ impl<A: StateApi> Handler for OnShareCoordinator<A> {
         let submit = |(partition, entry): (TopicPartitionId, A::Entry)| {
             let answer = match A::question(ShareKey { group: group.clone(), partition }, entry) {
                 Ok(question) => self.shards.ask(question),
-                Err(error) => Pending::Now(Ok(Err(error))),
+                Err(error) => PendingResponse::Now(Ok(Err(error))),
             };
             (partition, answer)
         };
@@ -172,7 +173,7 @@ impl<A: StateApi> Handler for OnShareCoordinator<A> {
 }
 
 /// Adds Kafka's message to an error of the log or the shard.
-fn explained<A: StateApi>(outcome: Outcome<Answer<A>>) -> Answer<A> {
+fn explained<A: StateApi>(outcome: Outcome<PartitionOutcome<A>>) -> PartitionOutcome<A> {
     outcome.unwrap_or_else(|code| Err(code.into())).map_err(|error| {
         if error.message.is_some() {
             return error;
@@ -183,7 +184,9 @@ fn explained<A: StateApi>(outcome: Outcome<Answer<A>>) -> Answer<A> {
 }
 
 /// Returns a response with one result per partition. If a partition has several results, an error wins.
-fn response<A: StateApi>(answers: impl Iterator<Item = (TopicPartitionId, Answer<A>)>) -> A::Response {
+fn response<A: StateApi>(
+    answers: impl Iterator<Item = (TopicPartitionId, PartitionOutcome<A>)>,
+) -> A::Response {
     let mut topics: BTreeMap<TopicId, BTreeMap<i32, A::Result>> = BTreeMap::new();
     for (TopicPartitionId { topic, partition }, answer) in answers {
         let results = topics.entry(topic).or_default();

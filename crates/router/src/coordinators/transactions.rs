@@ -24,14 +24,14 @@ pub(crate) fn producer(
 ///
 /// Each verification in the result permits the first batch to its partition, and must be kept until that
 /// batch is appended.
-pub(crate) async fn join(
+pub(crate) async fn add_or_verify_partitions(
     coordinators: &Coordinators<Transactions>,
     producer: Producer,
     new: Vec<Verification>,
     adds: bool,
 ) -> Vec<Result<Verification, ErrorCode>> {
     let partitions = new.iter().map(|verification| verification.partition().clone()).collect();
-    let errors = coordinators.join(producer, partitions, adds).await;
+    let errors = coordinators.add_or_verify_partitions(producer, partitions, adds).await;
     let result = |(verification, answer): (Verification, ErrorCode)| match verification.result(answer) {
         ErrorCode::NONE => Ok(verification),
         error => Err(error),

@@ -7,7 +7,7 @@ use ottla_net::blocking::lock;
 use ottla_types::Millis;
 use tracing::warn;
 
-use super::{Entry, FetchSessions, MAX_SESSION_BYTES, News, SessionRequest, Wanted};
+use super::{FetchSessions, MAX_SESSION_BYTES, PartitionRequest, ReadSummary, SessionEntry, SessionRequest};
 
 /// Age in milliseconds at which a session may be evicted by a larger one. A session that has been idle this
 /// long may be evicted by any session.
@@ -53,8 +53,8 @@ impl FetchSessions {
     pub(crate) fn create(
         &self,
         request: &SessionRequest,
-        wanted: &[Wanted],
-        results: impl Iterator<Item = News>,
+        wanted: &[PartitionRequest],
+        results: impl Iterator<Item = ReadSummary>,
         image: &Image,
     ) -> i32 {
         let Some(entry) = self.admit(request, wanted) else { return 0 };
@@ -66,7 +66,7 @@ impl FetchSessions {
     }
 
     /// Adds an empty session, and reserves the memory for these partitions.
-    fn admit(&self, request: &SessionRequest, wanted: &[Wanted]) -> Option<Arc<Entry>> {
+    fn admit(&self, request: &SessionRequest, wanted: &[PartitionRequest]) -> Option<Arc<SessionEntry>> {
         let bytes = wanted.iter().map(|one| one.key.bytes()).sum();
         let mut admission = lock(&self.admission);
         if !self.free_memory(request, bytes) {
@@ -83,7 +83,7 @@ impl FetchSessions {
         }
         let mut ids = std::iter::repeat_with(|| admission.random());
         let id = ids.find(|id| *id > 0 && !self.table.read().contains_key(id))?;
-        let entry = Arc::new(Entry::new(id, request));
+        let entry = Arc::new(SessionEntry::new(id, request));
         // Another session may have grown meanwhile.
         self.reserve(&entry, bytes).then(|| {
             self.counts.sessions.add(1);
@@ -136,7 +136,7 @@ impl FetchSessions {
         if bytes > MAX_SESSION_BYTES.min(self.limits.bytes) {
             return false;
         }
-        let is_removable = |entry: &&Arc<Entry>| {
+        let is_removable = |entry: &&Arc<SessionEntry>| {
             request.now.since(entry.last_used()) > EVICTION_MS || (request.follower && !entry.follower)
         };
         while self.bytes() + bytes > self.limits.bytes {
@@ -149,7 +149,7 @@ impl FetchSessions {
         true
     }
 
-    fn evict(&self, victim: &Entry) {
+    fn evict(&self, victim: &SessionEntry) {
         if self.remove(victim) {
             self.counts.evictions.add(1);
         }

@@ -9,8 +9,8 @@ use ottla_types::{Millis, TopicId};
 use super::{admission::EVICTION_MS, request::PARTITION_BYTES, *};
 use crate::topics::topic_key::TopicKey;
 
-const NOTHING: News =
-    News { bytes: 0, high_watermark: 0, log_start: 0, exceptional: false, error: false, settled: false };
+const NOTHING: ReadSummary =
+    ReadSummary { bytes: 0, high_watermark: 0, log_start: 0, must_send: false, error: false, settled: false };
 /// Length of a topic name with which a partition needs 32 KiB, so that a few partitions reach the limits.
 const LONG: usize = (32 << 10) - PARTITION_BYTES;
 /// Number of such partitions in the largest session.
@@ -24,14 +24,14 @@ fn sessions() -> FetchSessions {
     FetchSessions::new(limits, 1, Arc::default())
 }
 
-fn client(name: &str, host: u8) -> Owner {
-    Owner { principal: Principal::user(name), host: [10, 0, 0, host].into() }
+fn client(name: &str, host: u8) -> SessionOwner {
+    SessionOwner { principal: Principal::user(name), host: [10, 0, 0, host].into() }
 }
 
 /// Returns partitions of a topic whose name has this length.
-fn partitions(name: usize, numbers: Range<i32>) -> Vec<Wanted> {
+fn partitions(name: usize, numbers: Range<i32>) -> Vec<PartitionRequest> {
     let topic = TopicKey::from(TopicName(StrBytes::from_string("t".repeat(name))));
-    let wanted = |partition| Wanted {
+    let wanted = |partition| PartitionRequest {
         key: PartitionKey { topic_id: TopicId::ZERO, topic: topic.clone(), partition },
         fetch_offset: 0,
         max_bytes: 100,
@@ -43,16 +43,16 @@ fn partitions(name: usize, numbers: Range<i32>) -> Vec<Wanted> {
 }
 
 /// Creates a session of ann. Returns its id, or 0.
-fn create(sessions: &FetchSessions, wanted: &[Wanted], follower: bool, now: i64) -> i32 {
+fn create(sessions: &FetchSessions, wanted: &[PartitionRequest], follower: bool, now: i64) -> i32 {
     let request = SessionRequest { client: client("ann", 1), ..tests::request(0, 0, follower, Millis(now)) };
     sessions.create(&request, wanted, std::iter::repeat(NOTHING), &Image::default())
 }
 
 fn fetch(
     sessions: &FetchSessions,
-    client: &Owner,
+    client: &SessionOwner,
     (id, epoch): (i32, i32),
-    wanted: Vec<Wanted>,
+    wanted: Vec<PartitionRequest>,
 ) -> Result<(), ErrorCode> {
     let request = SessionRequest { client: client.clone(), ..tests::request(id, epoch, false, Millis(0)) };
     sessions.begin(&request, wanted, &[], &Image::default()).map(drop)

@@ -9,13 +9,15 @@ use ottla_net::blocking::lock;
 use ottla_types::{ErrorCode, Millis};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{News, Owner, PartitionKey, SessionRequest, Wanted, Watched, session::Session};
+use super::{
+    ChangeWatch, PartitionKey, PartitionRequest, ReadSummary, SessionOwner, SessionRequest, session::Session,
+};
 
 /// A session, together with the fields that eviction reads without taking the session's lock.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct SessionEntry {
     pub(super) id: i32,
-    pub(super) owner: Owner,
+    pub(super) owner: SessionOwner,
     pub(super) follower: bool,
     pub(super) created: Millis,
     last_used: AtomicI64,
@@ -27,7 +29,7 @@ pub(super) struct Entry {
     session: Mutex<Option<Session>>,
 }
 
-impl Entry {
+impl SessionEntry {
     /// Returns a session without partitions.
     pub(super) fn new(id: i32, request: &SessionRequest) -> Self {
         Self {
@@ -75,7 +77,7 @@ impl Entry {
 /// The session of one incremental request.
 #[derive(Clone, Debug)]
 pub(crate) struct SessionRef {
-    pub(super) entry: Arc<Entry>,
+    pub(super) entry: Arc<SessionEntry>,
     /// The session's epoch after this request.
     pub(super) epoch: i32,
 }
@@ -112,8 +114,8 @@ impl SessionRef {
     ///
     /// # Errors
     /// The errors of [`check`](Self::check).
-    pub(crate) fn again(&self) -> Result<(Vec<Wanted>, Watched), ErrorCode> {
-        self.with(Session::wanted_now)
+    pub(crate) fn partitions_to_reread(&self) -> Result<(Vec<PartitionRequest>, ChangeWatch), ErrorCode> {
+        self.with(Session::partitions_to_read)
     }
 
     /// Returns which partitions the response contains, and records that they were sent.
@@ -122,9 +124,9 @@ impl SessionRef {
     /// The errors of [`check`](Self::check).
     pub(crate) fn select<'a>(
         &self,
-        found: impl Iterator<Item = (&'a PartitionKey, News)>,
+        found: impl Iterator<Item = (&'a PartitionKey, ReadSummary)>,
     ) -> Result<Vec<bool>, ErrorCode> {
-        self.with(|session| found.map(|(key, news)| session.answer(key, &news)).collect())
+        self.with(|session| found.map(|(key, news)| session.record_read(key, &news)).collect())
     }
 
     /// Returns the name that a partition's topic had when the session first found the topic's id.

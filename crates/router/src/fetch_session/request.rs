@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
-use ottla_replica_manager::{Changes, Mark, ReadAs};
+use ottla_replica_manager::{ChangeCursor, FetchIsolation, SessionChanges};
 use ottla_security_core::{Principal, acl::Authorizer};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId};
 
@@ -36,14 +36,14 @@ impl PartitionKey {
 /// The client that owns a session, identified as ACLs identify it. To any other client, the session does not
 /// exist.
 #[derive(Clone, Debug)]
-pub(crate) struct Owner {
+pub(crate) struct SessionOwner {
     /// Identity of the client.
     pub(crate) principal: Principal,
     /// The client's address.
     pub(crate) host: IpAddr,
 }
 
-impl Owner {
+impl SessionOwner {
     /// True for the same client, even if it has switched between a password and a delegation token.
     pub(super) fn is(&self, other: &Self) -> bool {
         self.host == other.host && self.principal.as_str() == other.principal.as_str()
@@ -52,7 +52,7 @@ impl Owner {
 
 /// A requested partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct PartitionRequest {
     /// The partition.
     pub(crate) key: PartitionKey,
     /// First offset to read.
@@ -69,7 +69,7 @@ pub(crate) struct Wanted {
 
 /// Result of reading one partition, as sessions use it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct News {
+pub(crate) struct ReadSummary {
     /// Bytes of records.
     pub(crate) bytes: usize,
     /// High watermark.
@@ -78,7 +78,7 @@ pub(crate) struct News {
     pub(crate) log_start: Offset,
     /// True for an error, a diverging epoch or a preferred replica. Such a partition is always in the
     /// response.
-    pub(crate) exceptional: bool,
+    pub(crate) must_send: bool,
     /// True for an error. Every response repeats the error, and the partition is sent once more after the
     /// error has cleared.
     pub(crate) error: bool,
@@ -99,49 +99,49 @@ pub(crate) struct SessionRequest {
     /// consumers in eviction.
     pub(crate) follower: bool,
     /// The sender.
-    pub(crate) client: Owner,
+    pub(crate) client: SessionOwner,
     /// The client id, truncated for logging. Empty unless the request starts a session.
     pub(crate) client_id: String,
     /// Arrival of the request.
     pub(crate) now: Millis,
     /// When they differ from those of the previous request, every partition is read.
-    pub(crate) conditions: Conditions,
+    pub(crate) conditions: ReadConditions,
 }
 
-/// Everything that the result of a read depends on, apart from the partition's [`Wanted`] and its replica's
+/// Everything that the result of a read depends on, apart from the partition's [`PartitionRequest`] and its replica's
 /// view.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Conditions {
+pub(crate) struct ReadConditions {
     /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation).
     pub(crate) generation: u64,
     /// The ACLs that the request is authorized against.
-    pub(crate) acls: Acls,
+    pub(crate) acls: AuthorizerIdentity,
     /// The kind of reader.
-    pub(crate) reader: ReadAs,
+    pub(crate) reader: FetchIsolation,
     /// Hash of the request's other fields that apply to all partitions. They are hashed because the rack can
     /// be 32 kB long.
     pub(crate) fields: u64,
 }
 
-impl Conditions {
+impl ReadConditions {
     pub(super) fn is_follower(&self) -> bool {
-        matches!(self.reader, ReadAs::Follower(_))
+        matches!(self.reader, FetchIsolation::Follower(_))
     }
 }
 
 /// Identifies a set of ACLs without keeping it in memory. Comparing pointers is enough, because every change
 /// to the ACLs creates a new authorizer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Acls(Weak<Authorizer>);
+pub(crate) struct AuthorizerIdentity(Weak<Authorizer>);
 
-impl Acls {
+impl AuthorizerIdentity {
     /// Returns the identity of an authorizer, or of none.
     pub(crate) fn of(authorizer: Option<&Arc<Authorizer>>) -> Self {
         Self(authorizer.map(Arc::downgrade).unwrap_or_default())
     }
 }
 
-impl PartialEq for Acls {
+impl PartialEq for AuthorizerIdentity {
     fn eq(&self, other: &Self) -> bool {
         self.0.ptr_eq(&other.0)
     }
@@ -149,24 +149,24 @@ impl PartialEq for Acls {
 
 /// Lets a request wait for changes to the partitions of its session.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched {
+pub(crate) struct ChangeWatch {
     /// The changes that replicas report.
-    pub(crate) changes: Arc<Changes>,
+    pub(crate) changes: Arc<SessionChanges>,
     /// The moment before the partitions were read. Later appends end the wait.
-    pub(crate) mark: Mark,
+    pub(crate) mark: ChangeCursor,
     /// Slot of each partition to read.
     pub(crate) slots: Vec<usize>,
 }
 
 /// Tells the handler how to serve a request.
 #[derive(Debug)]
-pub(crate) struct Begun {
+pub(crate) struct FetchPlan {
     /// Which partitions the response contains.
     pub(crate) mode: Mode,
     /// Partitions to read, in order.
-    pub(crate) wanted: Vec<Wanted>,
+    pub(crate) wanted: Vec<PartitionRequest>,
     /// Changes that end the wait of the request. Only for an incremental request.
-    pub(crate) watched: Option<Watched>,
+    pub(crate) watched: Option<ChangeWatch>,
 }
 
 /// Which partitions a response contains.

@@ -7,17 +7,18 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_replica_manager::Changes;
+use ottla_replica_manager::SessionChanges;
 use ottla_types::{ErrorCode, Millis, Offset};
 
 use super::{
-    Conditions, INITIAL_EPOCH, News, PartitionKey, SessionRequest, Wanted, Watched, request::PARTITION_BYTES,
+    ChangeWatch, INITIAL_EPOCH, PartitionKey, PartitionRequest, ReadConditions, ReadSummary, SessionRequest,
+    request::PARTITION_BYTES,
 };
 
 /// A partition in a session, with the offsets that the client was last sent.
 #[derive(Debug)]
-struct Cached {
-    wanted: Wanted,
+struct CachedPartition {
+    wanted: PartitionRequest,
     /// Name of the topic when the session first found its id. Another topic may have that name by now.
     topic_name: Option<Arc<str>>,
     high_watermark: Offset,
@@ -26,11 +27,11 @@ struct Cached {
     turn: u64,
 }
 
-impl Cached {
+impl CachedPartition {
     /// True if the response must contain the partition. Records that the partition was sent.
-    fn update(&mut self, news: &News) -> bool {
+    fn update(&mut self, news: &ReadSummary) -> bool {
         let is_sent = news.bytes > 0
-            || news.exceptional
+            || news.must_send
             || news.error
             || news.high_watermark != self.high_watermark
             || news.log_start != self.log_start;
@@ -38,7 +39,7 @@ impl Cached {
         self.high_watermark = if news.error { -1 } else { news.high_watermark };
         // A Kafka follower ignores the log start offset in a response with a diverging epoch, but may need it
         // to join the ISR, so it is sent again (docs/adr/0024).
-        let is_missed = news.exceptional && (0..news.log_start).contains(&self.wanted.log_start);
+        let is_missed = news.must_send && (0..news.log_start).contains(&self.wanted.log_start);
         self.log_start = if is_missed { -1 } else { news.log_start };
         is_sent
     }
@@ -50,7 +51,7 @@ pub(super) struct Session {
     uses_ids: bool,
     epoch: i32,
     /// A partition keeps its slot, because its replica reports changes with that number.
-    slots: Vec<Option<Cached>>,
+    slots: Vec<Option<CachedPartition>>,
     free_slots: Vec<usize>,
     by_key: HashMap<PartitionKey, usize>,
     /// Length of the topic names of all partitions.
@@ -58,9 +59,9 @@ pub(super) struct Session {
     /// Slots of the partitions that may have something new, keyed by their position in the read order.
     unread: BTreeMap<u64, usize>,
     next_turn: u64,
-    changes: Arc<Changes>,
+    changes: Arc<SessionChanges>,
     /// Conditions and time of the last request that read all partitions.
-    last_full_read: Option<(Conditions, Millis)>,
+    last_full_read: Option<(ReadConditions, Millis)>,
 }
 
 impl Session {
@@ -75,7 +76,7 @@ impl Session {
             name_bytes: 0,
             unread: BTreeMap::new(),
             next_turn: 0,
-            changes: Changes::new(request.conditions.is_follower()),
+            changes: SessionChanges::new(request.conditions.is_follower()),
             last_full_read: None,
         }
     }
@@ -97,7 +98,7 @@ impl Session {
     }
 
     /// Returns the memory in bytes that the session needs at most, if these partitions are added.
-    pub(super) fn bytes_with(&self, wanted: &[Wanted]) -> usize {
+    pub(super) fn bytes_with(&self, wanted: &[PartitionRequest]) -> usize {
         let new = wanted.iter().filter(|one| !self.by_key.contains_key(&one.key));
         self.bytes() + new.map(|one| one.key.bytes()).sum::<usize>()
     }
@@ -114,16 +115,21 @@ impl Session {
     }
 
     /// Adds the partitions of the first request, with their results.
-    pub(super) fn fill(&mut self, wanted: &[Wanted], results: impl Iterator<Item = News>, image: &Image) {
+    pub(super) fn fill(
+        &mut self,
+        wanted: &[PartitionRequest],
+        results: impl Iterator<Item = ReadSummary>,
+        image: &Image,
+    ) {
         self.slots.reserve_exact(wanted.len());
         self.by_key.reserve(wanted.len());
         for (wanted, news) in wanted.iter().zip(results) {
-            self.want(wanted.clone(), image).update(&news);
+            self.upsert_partition(wanted.clone(), image).update(&news);
         }
     }
 
     /// Adds or changes a partition. The next read includes it.
-    fn want(&mut self, mut wanted: Wanted, image: &Image) -> &mut Cached {
+    fn upsert_partition(&mut self, mut wanted: PartitionRequest, image: &Image) -> &mut CachedPartition {
         let known = self.by_key.get(&wanted.key).copied();
         let slot = known.unwrap_or_else(|| self.add(wanted.clone()));
         let cached = self.slots[slot].as_mut().expect("a key has a partition");
@@ -137,7 +143,7 @@ impl Session {
         cached
     }
 
-    fn add(&mut self, wanted: Wanted) -> usize {
+    fn add(&mut self, wanted: PartitionRequest) -> usize {
         let slot = self.free_slots.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
@@ -146,14 +152,20 @@ impl Session {
         self.by_key.insert(wanted.key.clone(), slot);
         let turn = self.next_turn;
         self.next_turn += 1;
-        self.slots[slot] = Some(Cached { wanted, topic_name: None, high_watermark: -1, log_start: -1, turn });
+        self.slots[slot] =
+            Some(CachedPartition { wanted, topic_name: None, high_watermark: -1, log_start: -1, turn });
         slot
     }
 
     /// Applies the partitions that an incremental request names.
-    pub(super) fn change(&mut self, wanted: Vec<Wanted>, forgotten: &[PartitionKey], image: &Image) {
+    pub(super) fn change(
+        &mut self,
+        wanted: Vec<PartitionRequest>,
+        forgotten: &[PartitionKey],
+        image: &Image,
+    ) {
         for one in wanted {
-            self.want(one, image);
+            self.upsert_partition(one, image);
         }
         for key in forgotten {
             let Some(slot) = self.by_key.remove(key) else { continue };
@@ -189,7 +201,7 @@ impl Session {
         if self.must_read_all(request, every_ms) {
             let is_follower = request.conditions.is_follower();
             if self.changes.is_for_follower() != is_follower {
-                std::mem::replace(&mut self.changes, Changes::new(is_follower)).close();
+                std::mem::replace(&mut self.changes, SessionChanges::new(is_follower)).close();
             }
             let slots = self.slots.iter().enumerate();
             self.unread = slots.filter_map(|(slot, cached)| Some((cached.as_ref()?.turn, slot))).collect();
@@ -200,18 +212,18 @@ impl Session {
     }
 
     /// Returns the partitions to read now, in order.
-    pub(super) fn wanted_now(&mut self) -> (Vec<Wanted>, Watched) {
+    pub(super) fn partitions_to_read(&mut self) -> (Vec<PartitionRequest>, ChangeWatch) {
         let (changed, mark) = self.changes.take();
         let cached = |slot: usize| self.slots[slot].as_ref();
         self.unread.extend(changed.into_iter().filter_map(|slot| Some((cached(slot)?.turn, slot))));
         let slots: Vec<usize> = self.unread.values().copied().collect();
         let wanted = slots.iter().map(|slot| cached(*slot).expect("an unread slot is used").wanted.clone());
-        (wanted.collect(), Watched { changes: Arc::clone(&self.changes), mark, slots })
+        (wanted.collect(), ChangeWatch { changes: Arc::clone(&self.changes), mark, slots })
     }
 
     /// Records the result of a read, and returns true if the response must contain the partition. A settled
     /// partition is not read again until it changes.
-    pub(super) fn answer(&mut self, key: &PartitionKey, news: &News) -> bool {
+    pub(super) fn record_read(&mut self, key: &PartitionKey, news: &ReadSummary) -> bool {
         let Some(&slot) = self.by_key.get(key) else { return true };
         let cached = self.slots[slot].as_mut().expect("a key has a partition");
         if news.bytes > 0 {

@@ -4,7 +4,7 @@ use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
 use ottla_codec::{StrBytes, messages::TopicName};
-use ottla_replica_manager::ReadAs;
+use ottla_replica_manager::FetchIsolation;
 use ottla_security_core::Principal;
 use ottla_types::{Millis, Offset, TopicId};
 use test_each_file::test_each_path;
@@ -30,16 +30,16 @@ fn run(path: &Path) {
 
 /// Returns a request of an anonymous client that names topics by name.
 pub(super) fn request(id: i32, epoch: i32, follower: bool, now: Millis) -> SessionRequest {
-    let reader = if follower { ReadAs::Follower(1) } else { ReadAs::Uncommitted };
+    let reader = if follower { FetchIsolation::Follower(1) } else { FetchIsolation::Uncommitted };
     SessionRequest {
         id,
         epoch,
         uses_ids: false,
         follower,
-        client: Owner { principal: Principal::anonymous(), host: [127, 0, 0, 1].into() },
+        client: SessionOwner { principal: Principal::anonymous(), host: [127, 0, 0, 1].into() },
         client_id: String::new(),
         now,
-        conditions: Conditions { generation: 0, acls: Acls::default(), reader, fields: 0 },
+        conditions: ReadConditions { generation: 0, acls: AuthorizerIdentity::default(), reader, fields: 0 },
     }
 }
 
@@ -50,7 +50,7 @@ struct Client {
     last: i32,
     /// High watermark by partition of topic `t`. The flag is true for an error.
     high: HashMap<i32, (Offset, bool)>,
-    /// See `Conditions::generation`.
+    /// See `ReadConditions::generation`.
     generation: u64,
 }
 
@@ -63,11 +63,18 @@ fn key(partition: i32, ids: bool) -> PartitionKey {
 }
 
 impl Client {
-    fn news(&self, wanted: &Wanted) -> News {
+    fn news(&self, wanted: &PartitionRequest) -> ReadSummary {
         let (high_watermark, error) = self.high.get(&wanted.key.partition).copied().unwrap_or((0, false));
         let bytes =
             if error { 0 } else { high_watermark.saturating_sub(wanted.fetch_offset).max(0) as usize };
-        News { bytes, high_watermark, log_start: 0, exceptional: error, error, settled: !error && bytes == 0 }
+        ReadSummary {
+            bytes,
+            high_watermark,
+            log_start: 0,
+            must_send: error,
+            error,
+            settled: !error && bytes == 0,
+        }
     }
 
     /// Changes a partition, and reports that to all sessions.
@@ -83,7 +90,7 @@ impl Client {
         }
     }
 
-    fn entries(&self) -> Vec<Arc<Entry>> {
+    fn entries(&self) -> Vec<Arc<SessionEntry>> {
         self.sessions.table.read().values().cloned().collect()
     }
 
@@ -102,7 +109,7 @@ impl Client {
     fn fetch(
         &mut self,
         request: &SessionRequest,
-        wanted: Vec<Wanted>,
+        wanted: Vec<PartitionRequest>,
         forgotten: &[PartitionKey],
         shows_reads: bool,
     ) -> String {
@@ -170,7 +177,7 @@ impl Runner for Client {
                 let mut wanted = Vec::new();
                 while let Some(one) = args.next_pos() {
                     let (partition, offset) = one.split_once('@').ok_or("partition@offset")?;
-                    wanted.push(Wanted {
+                    wanted.push(PartitionRequest {
                         key: key(partition.parse()?, uses_ids),
                         fetch_offset: offset.parse()?,
                         max_bytes: 100,

@@ -16,7 +16,14 @@ fn connection(listener: &str, host: &str) -> ConnectionInfo {
     let peer = (host.parse::<IpAddr>().expect("an address"), 4711).into();
     let listener = listener.into();
     let protocol = SecurityProtocol::Plaintext;
-    ConnectionInfo { id: 1, listener, protocol, peer, certified: None, logins: Default::default() }
+    ConnectionInfo {
+        id: 1,
+        listener,
+        protocol,
+        peer,
+        certificate_principal: None,
+        auth_counts: Default::default(),
+    }
 }
 
 #[tokio::test(start_paused = true)]

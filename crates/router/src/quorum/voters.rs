@@ -45,7 +45,7 @@ impl Voters {
     }
 
     /// Refuses a voter without a valid id or directory id. `what` is Kafka's name for the request.
-    pub(crate) fn check_name(what: &str, id: NodeId, directory: Uuid) -> Result<(), ApiError> {
+    pub(crate) fn check_voter_id(what: &str, id: NodeId, directory: Uuid) -> Result<(), ApiError> {
         if id >= 0 && !directory.is_nil() {
             return Ok(());
         }

@@ -7,12 +7,12 @@ use bytes::BufMut;
 use ottla_codec::{EncodeError, ErrorCodes};
 use ottla_metadata::Image;
 use ottla_net::Frame;
-use ottla_share_manager::Delivered;
+use ottla_share_manager::PartitionDelivery;
 use ottla_types::{ApiError, ErrorCode, LeaderEpoch, NodeId, TopicPartitionId};
 
 use crate::{
     Throttled,
-    gather::{Gather, put_compact, put_endpoints},
+    gather::{GatherEncoder, put_compact, put_endpoints},
     handler::IntoFrame,
     topics::leader_hint::{LeaderEndpoint, leader_hint},
 };
@@ -31,7 +31,7 @@ pub(crate) struct ShareReply<const FETCH: bool> {
 /// One partition of a response.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PartitionReply {
-    pub(crate) delivered: Delivered,
+    pub(crate) delivered: PartitionDelivery,
     /// The error of the acknowledgements.
     pub(crate) refusal: Option<ApiError>,
     /// The current leader and its epoch if the error is NOT_LEADER_OR_FOLLOWER. Otherwise zeros, as in Kafka.
@@ -80,7 +80,7 @@ impl<const FETCH: bool> ShareReply<FETCH> {
         self
     }
 
-    fn put_partition(gather: &mut Gather, index: i32, partition: PartitionReply) {
+    fn put_partition(gather: &mut GatherEncoder, index: i32, partition: PartitionReply) {
         let [error, refusal] = partition.errors();
         gather.out.put_i32(index);
         if FETCH {
@@ -111,7 +111,7 @@ impl<const FETCH: bool> ShareReply<FETCH> {
 
 impl<const FETCH: bool> IntoFrame for ShareReply<FETCH> {
     fn into_frame(self, _: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
-        let mut gather = Gather::new(correlation_id, true, 64 + 64 * self.partitions.len());
+        let mut gather = GatherEncoder::new(correlation_id, true, 64 + 64 * self.partitions.len());
         gather.out.put_i32(self.throttle_time_ms);
         gather.out.put_i16(self.error.0);
         gather.null();

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_client::{Client, Spec};
+use ottla_client::{Client, OffsetSpec};
 use ottla_membership::broker_client;
 use ottla_metadata::Image;
 use ottla_replica_manager::{Isolation, OffsetQuery, ReplicaManager};
@@ -16,21 +16,21 @@ use crate::Services;
 
 /// One of the two ends of a log.
 #[derive(Clone, Copy)]
-pub(crate) enum Side {
+pub(crate) enum LogBound {
     Start,
     HighWatermark,
 }
 
 /// The offset of each partition, or the reason why it is unknown.
-pub(crate) type Ends = BTreeMap<TopicPartitionId, Result<Offset, ErrorCode>>;
+pub(crate) type PartitionOffsets = BTreeMap<TopicPartitionId, Result<Offset, ErrorCode>>;
 
 /// Reads offsets from this broker's replicas, or sends ListOffsets to other brokers.
-pub(crate) struct LogEnds {
+pub(crate) struct OffsetLookup {
     replicas: Arc<ReplicaManager>,
     client: Client,
 }
 
-impl LogEnds {
+impl OffsetLookup {
     /// Does not connect yet. The first request to a broker opens the connection.
     pub(crate) fn new(services: &Services) -> Self {
         let listener = &services.config.listeners.to_brokers;
@@ -39,12 +39,17 @@ impl LogEnds {
     }
 
     /// Returns an entry for each partition. Each remote leader gets one request, which is not retried.
-    pub(crate) async fn of(&self, image: &Image, partitions: BTreeSet<TopicPartitionId>, side: Side) -> Ends {
+    pub(crate) async fn of(
+        &self,
+        image: &Image,
+        partitions: BTreeSet<TopicPartitionId>,
+        side: LogBound,
+    ) -> PartitionOffsets {
         let (query, spec) = match side {
-            Side::Start => (OffsetQuery::Earliest, Spec::EARLIEST),
-            Side::HighWatermark => (OffsetQuery::Latest, Spec::LATEST),
+            LogBound::Start => (OffsetQuery::Earliest, OffsetSpec::EARLIEST),
+            LogBound::HighWatermark => (OffsetQuery::Latest, OffsetSpec::LATEST),
         };
-        let mut ends = Ends::new();
+        let mut ends = PartitionOffsets::new();
         let mut elsewhere = Vec::new();
         for id in partitions {
             let leader = image.partition_by_id(id.topic, id.partition).map_or(NO_LEADER, |it| it.leader);

@@ -5,7 +5,7 @@ use ottla_types::{LeaderEpoch, Millis, TopicPartitionId};
 
 /// Time in milliseconds after which the errors for one role count as persistent. It is longer than a session
 /// timeout, because an isolated broker can misdirect clients for that long.
-const LASTING_MS: i64 = 15_000;
+const PERSISTENT_AFTER_MS: i64 = 15_000;
 /// Maximum time in milliseconds between two errors of a streak. Clients retry at least once per heartbeat,
 /// which is every 5 s by default.
 const MAX_GAP_MS: i64 = 7_000;
@@ -41,7 +41,7 @@ impl Streak {
             }
             _ => *self = Self { role: roles.first().copied(), first: now, latest: now },
         }
-        self.latest.since(self.first) >= LASTING_MS
+        self.latest.since(self.first) >= PERSISTENT_AFTER_MS
     }
 }
 

@@ -8,13 +8,13 @@ use std::{
 
 use ottla_schema_format::{
     Comparison, Invalid,
-    limits::{MAX_DEPTH, MAX_FINDINGS, MAX_STEPS, Steps},
+    limits::{MAX_DEPTH, MAX_FINDINGS, MAX_STEPS, StepBudget},
 };
 
 use crate::{
-    fault::placed,
-    model::{Field, Id, Kind, Model, Type, Unit},
-    name::weight,
+    error::with_field_path,
+    model::{Field, Kind, Model, Type, TypeIndex, Unit},
+    name::step_cost,
 };
 
 /// Steps that are charged for each pair of named types and each reported problem, because both allocate
@@ -26,7 +26,7 @@ pub(crate) fn compare(reader: &Model, writer: &Model) -> Comparison {
     let mut comparer = Comparer {
         reader,
         writer,
-        steps: Steps::new(MAX_STEPS),
+        steps: StepBudget::new(MAX_STEPS),
         depth: 0,
         path: Vec::new(),
         verdicts: HashMap::new(),
@@ -41,23 +41,23 @@ pub(crate) fn compare(reader: &Model, writer: &Model) -> Comparison {
 
 /// True if the reader can read the data. With `false`, at least one problem has been recorded. An error means
 /// that a limit was exceeded.
-type Verdict = Result<bool, Invalid>;
+type CanRead = Result<bool, Invalid>;
 
 struct Comparer<'a> {
     reader: &'a Model,
     writer: &'a Model,
-    steps: Steps,
+    steps: StepBudget,
     depth: usize,
     /// The path of reader's fields that leads to the current type.
     path: Vec<&'a str>,
     /// Results for pairs of named types. A pair counts as compatible while it is being compared, so that
     /// recursive types terminate.
-    verdicts: HashMap<(Id, Id), bool>,
+    verdicts: HashMap<(TypeIndex, TypeIndex), bool>,
     found: Comparison,
 }
 
 impl<'a> Comparer<'a> {
-    fn reads(&mut self, reader: Id, writer: Id) -> Verdict {
+    fn reads(&mut self, reader: TypeIndex, writer: TypeIndex) -> CanRead {
         self.steps.take(1)?;
         let ours = &self.reader[reader];
         let theirs = &self.writer[writer];
@@ -83,7 +83,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    fn any_branch_reads(&mut self, branches: &[Id], writer: Id) -> Verdict {
+    fn any_branch_reads(&mut self, branches: &[TypeIndex], writer: TypeIndex) -> CanRead {
         let theirs = &self.writer[writer];
         let earlier_problems = self.found.problems.len();
         let mut has_tried = false;
@@ -112,20 +112,20 @@ impl<'a> Comparer<'a> {
     }
 
     /// True if the kinds and names match. Namespaces are ignored, except when matching an alias.
-    fn corresponds(&mut self, ours: &Type, theirs: &Type) -> Verdict {
+    fn corresponds(&mut self, ours: &Type, theirs: &Type) -> CanRead {
         let (Some(named), Some(old)) = (&ours.named, theirs.name()) else {
             return Ok(is_same_kind(ours, theirs) || is_promotion(&theirs.kind, &ours.kind));
         };
         self.steps.take((old.full().len() / 256 + 1) * (named.aliases.len() + 1) - 1)?;
         // In Java, an alias without a namespace never matches if it is declared on a type that has a
         // namespace.
-        let can_be_alias = !old.space().is_empty() || named.name.space().is_empty();
+        let can_be_alias = !old.namespace().is_empty() || named.name.namespace().is_empty();
         let has_name = named.name.simple() == old.simple() || (can_be_alias && named.aliases.contains(old));
         Ok(has_name && is_same_kind(ours, theirs))
     }
 
     /// Compares two types that correspond.
-    fn content_reads(&mut self, reader: Id, writer: Id) -> Verdict {
+    fn content_reads(&mut self, reader: TypeIndex, writer: TypeIndex) -> CanRead {
         let ours = &self.reader[reader];
         let theirs = &self.writer[writer];
         self.warn_of_units(ours.unit, theirs.unit);
@@ -145,7 +145,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
-    fn parts_read(&mut self, ours: &'a Type, theirs: &Type) -> Verdict {
+    fn parts_read(&mut self, ours: &'a Type, theirs: &Type) -> CanRead {
         if self.depth > MAX_DEPTH {
             return Err(Invalid(format!("Their types are nested deeper than {MAX_DEPTH} levels.")));
         }
@@ -167,8 +167,8 @@ impl<'a> Comparer<'a> {
         verdict
     }
 
-    fn symbols_read(&mut self, ours: &[String], theirs: &[String]) -> Verdict {
-        self.steps.take(ours.iter().chain(theirs).map(|symbol| weight(symbol)).sum())?;
+    fn symbols_read(&mut self, ours: &[String], theirs: &[String]) -> CanRead {
+        self.steps.take(ours.iter().chain(theirs).map(|symbol| step_cost(symbol)).sum())?;
         let known: HashSet<&str> = ours.iter().map(String::as_str).collect();
         let Some(symbol) = theirs.iter().find(|symbol| !known.contains(symbol.as_str())) else {
             return Ok(true);
@@ -179,17 +179,17 @@ impl<'a> Comparer<'a> {
         ))
     }
 
-    fn fields_read(&mut self, ours: &'a [Field], theirs: &[Field]) -> Verdict {
-        self.steps.take(theirs.iter().map(|field| weight(&field.name)).sum())?;
+    fn fields_read(&mut self, ours: &'a [Field], theirs: &[Field]) -> CanRead {
+        self.steps.take(theirs.iter().map(|field| step_cost(&field.name)).sum())?;
         let written: HashMap<&str, &Field> = theirs.iter().map(|field| (&*field.name, field)).collect();
         let mut all = true;
         for field in ours {
             let names = || std::iter::once(&field.name).chain(&field.aliases);
-            self.steps.take(names().map(|name| weight(name)).sum())?;
+            self.steps.take(names().map(|name| step_cost(name)).sum())?;
             let mut sources = names().filter_map(|name| written.get(name.as_str()));
             self.path.push(&field.name);
             all &= match (sources.next(), sources.next()) {
-                (Some(source), None) => self.reads(field.of, source.of)?,
+                (Some(source), None) => self.reads(field.type_index, source.type_index)?,
                 (Some(_), Some(second)) => self.problem(format_args!(
                     "The field of the reader's schema matches the writer's schema twice. \
                      Remove its alias `{:.200}`.",
@@ -244,14 +244,14 @@ impl<'a> Comparer<'a> {
 
     fn warn(&mut self, rule: Arguments<'_>) {
         if self.found.warnings.len() < MAX_FINDINGS {
-            self.found.warnings.push(placed(&self.path, &rule.to_string()));
+            self.found.warnings.push(with_field_path(&self.path, &rule.to_string()));
         }
     }
 
-    fn problem(&mut self, rule: Arguments<'_>) -> Verdict {
+    fn problem(&mut self, rule: Arguments<'_>) -> CanRead {
         if self.found.problems.len() < MAX_FINDINGS {
             self.steps.take(ALLOCATION_STEPS + self.path.len())?;
-            self.found.problems.push(placed(&self.path, &rule.to_string()));
+            self.found.problems.push(with_field_path(&self.path, &rule.to_string()));
         }
         Ok(false)
     }

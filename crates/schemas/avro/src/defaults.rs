@@ -2,30 +2,30 @@
 
 use std::collections::HashMap;
 
-use ottla_schema_format::{json::Json, limits::Steps};
+use ottla_schema_format::{json::Json, limits::StepBudget};
 
 use crate::{
-    fault::{Fault, refuse},
-    model::{DefaultValue, Field, Id, Kind, Model},
-    name::weight,
+    error::{AvroError, refuse},
+    model::{DefaultValue, Field, Kind, Model, TypeIndex},
+    name::step_cost,
     text,
 };
 
 /// Checks defaults against the types that are known so far.
-pub(crate) struct Fitting<'a> {
+pub(crate) struct DefaultChecker<'a> {
     pub(crate) model: &'a Model,
     /// The full names of the records that enclose the field. Java rejects a default that contains a value of
     /// one of them.
     pub(crate) open_records: &'a [String],
-    pub(crate) steps: &'a mut Steps,
+    pub(crate) steps: &'a mut StepBudget,
     /// True once the default has given an enum a string that is not one of its symbols.
     pub(crate) has_unknown_symbol: bool,
 }
 
-impl Fitting<'_> {
-    /// Checks and returns the default of a field of the type `of`. As in Java, it may match any branch of a
+impl DefaultChecker<'_> {
+    /// Checks and returns the default of a field of the type `type_index`. As in Java, it may match any branch of a
     /// union.
-    pub(crate) fn default(&mut self, of: Id, value: &Json) -> Result<DefaultValue, Fault> {
+    pub(crate) fn default(&mut self, of: TypeIndex, value: &Json) -> Result<DefaultValue, AvroError> {
         let mut stored = text::reprinted(value);
         let fitted = match (&self.model[of].kind, &stored) {
             // Only the field's top-level value may be a number in a string, such as "NaN".
@@ -49,9 +49,9 @@ impl Fitting<'_> {
     /// that. Returns `None` if the value does not match.
     ///
     /// The depth of the value limits the recursion.
-    fn fit(&mut self, of: Id, value: &Json) -> Result<Option<Json>, Fault> {
+    fn fit(&mut self, of: TypeIndex, value: &Json) -> Result<Option<Json>, AvroError> {
         self.steps.take(match value {
-            Json::String(text) | Json::Number(text) => weight(text),
+            Json::String(text) | Json::Number(text) => step_cost(text),
             _ => 1,
         })?;
         let fits = match (&self.model[of].kind, value) {
@@ -60,7 +60,7 @@ impl Fitting<'_> {
             (Kind::String | Kind::Bytes | Kind::Fixed(_), Json::String(_)) => true,
             (Kind::Enum { symbols, .. }, Json::String(text)) => {
                 // Comparing a name is much less work than a usual step.
-                self.steps.take(symbols.len() * weight(text) / 16)?;
+                self.steps.take(symbols.len() * step_cost(text) / 16)?;
                 self.has_unknown_symbol |= !symbols.contains(text);
                 true
             }
@@ -76,8 +76,8 @@ impl Fitting<'_> {
             (Kind::Union(branches), _) => {
                 return branches.iter().find_map(|of| self.fit(*of, value).transpose()).transpose();
             }
-            (Kind::Early(name), Json::Object(_)) => {
-                self.steps.take(weight(name) * self.open_records.len())?;
+            (Kind::ForwardRef(name), Json::Object(_)) => {
+                self.steps.take(step_cost(name) * self.open_records.len())?;
                 if self.open_records.contains(name) {
                     refuse!("The default has a value of `{name:.200}`, which is a record around this field.");
                 }
@@ -93,16 +93,16 @@ impl Fitting<'_> {
         Ok(fits.then(|| text::reprinted(value)))
     }
 
-    fn record(&mut self, fields: &[Field], members: &[(String, Json)]) -> Result<Option<Json>, Fault> {
-        self.steps.take(fields.iter().map(|field| weight(&field.name)).sum())?;
-        self.steps.take(members.iter().map(|(key, _)| weight(key)).sum())?;
+    fn record(&mut self, fields: &[Field], members: &[(String, Json)]) -> Result<Option<Json>, AvroError> {
+        self.steps.take(fields.iter().map(|field| step_cost(&field.name)).sum())?;
+        self.steps.take(members.iter().map(|(key, _)| step_cost(key)).sum())?;
         let by_name: HashMap<&str, &Field> = fields.iter().map(|field| (&*field.name, field)).collect();
         let given = members.iter().filter_map(|(key, _)| by_name.get(&**key));
         let is_required = |field: &&Field| field.default.is_none();
         if given.copied().filter(is_required).count() < fields.iter().filter(is_required).count() {
             return Ok(None);
         }
-        self.members(members, &|key| by_name.get(key).map(|field| field.of))
+        self.members(members, &|key| by_name.get(key).map(|field| field.type_index))
     }
 
     /// Checks each member against its type. Java allows a record's default to have members that are not
@@ -110,11 +110,11 @@ impl Fitting<'_> {
     fn members(
         &mut self,
         members: &[(String, Json)],
-        type_of: &dyn Fn(&str) -> Option<Id>,
-    ) -> Result<Option<Json>, Fault> {
+        type_of: &dyn Fn(&str) -> Option<TypeIndex>,
+    ) -> Result<Option<Json>, AvroError> {
         let mut fitted = Vec::new();
         for (key, value) in members {
-            self.steps.take(weight(key))?;
+            self.steps.take(step_cost(key))?;
             let value = match type_of(key) {
                 Some(of) => self.fit(of, value)?,
                 None => Some(self.untyped(value)?),
@@ -125,7 +125,7 @@ impl Fitting<'_> {
         Ok(Some(Json::Object(fitted)))
     }
 
-    fn untyped(&mut self, value: &Json) -> Result<Json, Fault> {
+    fn untyped(&mut self, value: &Json) -> Result<Json, AvroError> {
         self.steps.take(value.to_string().len())?;
         Ok(text::reprinted(value))
     }

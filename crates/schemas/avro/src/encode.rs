@@ -4,19 +4,19 @@ use std::collections::HashMap;
 
 use ottla_schema_format::{
     json::Json,
-    limits::{MAX_STEPS, Steps},
+    limits::{MAX_STEPS, StepBudget},
 };
 
 use crate::{
-    fault::{Fault, refuse},
-    model::{Field, Id, Kind, Model},
-    name::weight,
+    error::{AvroError, refuse},
+    model::{Field, Kind, Model, TypeIndex},
+    name::step_cost,
     text,
 };
 
 /// Returns the binary payload for a value in JSON.
-pub(crate) fn encode(model: &Model, json: &str) -> Result<Vec<u8>, Fault> {
-    let mut encoder = Encoder { model, steps: Steps::new(MAX_STEPS), payload: Vec::new() };
+pub(crate) fn encode(model: &Model, json: &str) -> Result<Vec<u8>, AvroError> {
+    let mut encoder = Encoder { model, steps: StepBudget::new(MAX_STEPS), payload: Vec::new() };
     encoder.value(model.root, &Json::parse(json)?)?;
     Ok(encoder.payload)
 }
@@ -26,12 +26,12 @@ struct Encoder<'a> {
     model: &'a Model,
     /// Only searches for symbols and branches are charged, because the size of the text bounds all other
     /// work.
-    steps: Steps,
+    steps: StepBudget,
     payload: Vec<u8>,
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, id: Id, json: &Json) -> Result<(), Fault> {
+    fn value(&mut self, id: TypeIndex, json: &Json) -> Result<(), AvroError> {
         let kind = &self.model[id].kind;
         let misfit = || misfit(kind, json);
         match (kind, json) {
@@ -80,7 +80,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn union(&mut self, branches: &[Id], json: &Json) -> Result<(), Fault> {
+    fn union(&mut self, branches: &[TypeIndex], json: &Json) -> Result<(), AvroError> {
         let model = self.model;
         let labels = || branches.iter().map(|branch| model[*branch].label());
         let choice = match json {
@@ -102,7 +102,7 @@ impl Encoder<'_> {
         );
     }
 
-    fn map(&mut self, of: Id, members: &[(String, Json)]) -> Result<(), Fault> {
+    fn map(&mut self, of: TypeIndex, members: &[(String, Json)]) -> Result<(), AvroError> {
         self.block(members.len());
         for (key, value) in members {
             self.bytes(key.as_bytes());
@@ -112,14 +112,14 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn record(&mut self, fields: &[Field], members: &[(String, Json)]) -> Result<(), Fault> {
+    fn record(&mut self, fields: &[Field], members: &[(String, Json)]) -> Result<(), AvroError> {
         let mut unused: HashMap<&str, &Json> = members.iter().map(|(key, value)| (&**key, value)).collect();
         for field in fields {
             let written = match unused.remove(&*field.name) {
-                Some(value) => self.value(field.of, value),
-                None => Err(Fault::new(format_args!("The value is missing. Each field needs one."))),
+                Some(value) => self.value(field.type_index, value),
+                None => Err(AvroError::new(format_args!("The value is missing. Each field needs one."))),
             };
-            written.map_err(|fault| fault.within(&field.name))?;
+            written.map_err(|error| error.within(&field.name))?;
         }
         match unused.into_keys().min() {
             Some(key) => refuse!("The record has no field `{key:.200}`."),
@@ -128,10 +128,14 @@ impl Encoder<'_> {
     }
 
     /// Writes and returns the position of a symbol or a branch, if there is one.
-    fn index(&mut self, wanted: &str, all: &mut dyn Iterator<Item = &str>) -> Result<Option<usize>, Fault> {
+    fn index(
+        &mut self,
+        wanted: &str,
+        all: &mut dyn Iterator<Item = &str>,
+    ) -> Result<Option<usize>, AvroError> {
         let Some((index, _)) = all.enumerate().find(|(_, name)| *name == wanted) else { return Ok(None) };
         // Comparing a name is much less work than a usual step.
-        self.steps.take(index * weight(wanted) / 16)?;
+        self.steps.take(index * step_cost(wanted) / 16)?;
         self.long(index as i64);
         Ok(Some(index))
     }
@@ -166,12 +170,16 @@ fn latin1(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|character| u8::try_from(character).ok()).collect()
 }
 
-fn misfit(kind: &Kind, json: &Json) -> Fault {
+fn misfit(kind: &Kind, json: &Json) -> AvroError {
     let advice = match kind {
         Kind::Bytes => " Write a string with one character up to \\u00FF for each byte.".to_owned(),
         Kind::Fixed(size) => format!(" Write a string of {size} characters up to \\u00FF."),
         Kind::Enum { .. } => " Write one of its symbols as a string.".to_owned(),
         _ => String::new(),
     };
-    Fault::new(format_args!("{:.100} is not a value of the type {}.{advice}", json.to_string(), kind.word()))
+    AvroError::new(format_args!(
+        "{:.100} is not a value of the type {}.{advice}",
+        json.to_string(),
+        kind.word()
+    ))
 }

@@ -6,7 +6,7 @@
 mod compare;
 mod defaults;
 mod encode;
-mod fault;
+mod error;
 mod link;
 mod model;
 mod name;
@@ -17,7 +17,7 @@ mod tests;
 mod text;
 mod walk;
 
-use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema};
+use ottla_schema_format::{Comparison, Form, Invalid, Policy, Schema, SchemaReference};
 
 use crate::model::Model;
 
@@ -26,7 +26,7 @@ use crate::model::Model;
 pub struct Avro(Model);
 
 impl Schema for Avro {
-    fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+    fn parse(text: &str, references: &[SchemaReference<'_>]) -> Result<Self, Invalid> {
         print::printable(parse::parse(text, references)?, text, references).map(Self)
     }
 
@@ -35,7 +35,7 @@ impl Schema for Avro {
         print::print(&self.0, form).unwrap_or_default()
     }
 
-    fn reads(&self, writer: &Self, _: Policy) -> Comparison {
+    fn can_read(&self, writer: &Self, _: Policy) -> Comparison {
         compare::compare(&self.0, &writer.0)
     }
 

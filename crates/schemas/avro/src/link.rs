@@ -3,20 +3,20 @@
 
 use std::collections::HashSet;
 
-use ottla_schema_format::{json::Json, limits::Steps};
+use ottla_schema_format::{json::Json, limits::StepBudget};
 
 use crate::{
-    fault::{Fault, refuse},
-    model::{Field, Id, Kind, Model},
-    name::weight,
+    error::{AvroError, refuse},
+    model::{Field, Kind, Model, TypeIndex},
+    name::step_cost,
     text,
 };
 
 /// Resolves and checks the types from index `first` on, which are those of one schema text.
-pub(crate) fn link(model: &mut Model, first: Id, steps: &mut Steps) -> Result<(), Fault> {
+pub(crate) fn link(model: &mut Model, first: TypeIndex, steps: &mut StepBudget) -> Result<(), AvroError> {
     let mut targets = Vec::new();
     for id in first..model.types.len() {
-        let Kind::Early(name) = &model[id].kind else {
+        let Kind::ForwardRef(name) = &model[id].kind else {
             targets.push(id);
             continue;
         };
@@ -24,25 +24,25 @@ pub(crate) fn link(model: &mut Model, first: Id, steps: &mut Steps) -> Result<()
             refuse!("The type `{name:.200}` is unknown. Define it, or add a reference to its schema.");
         };
         targets.push(target);
-        model.has_early_uses = true;
+        model.has_forward_refs = true;
     }
-    let connect = |id: &mut Id| *id = id.checked_sub(first).map_or(*id, |index| targets[index]);
+    let connect = |id: &mut TypeIndex| *id = id.checked_sub(first).map_or(*id, |index| targets[index]);
     for new in &mut model.types[first..] {
         match &mut new.kind {
             Kind::Array(of) | Kind::Map(of) => connect(of),
             Kind::Union(branches) => branches.iter_mut().for_each(connect),
-            Kind::Record { fields, .. } => fields.iter_mut().for_each(|field| connect(&mut field.of)),
+            Kind::Record { fields, .. } => fields.iter_mut().for_each(|field| connect(&mut field.type_index)),
             _ => {}
         }
     }
     (first..model.types.len()).try_for_each(|id| check(model, id, steps))
 }
 
-fn check(model: &Model, id: Id, steps: &mut Steps) -> Result<(), Fault> {
+fn check(model: &Model, id: TypeIndex, steps: &mut StepBudget) -> Result<(), AvroError> {
     if let Kind::Union(branches) = &model[id].kind {
         let mut seen = HashSet::new();
         for label in branches.iter().map(|branch| model[*branch].label()) {
-            steps.take(weight(label))?;
+            steps.take(step_cost(label))?;
             if !seen.insert(label) {
                 refuse!("A union has two branches of the type `{label:.200}`. Remove one.");
             }
@@ -53,7 +53,7 @@ fn check(model: &Model, id: Id, steps: &mut Steps) -> Result<(), Fault> {
     if let Some(name) = model[id].name()
         && let earlier = model.names[name.full()]
         && earlier != id
-        && !Pair(model, model).has_same_definition(earlier, id)
+        && !ModelPair(model, model).has_same_definition(earlier, id)
     {
         refuse!("The type {name} has two different definitions. Define it once, and use its name elsewhere.");
     }
@@ -61,13 +61,13 @@ fn check(model: &Model, id: Id, steps: &mut Steps) -> Result<(), Fault> {
 }
 
 /// Two models whose types are compared. The first id of each method belongs to the first model.
-pub(crate) struct Pair<'a>(pub(crate) &'a Model, pub(crate) &'a Model);
+pub(crate) struct ModelPair<'a>(pub(crate) &'a Model, pub(crate) &'a Model);
 
-impl Pair<'_> {
+impl ModelPair<'_> {
     /// True if Java considers two types equal. It ignores docs, aliases and the default of an enum.
     ///
     /// Nested named types are compared only by name, because each name is checked separately.
-    pub(crate) fn has_same_definition(&self, a: Id, b: Id) -> bool {
+    pub(crate) fn has_same_definition(&self, a: TypeIndex, b: TypeIndex) -> bool {
         let has_same_content = match (&self.0[a].kind, &self.1[b].kind) {
             (Kind::Fixed(a), Kind::Fixed(b)) => a == b,
             (Kind::Enum { symbols: a, .. }, Kind::Enum { symbols: b, .. }) => a == b,
@@ -83,7 +83,7 @@ impl Pair<'_> {
         has_same_content && sorted(&self.0[a].properties) == sorted(&self.1[b].properties)
     }
 
-    fn has_same_use(&self, a: Id, b: Id) -> bool {
+    fn has_same_use(&self, a: TypeIndex, b: TypeIndex) -> bool {
         let name = self.0[a].name();
         name == self.1[b].name() && (name.is_some() || self.has_same_definition(a, b))
     }
@@ -93,7 +93,7 @@ impl Pair<'_> {
             && a.order == b.order
             && sorted_default(a) == sorted_default(b)
             && sorted(&a.properties) == sorted(&b.properties)
-            && self.has_same_use(a.of, b.of)
+            && self.has_same_use(a.type_index, b.type_index)
     }
 }
 

@@ -7,7 +7,7 @@ use ottla_schema_format::json::Json;
 use crate::name::Name;
 
 /// The position of a type in [`Model::types`].
-pub(crate) type Id = usize;
+pub(crate) type TypeIndex = usize;
 
 /// The members of a JSON object, in their order.
 pub(crate) type Members = Vec<(String, Json)>;
@@ -16,19 +16,19 @@ pub(crate) type Members = Vec<(String, Json)>;
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     pub(crate) types: Vec<Type>,
-    pub(crate) root: Id,
+    pub(crate) root: TypeIndex,
     /// The first definition of each full name.
-    pub(crate) names: HashMap<String, Id>,
+    pub(crate) names: HashMap<String, TypeIndex>,
     /// The root of each reference.
-    pub(crate) referenced: Vec<Id>,
+    pub(crate) referenced: Vec<TypeIndex>,
     /// True if a name is used before the end of its definition.
-    pub(crate) has_early_uses: bool,
+    pub(crate) has_forward_refs: bool,
 }
 
-impl Index<Id> for Model {
+impl Index<TypeIndex> for Model {
     type Output = Type;
 
-    fn index(&self, id: Id) -> &Type {
+    fn index(&self, id: TypeIndex) -> &Type {
         &self.types[id]
     }
 }
@@ -60,16 +60,16 @@ pub(crate) enum Kind {
         symbols: Vec<String>,
         default: Option<String>,
     },
-    Array(Id),
-    Map(Id),
-    Union(Vec<Id>),
+    Array(TypeIndex),
+    Map(TypeIndex),
+    Union(Vec<TypeIndex>),
     Record {
         fields: Vec<Field>,
         is_error: bool,
     },
     /// A forward reference: a full name that is used before its definition is complete. After linking, no
     /// type refers to one.
-    Early(String),
+    ForwardRef(String),
 }
 
 /// The parts that only named types have.
@@ -84,7 +84,7 @@ pub(crate) struct Named {
 #[derive(Debug)]
 pub(crate) struct Field {
     pub(crate) name: String,
-    pub(crate) of: Id,
+    pub(crate) type_index: TypeIndex,
     pub(crate) doc: Option<String>,
     pub(crate) default: Option<Box<DefaultValue>>,
     /// `descending` or `ignore`. Java does not print `ascending`.
@@ -174,7 +174,7 @@ impl Kind {
             Self::Map(_) => "map",
             Self::Union(_) => "union",
             Self::Record { .. } => "record",
-            Self::Early(_) => "name",
+            Self::ForwardRef(_) => "name",
         }
     }
 }
@@ -193,7 +193,7 @@ impl Type {
     /// Returns the text that identifies this type among the branches of a union.
     pub(crate) fn label(&self) -> &str {
         match &self.kind {
-            Kind::Early(name) => name,
+            Kind::ForwardRef(name) => name,
             kind => self.name().map_or(kind.word(), Name::full),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::fault::{Fault, refuse};
+use crate::error::{AvroError, refuse};
 
 /// Java writes the namespace before these names, even where it is the current one.
 const TYPE_WORDS: &[&str] = &[
@@ -19,9 +19,9 @@ pub(crate) struct Name {
 }
 
 impl Name {
-    /// Parses a name that appears within the namespace `space`. A name that contains a dot has its own
+    /// Parses a name that appears within the namespace `namespace`. A name that contains a dot has its own
     /// namespace.
-    pub(crate) fn new(text: &str, space: &str) -> Result<Self, Fault> {
+    pub(crate) fn new(text: &str, space: &str) -> Result<Self, AvroError> {
         let (space, simple) = text.rsplit_once('.').unwrap_or((space, text));
         check_word(simple)?;
         let full = if space.is_empty() { simple.to_owned() } else { format!("{space}.{simple}") };
@@ -39,13 +39,17 @@ impl Name {
     }
 
     /// Returns the namespace.
-    pub(crate) fn space(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         &self.full[..self.simple_at.saturating_sub(1)]
     }
 
-    /// Returns the text by which Java refers to this name within `space`.
+    /// Returns the text by which Java refers to this name within `namespace`.
     pub(crate) fn seen_from(&self, space: &str) -> &str {
-        if self.space() == space && !TYPE_WORDS.contains(&self.simple()) { self.simple() } else { &self.full }
+        if self.namespace() == space && !TYPE_WORDS.contains(&self.simple()) {
+            self.simple()
+        } else {
+            &self.full
+        }
     }
 }
 
@@ -57,7 +61,7 @@ impl fmt::Display for Name {
 }
 
 /// Checks a simple name, a part of a namespace, a field's name or a symbol.
-pub(crate) fn check_word(word: &str) -> Result<(), Fault> {
+pub(crate) fn check_word(word: &str) -> Result<(), AvroError> {
     let begins_well = word.starts_with(|first: char| !first.is_ascii_digit());
     if !begins_well || !word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
         refuse!(
@@ -70,6 +74,6 @@ pub(crate) fn check_word(word: &str) -> Result<(), Fault> {
 
 /// Returns the steps that are charged to copy, hash or compare a name. The length matters because one long
 /// namespace can be part of many names.
-pub(crate) fn weight(name: &str) -> usize {
+pub(crate) fn step_cost(name: &str) -> usize {
     1 + name.len() / 16
 }

@@ -3,17 +3,17 @@
 use std::collections::HashSet;
 
 use ottla_schema_format::{
-    Invalid, Referenced,
+    Invalid, SchemaReference,
     json::Json,
-    limits::{MAX_SCHEMA_BYTES, MAX_STEPS, Steps},
+    limits::{MAX_SCHEMA_BYTES, MAX_STEPS, StepBudget},
 };
 
 use crate::{
-    defaults::Fitting,
-    fault::{Fault, refuse},
+    defaults::DefaultChecker,
+    error::{AvroError, refuse},
     link,
-    model::{Field, Id, Kind, Members, Model, Named, Type, Unit},
-    name::{Name, check_word, weight},
+    model::{Field, Kind, Members, Model, Named, Type, TypeIndex, Unit},
+    name::{Name, check_word, step_cost},
     text,
 };
 
@@ -26,12 +26,12 @@ const FIELD_KEYS: &[&str] = &["name", "type", "doc", "default", "order", "aliase
 const MAX_FIXED_BYTES: usize = i32::MAX as usize - 8;
 
 /// Parses the references of a schema, and then the schema itself.
-pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Model, Invalid> {
+pub(crate) fn parse(text: &str, references: &[SchemaReference<'_>]) -> Result<Model, Invalid> {
     let mut parser =
-        Parser { model: Model::default(), open_records: Vec::new(), steps: Steps::new(MAX_STEPS) };
+        Parser { model: Model::default(), open_records: Vec::new(), steps: StepBudget::new(MAX_STEPS) };
     for reference in references {
-        let root = parser.text(reference.text).map_err(|fault| {
-            Invalid(format!("The reference `{:.200}` is invalid. {}", reference.name, Invalid::from(fault)))
+        let root = parser.text(reference.text).map_err(|error| {
+            Invalid(format!("The reference `{:.200}` is invalid. {}", reference.name, Invalid::from(error)))
         })?;
         parser.model.referenced.push(root);
     }
@@ -40,16 +40,16 @@ pub(crate) fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Model, 
 }
 
 /// Builds a [`Model`]. The recursion of its methods is bounded by the depth of the JSON, and their parameter
-/// `space` is always the current namespace.
+/// `namespace` is always the current namespace.
 struct Parser {
     model: Model,
     /// The full names of the records around the current field.
     open_records: Vec<String>,
-    steps: Steps,
+    steps: StepBudget,
 }
 
 impl Parser {
-    fn text(&mut self, text: &str) -> Result<Id, Fault> {
+    fn text(&mut self, text: &str) -> Result<TypeIndex, AvroError> {
         if text.len() > MAX_SCHEMA_BYTES {
             refuse!("The schema has {} bytes. The limit is {MAX_SCHEMA_BYTES}.", text.len());
         }
@@ -61,7 +61,7 @@ impl Parser {
         Ok(self.model[root].name().map_or(root, |name| self.model.names[name.full()]))
     }
 
-    fn add(&mut self, new: Type) -> Id {
+    fn add(&mut self, new: Type) -> TypeIndex {
         let id = self.model.types.len();
         if let Some(name) = new.name() {
             self.model.names.entry(name.full().to_owned()).or_insert(id);
@@ -70,7 +70,7 @@ impl Parser {
         id
     }
 
-    fn any(&mut self, json: &Json, space: &str) -> Result<Id, Fault> {
+    fn any(&mut self, json: &Json, space: &str) -> Result<TypeIndex, AvroError> {
         match json {
             Json::String(name) => self.by_name(name, space),
             Json::Object(_) => self.object(json, space),
@@ -88,22 +88,22 @@ impl Parser {
 
     /// Looks up a name in the current namespace, and then among the types without a namespace. An unknown
     /// name becomes a forward reference.
-    fn by_name(&mut self, name: &str, space: &str) -> Result<Id, Fault> {
+    fn by_name(&mut self, name: &str, space: &str) -> Result<TypeIndex, AvroError> {
         if let Some(kind) = Kind::primitive(name) {
             return Ok(self.add(Type::plain(kind)));
         }
         let full =
             if space.is_empty() || name.contains('.') { name.into() } else { format!("{space}.{name}") };
-        self.steps.take(weight(&full))?;
+        self.steps.take(step_cost(&full))?;
         let known = self.model.names.get(&full).or_else(|| self.model.names.get(name)).copied();
-        Ok(known.unwrap_or_else(|| self.add(Type::plain(Kind::Early(full)))))
+        Ok(known.unwrap_or_else(|| self.add(Type::plain(Kind::ForwardRef(full)))))
     }
 
-    fn object(&mut self, json: &Json, space: &str) -> Result<Id, Fault> {
+    fn object(&mut self, json: &Json, space: &str) -> Result<TypeIndex, AvroError> {
         let word = required_text(json, "type", "A type")?;
         let is_named = matches!(word, "record" | "error" | "enum" | "fixed");
         let named = if is_named { Some(self.named(json, space)?) } else { None };
-        let space = named.as_ref().map_or(space, |named| named.name.space());
+        let space = named.as_ref().map_or(space, |named| named.name.namespace());
         let owner = || named.as_ref().map_or(format!("The {word}"), |it| format!("The {word} {}", it.name));
         let kind = match (word, json.get(content_key(word))) {
             ("record" | "error", Some(Json::Array(fields))) => {
@@ -135,10 +135,10 @@ impl Parser {
         Ok(self.add(Type { unit: Unit::of(&kind, json), kind, named, properties }))
     }
 
-    fn named(&mut self, json: &Json, space: &str) -> Result<Box<Named>, Fault> {
+    fn named(&mut self, json: &Json, space: &str) -> Result<Box<Named>, AvroError> {
         let space = optional_text(json, "namespace").unwrap_or(space);
         let name = Name::new(required_text(json, "name", "A record, an enum or a fixed type")?, space)?;
-        self.steps.take(weight(name.full()))?;
+        self.steps.take(step_cost(name.full()))?;
         name.full().split('.').try_for_each(check_word)?;
         if Kind::primitive(name.full()).is_some() {
             refuse!("{name} is the name of a primitive type. Choose another name.");
@@ -146,8 +146,8 @@ impl Parser {
         let mut seen = HashSet::new();
         let mut distinct = Vec::new();
         for alias in aliases(json)? {
-            let alias = Name::new(&alias, name.space())?;
-            self.steps.take(weight(alias.full()))?;
+            let alias = Name::new(&alias, name.namespace())?;
+            self.steps.take(step_cost(alias.full()))?;
             if seen.insert(alias.full().to_owned()) {
                 distinct.push(alias);
             }
@@ -155,7 +155,7 @@ impl Parser {
         Ok(Box::new(Named { name, doc: optional_text(json, "doc").map(Into::into), aliases: distinct }))
     }
 
-    fn fields(&mut self, list: &[Json], space: &str) -> Result<Vec<Field>, Fault> {
+    fn fields(&mut self, list: &[Json], space: &str) -> Result<Vec<Field>, AvroError> {
         let mut seen = HashSet::new();
         let mut fields = Vec::with_capacity(list.len());
         for json in list {
@@ -163,12 +163,12 @@ impl Parser {
             if !seen.insert(name) {
                 refuse!("The record has two fields `{name:.200}`. Rename one.");
             }
-            fields.push(self.field(name, json, space).map_err(|fault| fault.within(name))?);
+            fields.push(self.field(name, json, space).map_err(|error| error.within(name))?);
         }
         Ok(fields)
     }
 
-    fn field(&mut self, name: &str, json: &Json, space: &str) -> Result<Field, Fault> {
+    fn field(&mut self, name: &str, json: &Json, space: &str) -> Result<Field, AvroError> {
         check_word(name)?;
         let Some(of) = json.get("type") else { refuse!("A field needs a `type`.") };
         let of = self.any(of, space)?;
@@ -179,7 +179,7 @@ impl Parser {
             Some("ignore") => Some("ignore"),
             Some(_) => refuse!("The `order` must be \"ascending\", \"descending\" or \"ignore\"."),
         };
-        let mut fitting = Fitting {
+        let mut fitting = DefaultChecker {
             model: &self.model,
             open_records: &self.open_records,
             steps: &mut self.steps,
@@ -188,7 +188,7 @@ impl Parser {
         let default = json.get("default").map(|value| fitting.default(of, value));
         Ok(Field {
             name: name.to_owned(),
-            of,
+            type_index: of,
             doc: optional_text(json, "doc").map(Into::into),
             default: default.transpose()?.map(Box::new),
             order,
@@ -209,7 +209,7 @@ fn content_key(word: &str) -> &'static str {
     }
 }
 
-fn enumeration(list: &[Json], default: Option<&str>) -> Result<Kind, Fault> {
+fn enumeration(list: &[Json], default: Option<&str>) -> Result<Kind, AvroError> {
     let mut seen = HashSet::new();
     let mut symbols = Vec::with_capacity(list.len());
     for symbol in list {
@@ -229,7 +229,7 @@ fn enumeration(list: &[Json], default: Option<&str>) -> Result<Kind, Fault> {
 }
 
 /// Returns each alias once.
-fn aliases(json: &Json) -> Result<Vec<String>, Fault> {
+fn aliases(json: &Json) -> Result<Vec<String>, AvroError> {
     let texts: Option<Vec<&str>> = match json.get("aliases") {
         None => return Ok(Vec::new()),
         Some(Json::Array(list)) => list.iter().map(Json::as_str).collect(),
@@ -251,7 +251,7 @@ fn optional_text<'a>(json: &'a Json, key: &str) -> Option<&'a str> {
     json.get(key)?.as_str()
 }
 
-fn required_text<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a str, Fault> {
+fn required_text<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a str, AvroError> {
     let Some(text) = optional_text(json, key) else {
         refuse!("{owner} needs a string as its `{key}`: {:.100}", json.to_string());
     };

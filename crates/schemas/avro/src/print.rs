@@ -4,14 +4,14 @@
 use std::collections::HashSet;
 
 use ottla_schema_format::{
-    Form, Invalid, Referenced,
+    Form, Invalid, SchemaReference,
     json::Json,
     limits::{MAX_DEPTH, MAX_SCHEMA_BYTES},
 };
 
 use crate::{
-    link::Pair,
-    model::{Field, Id, Kind, Members, Model, Named, Type},
+    link::ModelPair,
+    model::{Field, Kind, Members, Model, Named, Type, TypeIndex},
     parse, text,
 };
 
@@ -29,7 +29,11 @@ pub(crate) fn print(model: &Model, form: Form) -> Result<String, Invalid> {
 ///
 /// The check is needed because Java moves a definition to the first use of its name, and shortens names,
 /// either of which can change the meaning of the text.
-pub(crate) fn printable(model: Model, text: &str, references: &[Referenced<'_>]) -> Result<Model, Invalid> {
+pub(crate) fn printable(
+    model: Model,
+    text: &str,
+    references: &[SchemaReference<'_>],
+) -> Result<Model, Invalid> {
     let stored = print(&model, Form::Stored)?;
     if stored.len() > MAX_SCHEMA_BYTES {
         return Err(Invalid(format!("The printed schema is longer than {MAX_SCHEMA_BYTES} bytes.")));
@@ -37,7 +41,7 @@ pub(crate) fn printable(model: Model, text: &str, references: &[Referenced<'_>])
     if !references.is_empty() {
         print(&model, Form::Resolved)?;
     }
-    if stored == text || (references.is_empty() && !model.has_early_uses) {
+    if stored == text || (references.is_empty() && !model.has_forward_refs) {
         return Ok(model);
     }
     let spoiled = |reason: &str| {
@@ -47,8 +51,11 @@ pub(crate) fn printable(model: Model, text: &str, references: &[Referenced<'_>])
         ))
     };
     let again = parse::parse(&stored, references).map_err(|invalid| spoiled(&invalid.0))?;
-    let differs = |(name, id): &(&String, &Id)| {
-        !again.names.get(*name).is_some_and(|other| Pair(&model, &again).has_same_definition(**id, *other))
+    let differs = |(name, id): &(&String, &TypeIndex)| {
+        !again
+            .names
+            .get(*name)
+            .is_some_and(|other| ModelPair(&model, &again).has_same_definition(**id, *other))
     };
     match model.names.iter().filter(differs).min() {
         Some((name, _)) => Err(spoiled(&format!("The type `{name:.200}` would change."))),
@@ -56,7 +63,7 @@ pub(crate) fn printable(model: Model, text: &str, references: &[Referenced<'_>])
     }
 }
 
-/// Converts a [`Model`] to JSON. In its methods, `space` is the current namespace, and `depth` is the number
+/// Converts a [`Model`] to JSON. In its methods, `namespace` is the current namespace, and `depth` is the number
 /// of JSON levels that enclose the result.
 struct Printer<'a> {
     model: &'a Model,
@@ -66,7 +73,7 @@ struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    fn any(&mut self, id: Id, space: &str, depth: usize) -> Result<Json, Invalid> {
+    fn any(&mut self, id: TypeIndex, space: &str, depth: usize) -> Result<Json, Invalid> {
         let this = &self.model[id];
         if let Some(name) = this.name()
             && !self.known.insert(name.full())
@@ -94,12 +101,12 @@ impl<'a> Printer<'a> {
         let mut out = vec![member("type", string(if is_error { "error" } else { this.kind.word() }))];
         if let Some(Named { name, doc, .. }) = this.named.as_deref() {
             out.push(member("name", string(name.simple())));
-            if name.space() != space {
-                out.push(member("namespace", string(name.space())));
+            if name.namespace() != space {
+                out.push(member("namespace", string(name.namespace())));
             }
             out.extend(doc.as_deref().map(|doc| member("doc", string(doc))));
         }
-        let space = this.name().map_or(space, |name| name.space());
+        let space = this.name().map_or(space, |name| name.namespace());
         match &this.kind {
             Kind::Fixed(size) => out.push(member("size", Json::Number(size.to_string()))),
             Kind::Enum { symbols, default } => {
@@ -121,7 +128,7 @@ impl<'a> Printer<'a> {
     }
 
     fn field(&mut self, field: &Field, space: &str, depth: usize) -> Result<Json, Invalid> {
-        let of = self.any(field.of, space, depth + 1)?;
+        let of = self.any(field.type_index, space, depth + 1)?;
         let mut out = vec![member("name", string(&field.name)), member("type", of)];
         out.extend(field.doc.as_deref().map(|doc| member("doc", string(doc))));
         if let Some(default) = &field.default {

@@ -7,7 +7,7 @@ mod payloads;
 mod properties;
 mod schemas;
 
-use ottla_schema_format::{Referenced, Schema};
+use ottla_schema_format::{Schema, SchemaReference};
 
 use crate::Avro;
 
@@ -18,7 +18,7 @@ fn json(text: &str) -> String {
 
 fn try_parse(text: &str, references: &[&str]) -> Result<Avro, String> {
     let texts: Vec<String> = references.iter().map(|text| json(text)).collect();
-    let references: Vec<_> = texts.iter().map(|text| Referenced { name: "used", text }).collect();
+    let references: Vec<_> = texts.iter().map(|text| SchemaReference { name: "used", text }).collect();
     Avro::parse(&json(text), &references).map_err(|invalid| invalid.0)
 }
 

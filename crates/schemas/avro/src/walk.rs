@@ -5,8 +5,8 @@ use std::fmt::{Display, Write};
 use ottla_schema_format::{json::write_string, limits::MAX_DEPTH};
 
 use crate::{
-    fault::{Fault, refuse},
-    model::{Field, Id, Kind, Model},
+    error::{AvroError, refuse},
+    model::{Field, Kind, Model, TypeIndex},
     text,
 };
 
@@ -18,12 +18,12 @@ const VALUES_PER_BYTE: usize = 16;
 const FREE_VALUES: usize = 1000;
 
 /// Checks a payload. Memory is only allocated if the payload is invalid.
-pub(crate) fn check(model: &Model, payload: &[u8]) -> Result<(), Fault> {
+pub(crate) fn check(model: &Model, payload: &[u8]) -> Result<(), AvroError> {
     Walk::<false>::new(model, payload, 0).all()
 }
 
 /// Returns the JSON of a payload.
-pub(crate) fn decode(model: &Model, payload: &[u8], max_bytes: usize) -> Result<String, Fault> {
+pub(crate) fn decode(model: &Model, payload: &[u8], max_bytes: usize) -> Result<String, AvroError> {
     let mut walk = Walk::<true>::new(model, payload, max_bytes);
     walk.all()?;
     Ok(walk.json)
@@ -45,7 +45,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Self { model, rest: payload, values_left, json: String::new(), max_bytes }
     }
 
-    fn all(&mut self) -> Result<(), Fault> {
+    fn all(&mut self) -> Result<(), AvroError> {
         // Confluent's serializers write no length prefix if the whole schema is `bytes`.
         if matches!(self.model[self.model.root].kind, Kind::Bytes) {
             self.print_bytes(self.rest);
@@ -58,9 +58,9 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Ok(())
     }
 
-    fn value(&mut self, id: Id, depth: usize) -> Result<(), Fault> {
+    fn value(&mut self, id: TypeIndex, depth: usize) -> Result<(), AvroError> {
         match &self.model[id].kind {
-            Kind::Null | Kind::Early(_) => self.print(&"null"),
+            Kind::Null | Kind::ForwardRef(_) => self.print(&"null"),
             Kind::Boolean => match self.array()? {
                 [byte @ (0 | 1)] => self.print(&(byte == 1)),
                 [byte] => refuse!("A boolean must be the byte 0 or 1, but it is {byte}."),
@@ -90,7 +90,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         self.check_length()
     }
 
-    fn union(&mut self, branches: &[Id], depth: usize) -> Result<(), Fault> {
+    fn union(&mut self, branches: &[TypeIndex], depth: usize) -> Result<(), AvroError> {
         let id = *self.pick(branches, "union")?;
         if !PRINTS || matches!(self.model[id].kind, Kind::Null) {
             return self.value(id, depth);
@@ -102,7 +102,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Ok(())
     }
 
-    fn record(&mut self, fields: &[Field], depth: usize) -> Result<(), Fault> {
+    fn record(&mut self, fields: &[Field], depth: usize) -> Result<(), AvroError> {
         self.count(fields.len())?;
         self.print(&'{');
         for (index, field) in fields.iter().enumerate() {
@@ -110,14 +110,14 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
                 self.print(&format_args!("{}\"{}\":", if index == 0 { "" } else { "," }, field.name));
                 self.check_length()?;
             }
-            self.value(field.of, depth).map_err(|fault| fault.within(&field.name))?;
+            self.value(field.type_index, depth).map_err(|error| error.within(&field.name))?;
         }
         self.print(&'}');
         Ok(())
     }
 
     /// Walks an array or a map. A block with a negative count also states its size.
-    fn blocks(&mut self, of: Id, is_map: bool, depth: usize) -> Result<(), Fault> {
+    fn blocks(&mut self, of: TypeIndex, is_map: bool, depth: usize) -> Result<(), AvroError> {
         self.print(if is_map { &'{' } else { &'[' });
         let mut comma = "";
         loop {
@@ -146,7 +146,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Ok(())
     }
 
-    fn count(&mut self, values: usize) -> Result<(), Fault> {
+    fn count(&mut self, values: usize) -> Result<(), AvroError> {
         let Some(left) = self.values_left.checked_sub(values) else {
             refuse!(
                 "The payload has too many values: over {FREE_VALUES}, and {VALUES_PER_BYTE} for each byte."
@@ -156,7 +156,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Ok(())
     }
 
-    fn pick<'b, T>(&mut self, choices: &'b [T], owner: &str) -> Result<&'b T, Fault> {
+    fn pick<'b, T>(&mut self, choices: &'b [T], owner: &str) -> Result<&'b T, AvroError> {
         let index = self.int()?;
         let Some(choice) = usize::try_from(index).ok().and_then(|index| choices.get(index)) else {
             refuse!("The payload has the index {index}, but the {owner} has {} entries.", choices.len());
@@ -164,7 +164,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Ok(choice)
     }
 
-    fn string(&mut self) -> Result<(), Fault> {
+    fn string(&mut self) -> Result<(), AvroError> {
         let bytes = self.bytes()?;
         if !PRINTS && bytes.is_ascii() {
             return Ok(());
@@ -174,7 +174,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Ok(())
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], Fault> {
+    fn bytes(&mut self) -> Result<&'a [u8], AvroError> {
         let len = self.long()?;
         let Ok(len) = usize::try_from(len) else {
             refuse!("A string or bytes cannot have the length {len}.")
@@ -182,7 +182,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         self.take(len)
     }
 
-    fn int(&mut self) -> Result<i32, Fault> {
+    fn int(&mut self) -> Result<i32, AvroError> {
         let before = self.rest.len();
         let number = self.long()?;
         match i32::try_from(number) {
@@ -192,7 +192,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
     }
 
     /// Reads a zigzag varint. Its tenth byte can only hold one bit.
-    fn long(&mut self) -> Result<i64, Fault> {
+    fn long(&mut self) -> Result<i64, AvroError> {
         let mut bits = 0;
         let mut shift = 0;
         loop {
@@ -208,17 +208,17 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         }
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], AvroError> {
         let (bytes, rest) = self.rest.split_first_chunk().ok_or_else(ends_early)?;
         self.rest = rest;
         Ok(*bytes)
     }
 
-    fn take(&mut self, len: usize) -> Result<&'a [u8], Fault> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8], AvroError> {
         self.rest.split_off(..len).ok_or_else(ends_early)
     }
 
-    fn check_length(&self) -> Result<(), Fault> {
+    fn check_length(&self) -> Result<(), AvroError> {
         if PRINTS && self.json.len() > self.max_bytes {
             refuse!("The JSON of the payload is longer than {} bytes.", self.max_bytes);
         }
@@ -246,6 +246,6 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
 }
 
 #[cold]
-fn ends_early() -> Fault {
-    Fault::new(format_args!("The payload ends in the middle of a value."))
+fn ends_early() -> AvroError {
+    AvroError::new(format_args!("The payload ends in the middle of a value."))
 }

@@ -30,7 +30,7 @@ pub enum Resource<'a> {
 
 /// The permission that a denied request was missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Denied {
+pub struct MissingPermission {
     /// The operation.
     pub operation: Operation,
     /// The name of the topic resource, or `None` for the cluster.
@@ -38,13 +38,13 @@ pub struct Denied {
 }
 
 /// The permissions of the user who sent a request. The registry never checks them while it holds a lock.
-pub trait Rights {
+pub trait Permissions {
     /// True if the user may perform the operation on the resource. This is also used to filter lists, so an
     /// implementation must not log denials.
     fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool;
 }
 
-impl<F: Fn(Operation, Resource<'_>) -> bool> Rights for F {
+impl<F: Fn(Operation, Resource<'_>) -> bool> Permissions for F {
     fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self(operation, resource)
     }
@@ -52,9 +52,9 @@ impl<F: Fn(Operation, Resource<'_>) -> bool> Rights for F {
 
 /// Allows everything, as in a cluster without ACLs.
 #[derive(Clone, Copy, Debug)]
-pub struct AllRights;
+pub struct AllowAll;
 
-impl Rights for AllRights {
+impl Permissions for AllowAll {
     fn allows(&self, _: Operation, _: Resource<'_>) -> bool {
         true
     }

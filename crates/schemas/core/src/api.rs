@@ -1,6 +1,7 @@
 //! The REST API, implemented as a function of the registry's state. This file contains the dispatch to the
 //! handlers and the helpers that they share.
 
+mod authorization;
 mod compatibility;
 mod delete;
 mod draft;
@@ -8,40 +9,40 @@ mod ids;
 mod lists;
 mod references;
 mod register;
-mod rights;
 mod settings;
 mod versions;
 mod work;
 
 use std::{cell::RefCell, sync::Arc};
 
-use self::{rights::Verdicts, work::Work};
+use self::{authorization::ReadableVersions, work::WorkBudget};
 use crate::{
-    Append, Decision, MAX_APPEND_BYTES, Notes, Operation, Record, Registry, Request, Response, Rights,
+    Append, Decision, IdReservations, MAX_APPEND_BYTES, Operation, Permissions, Record, Registry, Request,
+    Response,
     append::batch_bytes,
     content::FORMATS,
     json::{Members, Object, array, quoted},
     query::Query,
-    request::{Action, Fixed, Route, Verb},
-    response::{Answer, Code},
+    request::{Action, Route, StaticRoute, Verb},
+    response::{ApiResult, Code},
     version::Version,
 };
 
 /// The working state of one request while it is being handled.
-pub(crate) struct Call<'a> {
+pub(crate) struct RequestContext<'a> {
     registry: &'a Registry,
     route: &'a Route,
     query: &'a Query,
     body: &'a [u8],
-    rights: &'a dyn Rights,
+    rights: &'a dyn Permissions,
     /// The log end offset before the request first read the state.
     offset: i64,
-    work: Work,
-    verdicts: RefCell<Verdicts>,
+    work: WorkBudget,
+    verdicts: RefCell<ReadableVersions>,
 }
 
-impl<'a> Call<'a> {
-    pub(crate) fn new(registry: &'a Registry, request: &'a Request, rights: &'a dyn Rights) -> Self {
+impl<'a> RequestContext<'a> {
+    pub(crate) fn new(registry: &'a Registry, request: &'a Request, rights: &'a dyn Permissions) -> Self {
         let Request { route, query, body } = request;
         let offset = registry.end_offset();
         Self {
@@ -51,12 +52,12 @@ impl<'a> Call<'a> {
             body,
             rights,
             offset,
-            work: Work::default(),
+            work: WorkBudget::default(),
             verdicts: RefCell::default(),
         }
     }
 
-    pub(crate) fn answer_quickly(&self) -> Option<Response> {
+    pub(crate) fn try_fast_path(&self) -> Option<Response> {
         match *self.route {
             Route::Fixed(fixed) => Some(Response::ok(self.fixed(fixed))),
             Route::Schema(wanted, shape) => self.schema_quickly(wanted, shape).map(Response::ok),
@@ -64,7 +65,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    pub(crate) fn decide(&self, notes: &Notes) -> Answer<Decision> {
+    pub(crate) fn decide(&self, notes: &IdReservations) -> ApiResult<Decision> {
         Ok(respond(match self.route {
             Route::Fixed(fixed) => self.fixed(*fixed),
             Route::Contexts => self.list_contexts(),
@@ -85,13 +86,13 @@ impl<'a> Call<'a> {
         }))
     }
 
-    fn on_subject(&self, name: &str, action: Action, notes: &Notes) -> Answer<Decision> {
+    fn on_subject(&self, name: &str, action: Action, notes: &IdReservations) -> ApiResult<Decision> {
         let operation = match action {
             Action::Register => Operation::Write,
             Action::Delete | Action::DeleteVersion(_) => Operation::Delete,
             _ => Operation::Describe,
         };
-        let subject = &match self.enter(name, operation) {
+        let subject = &match self.authorize_and_resolve_alias(name, operation) {
             Ok(subject) => subject,
             Err(forbidden) => return self.read_as_reference(name, action).map(respond).ok_or(forbidden),
         };
@@ -113,16 +114,16 @@ impl<'a> Call<'a> {
         }))
     }
 
-    fn fixed(&self, fixed: Fixed) -> String {
+    fn fixed(&self, fixed: StaticRoute) -> String {
         let settings = &self.registry.settings;
         match fixed {
-            Fixed::Root => "{}".into(),
-            Fixed::Types => array(FORMATS.map(quoted)),
-            Fixed::Associations => "[]".into(),
-            Fixed::ServerVersion => {
+            StaticRoute::Root => "{}".into(),
+            StaticRoute::Types => array(FORMATS.map(quoted)),
+            StaticRoute::Associations => "[]".into(),
+            StaticRoute::ServerVersion => {
                 Object::new().text("version", &settings.version).text("commitId", "").end()
             }
-            Fixed::ClusterId => {
+            StaticRoute::ClusterId => {
                 let clusters = Object::new()
                     .text("kafka-cluster", &settings.cluster_id)
                     .text("schema-registry-cluster", "schema-registry");
@@ -137,17 +138,18 @@ impl<'a> Call<'a> {
         self.registry.state().versions.of(subject).to_vec()
     }
 
-    fn members(&self) -> Answer<Members<'a>> {
+    fn members(&self) -> ApiResult<Members<'a>> {
         Members::parse(self.body).map_err(|error| {
-            Code::BadRequest.says(&format!("The body must be a JSON object: {:.200}.", error.to_string()))
+            Code::BadRequest
+                .with_message(&format!("The body must be a JSON object: {:.200}.", error.to_string()))
         })
     }
 
     /// Checks that the state stays within its memory limit if these records are added.
-    fn check_room(&self, records: &[Record]) -> Answer<()> {
+    fn check_capacity(&self, records: &[Record]) -> ApiResult<()> {
         let max = self.registry.settings.max_state_bytes;
         if self.registry.stats().bytes + batch_bytes(records) > max {
-            return Err(Code::NotPermitted.says(&format!(
+            return Err(Code::NotPermitted.with_message(&format!(
                 "The registry has reached its limit of {max} bytes. Delete unused subjects permanently, or \
                  give it more memory."
             )));
@@ -155,10 +157,10 @@ impl<'a> Call<'a> {
         Ok(())
     }
 
-    fn append(&self, records: Vec<Record>, response: Option<Response>, audit: String) -> Answer<Append> {
+    fn append(&self, records: Vec<Record>, response: Option<Response>, audit: String) -> ApiResult<Append> {
         debug_assert!(!records.is_empty(), "a change has at least one record");
         if batch_bytes(&records) > MAX_APPEND_BYTES {
-            return Err(Code::TooLarge.says(&format!(
+            return Err(Code::TooLarge.with_message(&format!(
                 "This change needs more than {MAX_APPEND_BYTES} bytes in the topic. Make it smaller."
             )));
         }
@@ -166,7 +168,7 @@ impl<'a> Call<'a> {
     }
 
     /// Returns the decision to append `records` and then respond with `body`.
-    fn change(&self, records: Vec<Record>, body: String, audit: String) -> Answer<Decision> {
+    fn change(&self, records: Vec<Record>, body: String, audit: String) -> ApiResult<Decision> {
         self.append(records, Some(Response::ok(body)), audit).map(Decision::Append)
     }
 }

@@ -1,6 +1,6 @@
 //! The outcome of handling a request: either a response, or records to append to `_schemas`.
 
-use ottla_config::state::Write;
+use ottla_config::state::StateWrite;
 
 use crate::Response;
 
@@ -27,14 +27,14 @@ pub enum Decision {
 pub struct Append {
     /// The log end offset on which the decision is based.
     pub expected_offset: i64,
-    /// Updates of the id reservations ([`Notes`](crate::Notes)), which the driver stores before it appends
+    /// Updates of the id reservations ([`IdReservations`](crate::IdReservations)), which the driver stores before it appends
     /// the records. The controller rejects them if a reservation has changed since the decision, which also
     /// counts as a conflict.
-    pub notes: Vec<Write>,
+    pub reservations: Vec<StateWrite>,
     /// A reserved id whose record another node may be about to append. The driver first waits a few seconds
     /// for that record.
     pub awaited_id: Option<i32>,
-    /// The records to append. Empty only if there are `notes` or an `awaited_id`.
+    /// The records to append. Empty only if there are `reservations` or an `awaited_id`.
     pub records: Vec<Record>,
     /// The response to send once the batch is committed. If `None`, the driver catches up and decides again.
     pub response: Option<Response>,

@@ -5,7 +5,7 @@ use ottla_schema_format::Policy;
 use crate::{
     contract::Contract,
     json::{Members, Object, quoted},
-    response::{Answer, Code},
+    response::{ApiResult, Code},
     subject::{self, ALL_CONTEXTS},
 };
 
@@ -15,7 +15,7 @@ const LEVELS: [&str; 7] =
 const POLICIES: [&str; 2] = ["STRICT", "LENIENT"];
 /// Checks of Confluent Schema Registry that Ottla does not implement. A request to enable one is rejected. If
 /// another registry has enabled one, new versions are rejected.
-const MISSING_CHECKS: [&str; 2] = ["validateFields", "validateRules"];
+const UNSUPPORTED_CHECKS: [&str; 2] = ["validateFields", "validateRules"];
 
 pub(crate) const READWRITE: &str = "READWRITE";
 pub(crate) const IMPORT: &str = "IMPORT";
@@ -24,7 +24,7 @@ pub(crate) const READONLY_OVERRIDE: &str = "READONLY_OVERRIDE";
 pub(crate) const MODES: [&str; 4] = [READWRITE, "READONLY", READONLY_OVERRIDE, IMPORT];
 
 /// Returns a scope followed by the scopes that it inherits from, nearest first.
-pub(crate) fn lineage(scope: &str) -> Vec<String> {
+pub(crate) fn inheritance_chain(scope: &str) -> Vec<String> {
     if scope == ALL_CONTEXTS {
         return vec![scope.into()];
     }
@@ -50,7 +50,7 @@ pub(crate) struct Config {
     /// `compatibilityGroup`: the name of a metadata property. A new schema is checked only against versions
     /// that have the same value for it. An empty string means no grouping.
     pub(crate) group: Option<String>,
-    /// Whether each of the [`MISSING_CHECKS`] is enabled.
+    /// Whether each of the [`UNSUPPORTED_CHECKS`] is enabled.
     checks: [Option<bool>; 2],
     pub(crate) defaults: Contract,
     pub(crate) overrides: Contract,
@@ -70,7 +70,7 @@ impl Config {
             policy: text("compatibilityPolicy").and_then(|word| one_of(&POLICIES, &word)),
             group: text("compatibilityGroup"),
             normalize: members.take("normalize").ok().flatten(),
-            checks: MISSING_CHECKS.map(|name| members.take(name).ok().flatten()),
+            checks: UNSUPPORTED_CHECKS.map(|name| members.take(name).ok().flatten()),
             defaults: Contract::stored(&mut members, "defaultMetadata", "defaultRuleSet"),
             overrides: Contract::stored(&mut members, "overrideMetadata", "overrideRuleSet"),
             unknown: members.rest(),
@@ -78,10 +78,10 @@ impl Config {
     }
 
     /// Reads the body of a request.
-    pub(crate) fn requested(mut members: Members<'_>) -> Answer<Self> {
-        let invalid = |message: String| Code::InvalidConfig.says(&message);
+    pub(crate) fn requested(mut members: Members<'_>) -> ApiResult<Self> {
+        let invalid = |message: String| Code::InvalidConfig.with_message(&message);
         let mut checks = [None; 2];
-        for (name, check) in MISSING_CHECKS.into_iter().zip(&mut checks) {
+        for (name, check) in UNSUPPORTED_CHECKS.into_iter().zip(&mut checks) {
             *check = members.take(name).map_err(invalid)?;
             if *check == Some(true) {
                 return Err(invalid(format!(
@@ -140,7 +140,7 @@ impl Config {
 
     /// Returns the name of a check that is enabled but not implemented.
     pub(crate) fn missing_check(&self) -> Option<&'static str> {
-        MISSING_CHECKS.into_iter().zip(self.checks).find(|(_, check)| *check == Some(true)).map(|it| it.0)
+        UNSUPPORTED_CHECKS.into_iter().zip(self.checks).find(|(_, check)| *check == Some(true)).map(|it| it.0)
     }
 
     /// Adds the known settings to `object`. The caller names the level's field, which differs between
@@ -150,8 +150,8 @@ impl Config {
         object
             .optional("alias", self.alias.as_deref().map(quoted).as_deref())
             .optional("normalize", word(self.normalize))
-            .optional(MISSING_CHECKS[0], word(self.checks[0]))
-            .optional(MISSING_CHECKS[1], word(self.checks[1]))
+            .optional(UNSUPPORTED_CHECKS[0], word(self.checks[0]))
+            .optional(UNSUPPORTED_CHECKS[1], word(self.checks[1]))
             .optional(level_name, self.level.map(quoted).as_deref())
             .optional("compatibilityPolicy", self.policy.map(quoted).as_deref())
             .optional("compatibilityGroup", self.group.as_deref().map(quoted).as_deref())

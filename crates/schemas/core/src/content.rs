@@ -53,7 +53,7 @@ pub(crate) struct Reference {
 /// A schema with its references, metadata and rule set. The GUID is the first field, so that it decides most
 /// comparisons.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Content {
+pub(crate) struct SchemaContent {
     pub(crate) guid: Guid,
     /// The `schemaType`. Another registry may have stored an unknown one.
     pub(crate) format: Cow<'static, str>,
@@ -62,7 +62,7 @@ pub(crate) struct Content {
     pub(crate) contract: Contract,
 }
 
-impl Content {
+impl SchemaContent {
     pub(crate) fn new(format: &str, text: String, references: Vec<Reference>, contract: Contract) -> Self {
         let mut hash = Md5::new();
         hash.update(&text);

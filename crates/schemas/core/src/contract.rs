@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use crate::{
     json::Members,
-    response::{Answer, Code},
+    response::{ApiResult, Code},
 };
 
 /// Maximum bytes of the metadata, or of the rule set, in a request. A larger one is refused.
@@ -35,10 +35,10 @@ impl Contract {
     }
 
     /// Takes the metadata and the rule set from a request, and validates their structure.
-    pub(crate) fn requested(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> Answer<Self> {
+    pub(crate) fn requested(members: &mut Members<'_>, metadata: &str, rule_set: &str) -> ApiResult<Self> {
         let mut part = |name, code: Code, check: fn(&Value) -> Result<(), &'static str>| {
             let Some(json) = members.take_raw(name) else { return Ok(None) };
-            let refuse = |rule| code.says(&format!("The field '{name}' is not valid. {rule}."));
+            let refuse = |rule| code.with_message(&format!("The field '{name}' is not valid. {rule}."));
             if json.len() > MAX_PART_BYTES {
                 return Err(refuse("It may have at most 64 KiB"));
             }
@@ -61,7 +61,7 @@ impl Contract {
     }
 
     /// Merges two contracts. If both have an entry of the same name, the one in `upper` wins.
-    pub(crate) fn below(&self, upper: &Self) -> Self {
+    pub(crate) fn overridden_by(&self, upper: &Self) -> Self {
         Self {
             metadata: merge(self.metadata.as_deref(), upper.metadata.as_deref()),
             rule_set: merge(self.rule_set.as_deref(), upper.rule_set.as_deref()),

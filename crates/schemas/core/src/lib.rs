@@ -5,7 +5,7 @@
 //! only if the log still ends at the offset on which the decision was based. This compare-and-append lets any
 //! node handle writes without two of them assigning the same id.
 //!
-//! Each new id is also reserved in the cluster metadata ([`Notes`]), so that the registry can detect when the
+//! Each new id is also reserved in the cluster metadata ([`IdReservations`]), so that the registry can detect when the
 //! topic has lost records.
 
 mod access;
@@ -16,26 +16,26 @@ mod content;
 mod contract;
 mod json;
 mod key;
-mod note;
 mod parsed;
 mod query;
 mod registry;
 mod request;
+mod reservation;
 mod response;
 mod state;
 mod subject;
 mod validation;
 mod version;
 
-pub use access::{AllRights, Denied, Operation, Resource, Rights, topic_of};
+pub use access::{AllowAll, MissingPermission, Operation, Permissions, Resource, topic_of};
 pub use append::{Append, Decision, MAX_APPEND_BYTES, Record};
-pub use note::Notes;
 pub use registry::{Registry, Settings};
 pub use request::{CatchUp, MAX_BODY_BYTES, Request};
+pub use reservation::IdReservations;
 pub use response::{CONTENT_TYPE, Response};
 pub use state::{State, Stats};
 pub use subject::{context_of, qualify, split as split_subject};
-pub use validation::{Findings, Freshness, Reason, Validation};
+pub use validation::{Freshness, InvalidReason, Validation, ValidationResults};
 
 /// The registry's topic. It has one partition, and `cleanup.policy=compact`.
 pub const TOPIC: &str = "_schemas";

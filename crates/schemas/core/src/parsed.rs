@@ -8,9 +8,11 @@ use std::{
 use ottla_avro::Avro;
 use ottla_json_schema::JsonSchema;
 use ottla_protobuf::Protobuf;
-use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema as _, limits::count_steps};
+use ottla_schema_format::{
+    Comparison, Form, Invalid, Policy, Schema as _, SchemaReference, limits::count_steps,
+};
 
-use crate::content::{AVRO, Content, JSON, PROTOBUF};
+use crate::content::{AVRO, JSON, PROTOBUF, SchemaContent};
 
 /// Estimated bytes of memory that a parsed schema uses per byte of source text.
 const BYTES_PER_BYTE: usize = 32;
@@ -20,9 +22,9 @@ const BASE_BYTES: usize = 16 << 10;
 /// A schema together with everything it references. Equal sources parse to equal schemas.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Source {
-    pub(crate) content: Arc<Content>,
+    pub(crate) content: Arc<SchemaContent>,
     /// The direct and indirect references with their names, each listed after its own dependencies.
-    pub(crate) references: Vec<(String, Arc<Content>)>,
+    pub(crate) references: Vec<(String, Arc<SchemaContent>)>,
 }
 
 impl Source {
@@ -31,52 +33,52 @@ impl Source {
         self.content.bytes() + self.references.iter().map(|(_, content)| content.bytes()).sum::<usize>()
     }
 
-    pub(crate) fn parse(&self) -> Result<Parsed, Invalid> {
+    pub(crate) fn parse(&self) -> Result<ParsedSchema, Invalid> {
         let (schema, steps) = count_steps(|| self.schema());
-        Ok(Parsed { schema: schema?, source_bytes: self.bytes(), steps })
+        Ok(ParsedSchema { schema: schema?, source_bytes: self.bytes(), steps })
     }
 
-    fn schema(&self) -> Result<Any, Invalid> {
-        let references = self.references.iter().map(|(name, it)| Referenced { name, text: &it.text });
+    fn schema(&self) -> Result<AnySchema, Invalid> {
+        let references = self.references.iter().map(|(name, it)| SchemaReference { name, text: &it.text });
         let references: Vec<_> = references.collect();
         let text = &self.content.text;
         Ok(match &*self.content.format {
-            AVRO => Any::Avro(Box::new(Avro::parse(text, &references)?)),
-            JSON => Any::Json(Box::new(JsonSchema::parse(text, &references)?)),
-            PROTOBUF => Any::Protobuf(Box::new(Protobuf::parse(text, &references)?)),
+            AVRO => AnySchema::Avro(Box::new(Avro::parse(text, &references)?)),
+            JSON => AnySchema::Json(Box::new(JsonSchema::parse(text, &references)?)),
+            PROTOBUF => AnySchema::Protobuf(Box::new(Protobuf::parse(text, &references)?)),
             other => return Err(Invalid(format!("The schemaType '{other:.100}' is not known."))),
         })
     }
 }
 
-enum Any {
+enum AnySchema {
     Avro(Box<Avro>),
     Json(Box<JsonSchema>),
     Protobuf(Box<Protobuf>),
 }
 
-pub(crate) struct Parsed {
-    schema: Any,
+pub(crate) struct ParsedSchema {
+    schema: AnySchema,
     pub(crate) source_bytes: usize,
     /// The steps that the parse has taken.
     pub(crate) steps: usize,
 }
 
-impl Parsed {
+impl ParsedSchema {
     pub(crate) fn print(&self, form: Form) -> String {
         match &self.schema {
-            Any::Avro(schema) => schema.print(form),
-            Any::Json(schema) => schema.print(form),
-            Any::Protobuf(schema) => schema.print(form),
+            AnySchema::Avro(schema) => schema.print(form),
+            AnySchema::Json(schema) => schema.print(form),
+            AnySchema::Protobuf(schema) => schema.print(form),
         }
     }
 
     /// Tells whether this schema can read the data of `writer`.
     pub(crate) fn reads(&self, writer: &Self, policy: Policy) -> Comparison {
         match (&self.schema, &writer.schema) {
-            (Any::Avro(reader), Any::Avro(writer)) => reader.reads(writer, policy),
-            (Any::Json(reader), Any::Json(writer)) => reader.reads(writer, policy),
-            (Any::Protobuf(reader), Any::Protobuf(writer)) => reader.reads(writer, policy),
+            (AnySchema::Avro(reader), AnySchema::Avro(writer)) => reader.can_read(writer, policy),
+            (AnySchema::Json(reader), AnySchema::Json(writer)) => reader.can_read(writer, policy),
+            (AnySchema::Protobuf(reader), AnySchema::Protobuf(writer)) => reader.can_read(writer, policy),
             _ => Comparison {
                 problems: vec!["The schemaType differs. Only the level NONE allows that.".into()],
                 warnings: Vec::new(),
@@ -86,23 +88,23 @@ impl Parsed {
 
     pub(crate) fn record_name(&self, message: &[usize]) -> Option<String> {
         match &self.schema {
-            Any::Avro(schema) => schema.record_name(message),
-            Any::Json(schema) => schema.record_name(message),
-            Any::Protobuf(schema) => schema.record_name(message),
+            AnySchema::Avro(schema) => schema.record_name(message),
+            AnySchema::Json(schema) => schema.record_name(message),
+            AnySchema::Protobuf(schema) => schema.record_name(message),
         }
     }
 
     pub(crate) fn check(&self, message: &[usize], payload: &[u8]) -> Result<(), Invalid> {
         match &self.schema {
-            Any::Avro(schema) => schema.check(message, payload),
-            Any::Json(schema) => schema.check(message, payload),
-            Any::Protobuf(schema) => schema.check(message, payload),
+            AnySchema::Avro(schema) => schema.check(message, payload),
+            AnySchema::Json(schema) => schema.check(message, payload),
+            AnySchema::Protobuf(schema) => schema.check(message, payload),
         }
     }
 
     /// Returns the estimated memory use in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let patterns = if let Any::Json(schema) = &self.schema { schema.pattern_bytes() } else { 0 };
+        let patterns = if let AnySchema::Json(schema) = &self.schema { schema.pattern_bytes() } else { 0 };
         BASE_BYTES + BYTES_PER_BYTE * self.source_bytes + patterns
     }
 }
@@ -115,7 +117,7 @@ pub(crate) struct Cache {
 
 #[derive(Default)]
 struct Entries {
-    parsed: BTreeMap<Arc<Source>, Arc<Parsed>>,
+    parsed: BTreeMap<Arc<Source>, Arc<ParsedSchema>>,
     oldest_first: VecDeque<Arc<Source>>,
     bytes: usize,
 }
@@ -130,12 +132,12 @@ impl Cache {
     }
 
     /// Returns the parsed schema, if the cache has it.
-    pub(crate) fn get(&self, source: &Source) -> Option<Arc<Parsed>> {
+    pub(crate) fn get(&self, source: &Source) -> Option<Arc<ParsedSchema>> {
         self.entries().parsed.get(source).cloned()
     }
 
     /// Returns the cached schema, or parses and caches it. The lock is not held while parsing.
-    pub(crate) fn parse(&self, source: Source) -> Result<Arc<Parsed>, Invalid> {
+    pub(crate) fn parse(&self, source: Source) -> Result<Arc<ParsedSchema>, Invalid> {
         if let Some(parsed) = self.get(&source) {
             return Ok(parsed);
         }

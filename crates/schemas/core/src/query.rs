@@ -3,7 +3,7 @@
 use ottla_schema_format::Form;
 
 use crate::{
-    response::{Answer, Code},
+    response::{ApiResult, Code},
     subject::{self, DEFAULT_CONTEXT},
 };
 
@@ -37,7 +37,7 @@ pub(crate) struct Query {
 
 impl Query {
     /// Parses a query string. `context` is the context from a path that begins with `/contexts/NAME`.
-    pub(crate) fn parse(text: &str, context: Option<&str>) -> Answer<Self> {
+    pub(crate) fn parse(text: &str, context: Option<&str>) -> ApiResult<Self> {
         let qualify = |name: &str| subject::qualify(context.unwrap_or(DEFAULT_CONTEXT), name);
         let subject_prefix = if context.is_some() { qualify("") } else { ANY_CONTEXT.into() };
         let mut query = Self { subject: qualify(""), subject_prefix, ..Self::default() };
@@ -86,7 +86,8 @@ impl Query {
 }
 
 /// Parses `offset` or `limit`. Returns `None` for a negative number, which selects the default.
-fn count(name: &str, value: &str) -> Answer<Option<usize>> {
-    let refuse = |_| Code::BadRequest.says(&format!("The parameter '{name}' must be a whole number."));
+fn count(name: &str, value: &str) -> ApiResult<Option<usize>> {
+    let refuse =
+        |_| Code::BadRequest.with_message(&format!("The parameter '{name}' must be a whole number."));
     Ok(usize::try_from(value.parse::<i64>().map_err(refuse)?).ok())
 }

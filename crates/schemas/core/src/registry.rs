@@ -3,7 +3,8 @@
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::{
-    Append, Decision, Notes, Request, Response, Rights, State, Stats, api::Call, note, parsed::Cache,
+    Append, Decision, IdReservations, Permissions, Request, Response, State, Stats, api::RequestContext,
+    parsed::Cache, reservation,
 };
 
 /// The node information and the limits that a registry is configured with.
@@ -70,17 +71,17 @@ impl Registry {
     ///
     /// It handles successful lookups by id or GUID, and requests that do not depend on the state. If it
     /// returns `None`, the driver catches up and calls [`decide`](Self::decide) on a blocking thread.
-    pub fn answer_quickly(&self, request: &Request, rights: &dyn Rights) -> Option<Response> {
-        Call::new(self, request, rights).answer_quickly()
+    pub fn try_fast_path(&self, request: &Request, rights: &dyn Permissions) -> Option<Response> {
+        RequestContext::new(self, request, rights).try_fast_path()
     }
 
     /// Handles any request without changing the state. This may spend seconds parsing and comparing schemas.
     ///
     /// `notes` may be stale, in which case the controller rejects the reservation of a new id.
-    pub fn decide(&self, request: &Request, rights: &dyn Rights, notes: &Notes) -> Decision {
-        match Call::new(self, request, rights).decide(notes) {
-            Ok(Decision::Append(append)) => match note::check(notes) {
-                Ok(()) => Decision::Append(self.state().upkeep(notes).unwrap_or(append)),
+    pub fn decide(&self, request: &Request, rights: &dyn Permissions, notes: &IdReservations) -> Decision {
+        match RequestContext::new(self, request, rights).decide(notes) {
+            Ok(Decision::Append(append)) => match reservation::check(notes) {
+                Ok(()) => Decision::Append(self.state().next_maintenance(notes).unwrap_or(append)),
                 Err(unreadable) => Decision::Respond(unreadable.into()),
             },
             Ok(Decision::Respond(response)) | Err(response) => Decision::Respond(response),
@@ -92,9 +93,9 @@ impl Registry {
     ///
     /// The driver stores it and calls this again. [`decide`](Self::decide) also returns pending maintenance
     /// writes ahead of any change.
-    pub fn upkeep(&self, notes: &Notes) -> Option<Append> {
-        note::check(notes).ok()?;
-        self.state().upkeep(notes)
+    pub fn next_maintenance(&self, notes: &IdReservations) -> Option<Append> {
+        reservation::check(notes).ok()?;
+        self.state().next_maintenance(notes)
     }
 
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {

@@ -4,7 +4,7 @@ use crate::{
     Response,
     content::Guid,
     query::Query,
-    response::{Answer, Code},
+    response::{ApiResult, Code},
     subject::{self, DEFAULT_CONTEXT},
 };
 
@@ -33,12 +33,12 @@ pub enum CatchUp {
 
 #[derive(Debug)]
 pub(crate) enum Route {
-    Fixed(Fixed),
+    Fixed(StaticRoute),
     Contexts,
     DeleteContext(String),
     Subjects,
     Schemas,
-    Schema(Wanted, Shape),
+    Schema(SchemaSelector, ResponseFormat),
     SubjectsOfId(i32),
     VersionsOfId(i32),
     IdsOfGuid(Guid),
@@ -49,7 +49,7 @@ pub(crate) enum Route {
 
 /// A request that does not depend on the state.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fixed {
+pub(crate) enum StaticRoute {
     Root,
     Types,
     ClusterId,
@@ -58,21 +58,21 @@ pub(crate) enum Fixed {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum SchemaSelector {
     Id(i32),
     Guid(Guid),
 }
 
 /// Whether a response contains a version object or only the schema's text.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Shape {
+pub(crate) enum ResponseFormat {
     Object,
     Text,
 }
 
 /// The version that a path selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Which {
+pub(crate) enum VersionSelector {
     Latest,
     Number(i32),
 }
@@ -81,14 +81,14 @@ pub(crate) enum Which {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     List,
-    Get(Which, Shape),
-    ReferencedBy(Which),
+    Get(VersionSelector, ResponseFormat),
+    ReferencedBy(VersionSelector),
     WithMetadata,
     Register,
     LookUp,
-    Check(Option<Which>),
+    Check(Option<VersionSelector>),
     Delete,
-    DeleteVersion(Which),
+    DeleteVersion(VersionSelector),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,9 +118,9 @@ impl Request {
         let find = |method| route(method, segments, context.as_deref().unwrap_or(DEFAULT_CONTEXT));
         let Some(route) = find(if method == "HEAD" { "GET" } else { method })? else {
             return Err(if METHODS.into_iter().any(|other| !matches!(find(other), Ok(None))) {
-                Code::WrongMethod.says(&format!("This path does not take the method {method:.20}."))
+                Code::WrongMethod.with_message(&format!("This path does not take the method {method:.20}."))
             } else {
-                Code::UnknownPath.says("The schema registry has no such path.")
+                Code::UnknownPath.with_message("The schema registry has no such path.")
             });
         };
         Ok(Self { route, query: Query::parse(query, context.as_deref())?, body })
@@ -131,9 +131,10 @@ impl Request {
         match self.route {
             Route::Fixed(_)
             | Route::Schema(..)
-            | Route::Subject(_, Action::Get(Which::Number(_), _) | Action::Register | Action::LookUp) => {
-                CatchUp::IfPossible
-            }
+            | Route::Subject(
+                _,
+                Action::Get(VersionSelector::Number(_), _) | Action::Register | Action::LookUp,
+            ) => CatchUp::IfPossible,
             _ => CatchUp::Always,
         }
     }
@@ -158,8 +159,8 @@ impl Request {
             Route::DeleteContext(_) => "delete_context",
             Route::Subjects => "list_subjects",
             Route::Schemas => "list_schemas",
-            Route::Schema(Wanted::Id(_), _) => "get_schema_by_id",
-            Route::Schema(Wanted::Guid(_), _) => "get_schema_by_guid",
+            Route::Schema(SchemaSelector::Id(_), _) => "get_schema_by_id",
+            Route::Schema(SchemaSelector::Guid(_), _) => "get_schema_by_guid",
             Route::SubjectsOfId(_) | Route::VersionsOfId(_) | Route::IdsOfGuid(_) => "list_uses_of_schema",
             Route::Subject(_, Action::List) => "list_versions",
             Route::Subject(_, Action::Get(..) | Action::WithMetadata) => "get_version",
@@ -177,32 +178,38 @@ impl Request {
     }
 }
 
-fn route(method: &str, path: &[&str], context: &str) -> Answer<Option<Route>> {
+fn route(method: &str, path: &[&str], context: &str) -> ApiResult<Option<Route>> {
     let on = |name: &str, action| Route::Subject(subject::qualify(context, name), action);
     Ok(Some(match (method, path) {
-        ("GET", [""]) => Route::Fixed(Fixed::Root),
-        ("GET", ["schemas", "types"]) => Route::Fixed(Fixed::Types),
-        ("GET", ["v1", "metadata", "id"]) => Route::Fixed(Fixed::ClusterId),
-        ("GET", ["v1", "metadata", "version"]) => Route::Fixed(Fixed::ServerVersion),
-        ("GET", ["associations", "resources" | "subjects", _, ..]) => Route::Fixed(Fixed::Associations),
+        ("GET", [""]) => Route::Fixed(StaticRoute::Root),
+        ("GET", ["schemas", "types"]) => Route::Fixed(StaticRoute::Types),
+        ("GET", ["v1", "metadata", "id"]) => Route::Fixed(StaticRoute::ClusterId),
+        ("GET", ["v1", "metadata", "version"]) => Route::Fixed(StaticRoute::ServerVersion),
+        ("GET", ["associations", "resources" | "subjects", _, ..]) => Route::Fixed(StaticRoute::Associations),
         ("GET", ["contexts"]) => Route::Contexts,
         ("DELETE", ["contexts", name]) => Route::DeleteContext(context_name(name)?),
         ("GET", ["subjects"]) => Route::Subjects,
         ("GET", ["schemas"]) => Route::Schemas,
-        ("GET", ["schemas", "ids", n]) => Route::Schema(Wanted::Id(id(n)?), Shape::Object),
-        ("GET", ["schemas", "ids", n, "schema"]) => Route::Schema(Wanted::Id(id(n)?), Shape::Text),
+        ("GET", ["schemas", "ids", n]) => Route::Schema(SchemaSelector::Id(id(n)?), ResponseFormat::Object),
+        ("GET", ["schemas", "ids", n, "schema"]) => {
+            Route::Schema(SchemaSelector::Id(id(n)?), ResponseFormat::Text)
+        }
         ("GET", ["schemas", "ids", n, "subjects"]) => Route::SubjectsOfId(id(n)?),
         ("GET", ["schemas", "ids", n, "versions"]) => Route::VersionsOfId(id(n)?),
-        ("GET", ["schemas", "guids", g]) => Route::Schema(Wanted::Guid(guid(g)?), Shape::Object),
+        ("GET", ["schemas", "guids", g]) => {
+            Route::Schema(SchemaSelector::Guid(guid(g)?), ResponseFormat::Object)
+        }
         ("GET", ["schemas", "guids", g, "ids"]) => Route::IdsOfGuid(guid(g)?),
         ("POST", ["subjects", s]) => on(s, Action::LookUp),
         ("DELETE", ["subjects", s]) => on(s, Action::Delete),
         ("GET", ["subjects", s, "metadata"]) => on(s, Action::WithMetadata),
         ("GET", ["subjects", s, "versions"]) => on(s, Action::List),
         ("POST", ["subjects", s, "versions"]) => on(s, Action::Register),
-        ("GET", ["subjects", s, "versions", v]) => on(s, Action::Get(which(v)?, Shape::Object)),
+        ("GET", ["subjects", s, "versions", v]) => on(s, Action::Get(which(v)?, ResponseFormat::Object)),
         ("DELETE", ["subjects", s, "versions", v]) => on(s, Action::DeleteVersion(which(v)?)),
-        ("GET", ["subjects", s, "versions", v, "schema"]) => on(s, Action::Get(which(v)?, Shape::Text)),
+        ("GET", ["subjects", s, "versions", v, "schema"]) => {
+            on(s, Action::Get(which(v)?, ResponseFormat::Text))
+        }
         ("GET", ["subjects", s, "versions", v, "referencedby"]) => on(s, Action::ReferencedBy(which(v)?)),
         ("POST", ["compatibility", "subjects", s, "versions"]) => on(s, Action::Check(None)),
         ("POST", ["compatibility", "subjects", s, "versions", v]) => on(s, Action::Check(Some(which(v)?))),
@@ -231,29 +238,32 @@ fn decode(segment: &str) -> String {
 }
 
 /// Accepts `.team`, `team` and `:.team:`.
-fn context_name(text: &str) -> Answer<String> {
+fn context_name(text: &str) -> ApiResult<String> {
     let name = text.trim_matches(':');
     if name.contains(':') {
-        return Err(Code::InvalidSubject.says("A context name must not contain a colon."));
+        return Err(Code::InvalidSubject.with_message("A context name must not contain a colon."));
     }
     Ok(format!(".{}", name.strip_prefix('.').unwrap_or(name)))
 }
 
-fn which(text: &str) -> Answer<Which> {
+fn which(text: &str) -> ApiResult<VersionSelector> {
     match text.parse() {
-        Ok(number @ 1..) => Ok(Which::Number(number)),
-        Ok(-1) => Ok(Which::Latest),
-        _ if text.eq_ignore_ascii_case("latest") => Ok(Which::Latest),
-        _ => Err(Code::InvalidVersion
-            .says(&format!("The version '{text:.40}' is not valid. Use 1 to {}, or 'latest'.", i32::MAX))),
+        Ok(number @ 1..) => Ok(VersionSelector::Number(number)),
+        Ok(-1) => Ok(VersionSelector::Latest),
+        _ if text.eq_ignore_ascii_case("latest") => Ok(VersionSelector::Latest),
+        _ => Err(Code::InvalidVersion.with_message(&format!(
+            "The version '{text:.40}' is not valid. Use 1 to {}, or 'latest'.",
+            i32::MAX
+        ))),
     }
 }
 
-fn id(text: &str) -> Answer<i32> {
-    text.parse().map_err(|_| Code::SchemaNotFound.says("Schema not found. An id must be a 32-bit integer."))
+fn id(text: &str) -> ApiResult<i32> {
+    text.parse()
+        .map_err(|_| Code::SchemaNotFound.with_message("Schema not found. An id must be a 32-bit integer."))
 }
 
-fn guid(text: &str) -> Answer<Guid> {
+fn guid(text: &str) -> ApiResult<Guid> {
     Guid::parse(text)
-        .ok_or_else(|| Code::SchemaNotFound.says("Schema not found. A GUID has the form of a UUID."))
+        .ok_or_else(|| Code::SchemaNotFound.with_message("Schema not found. A GUID has the form of a UUID."))
 }

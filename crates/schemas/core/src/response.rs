@@ -1,8 +1,8 @@
 //! Responses, and the format that all errors share.
 
-use ottla_config::state::Unreadable;
+use ottla_config::state::UnreadableState;
 
-use crate::{Denied, Operation, json::Object};
+use crate::{MissingPermission, Operation, json::Object};
 
 /// The `Content-Type` of all responses.
 pub const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
@@ -15,11 +15,11 @@ pub struct Response {
     /// JSON, or the bare text of a schema for the paths that end in `/schema`. Empty with status 204.
     pub body: String,
     /// The missing permission, if the status is 403.
-    pub denied: Option<Denied>,
+    pub denied: Option<MissingPermission>,
 }
 
 /// A result whose error is the response to send.
-pub(crate) type Answer<T> = Result<T, Response>;
+pub(crate) type ApiResult<T> = Result<T, Response>;
 
 /// The values of `error_code`, on which clients depend. The first three digits are the status.
 #[derive(Clone, Copy, Debug)]
@@ -54,15 +54,15 @@ pub(crate) enum Code {
 
 impl Code {
     /// Builds the error response with this code and message.
-    pub(crate) fn says(self, message: &str) -> Response {
+    pub(crate) fn with_message(self, message: &str) -> Response {
         let code = self as u16;
         Response::error(if code < 1000 { code } else { code / 100 }, code.into(), message)
     }
 }
 
-impl From<Unreadable> for Response {
-    fn from(error: Unreadable) -> Self {
-        Code::NotPermitted.says(&format!("The schema registry refuses changes, because {error}."))
+impl From<UnreadableState> for Response {
+    fn from(error: UnreadableState) -> Self {
+        Code::NotPermitted.with_message(&format!("The schema registry refuses changes, because {error}."))
     }
 }
 
@@ -75,7 +75,8 @@ impl Response {
 
     /// Returns the error for a body beyond [`MAX_BODY_BYTES`](crate::MAX_BODY_BYTES).
     pub fn too_large() -> Self {
-        Code::BodyTooLarge.says("The request's body is larger than 2 MiB. Split the schema with references.")
+        Code::BodyTooLarge
+            .with_message("The request's body is larger than 2 MiB. Split the schema with references.")
     }
 
     pub(crate) fn ok(body: String) -> Self {
@@ -83,7 +84,7 @@ impl Response {
     }
 
     /// Returns the error for a missing permission.
-    pub fn forbidden(denied: Denied) -> Self {
+    pub fn forbidden(denied: MissingPermission) -> Self {
         let operation = match denied.operation {
             Operation::Describe => "DESCRIBE",
             Operation::Write => "WRITE",
@@ -92,7 +93,8 @@ impl Response {
         };
         let resource =
             denied.topic.as_ref().map_or("the cluster".into(), |name| format!("the topic '{name}'"));
-        let error = Code::Forbidden.says(&format!("The user needs an ACL for {operation} on {resource}."));
+        let error =
+            Code::Forbidden.with_message(&format!("The user needs an ACL for {operation} on {resource}."));
         Self { denied: Some(denied), ..error }
     }
 }

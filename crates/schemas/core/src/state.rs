@@ -1,18 +1,18 @@
 //! The registry's in-memory state, which is built by applying the records of `_schemas`.
 
+mod key_encodings;
 mod losses;
-mod spellings;
-mod upkeep;
+mod maintenance;
 mod versions;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use self::{spellings::Spellings, versions::Versions};
+use self::{key_encodings::KeyEncodings, versions::Versions};
 use crate::{
     Record,
     json::Members,
     key::{Key, Kind},
-    subject::{self, ID_MARK},
+    subject::{self, ID_MARKER_SUBJECT},
     version::Version,
 };
 
@@ -32,7 +32,7 @@ pub struct State {
     /// The JSON of configs, modes and contexts.
     values: BTreeMap<Key, Arc<[u8]>>,
     value_bytes: usize,
-    spellings: Spellings,
+    spellings: KeyEncodings,
 }
 
 /// The size of a [`State`].
@@ -66,12 +66,13 @@ impl State {
         }
         // Remove the earlier value even if the new one is unreadable, because compaction would remove it too.
         if self.remove(&key) {
-            self.spellings.imply(&key);
+            self.spellings.make_explicit(&key);
         }
         let Some(value) = value else { return self.spellings.remove(key, bytes) };
         let is_read = self.put(&key, timestamp, value).is_some();
         self.skipped_records += u64::from(!is_read);
-        let has_version = is_read && key.kind == Kind::Schema && subject::split(&key.name).1 != ID_MARK;
+        let has_version =
+            is_read && key.kind == Kind::Schema && subject::split(&key.name).1 != ID_MARKER_SUBJECT;
         self.spellings.add(key, bytes, has_version);
     }
 
@@ -111,7 +112,7 @@ impl State {
             }
             return false;
         }
-        if let ((context, ID_MARK), MARK_VERSION) = (subject::split(&key.name), key.version) {
+        if let ((context, ID_MARKER_SUBJECT), MARK_VERSION) = (subject::split(&key.name), key.version) {
             self.versions.set_mark(context, 0);
         }
         self.versions.remove(&key.name, key.version)
@@ -125,8 +126,8 @@ impl State {
                 let id = members.take("id").ok()??;
                 let (context, name) = subject::split(&key.name);
                 // The id counts as used even if the rest of the record is unreadable.
-                self.versions.note_id(context, id);
-                if name != ID_MARK {
+                self.versions.raise_highest_id(context, id);
+                if name != ID_MARKER_SUBJECT {
                     self.versions.insert(Version::read(key, id, timestamp, members)?);
                 } else if key.version == MARK_VERSION {
                     self.versions.set_mark(context, id);
@@ -149,8 +150,8 @@ impl State {
         let deleted = self.versions.in_scope(scope).filter(|version| version.is_deleted);
         for key in deleted.map(|version| version.key()).collect::<Vec<_>>() {
             self.versions.remove(&key.name, key.version);
-            self.spellings.imply(&key);
-            self.spellings.abandon(key);
+            self.spellings.make_explicit(&key);
+            self.spellings.mark_deleted(key);
         }
     }
 }

@@ -6,12 +6,12 @@
 
 use ottla_config::SchemaRegistryConfig;
 
-use crate::response::{Answer, Code};
+use crate::response::{ApiResult, Code};
 
 /// The context of subjects without a prefix.
 pub(crate) const DEFAULT_CONTEXT: &str = ".";
 /// The reserved subject of a context's id marker, the record that preserves the context's highest id.
-pub(crate) const ID_MARK: &str = "__ottla_ids";
+pub(crate) const ID_MARKER_SUBJECT: &str = "__ottla_ids";
 /// A reserved context. All contexts, including future ones, assign new ids above its highest id.
 pub(crate) const FLOOR_CONTEXT: &str = ".__ottla";
 /// The scope in which newer versions of Confluent Schema Registry keep settings for all contexts.
@@ -50,19 +50,19 @@ pub fn qualify(context: &str, subject: &str) -> String {
 }
 
 /// True if a scope is a whole context, or all of them.
-pub(crate) fn is_wide(scope: &str) -> bool {
+pub(crate) fn is_context_or_global(scope: &str) -> bool {
     split(scope).1.is_empty()
 }
 
 /// Checks the name of a scope before something is stored in it.
-pub(crate) fn check_scope(scope: &str) -> Answer<()> {
+pub(crate) fn check_scope(scope: &str) -> ApiResult<()> {
     let (context, name) = split(scope);
     let rule = if !SchemaRegistryConfig::is_context(context) {
         let max = SchemaRegistryConfig::MAX_CONTEXT_BYTES;
         format!("A context has at most {max} letters, digits, dots, hyphens and underscores")
     } else if name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
         format!("A subject has at most {MAX_NAME_BYTES} bytes, and no control characters")
-    } else if [ID_MARK, "__GLOBAL", "__EMPTY"].contains(&name)
+    } else if [ID_MARKER_SUBJECT, "__GLOBAL", "__EMPTY"].contains(&name)
         || name.starts_with(":*:")
         || context == FLOOR_CONTEXT
         || (context == context_of(ALL_CONTEXTS) && !name.is_empty())
@@ -71,5 +71,5 @@ pub(crate) fn check_scope(scope: &str) -> Answer<()> {
     } else {
         return Ok(());
     };
-    Err(Code::InvalidSubject.says(&format!("The subject '{scope:.300}' is not valid. {rule}.")))
+    Err(Code::InvalidSubject.with_message(&format!("The subject '{scope:.300}' is not valid. {rule}.")))
 }

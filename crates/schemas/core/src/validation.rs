@@ -9,17 +9,17 @@ mod findings;
 mod lookup;
 
 use ottla_config::{FieldValidation, SchemaValidation};
-use ottla_records::{BatchHeader, Codec, RecordView, Refusal, validate::Inspector};
+use ottla_records::{BatchHeader, BatchRejection, Codec, RecordView, validate::Inspector};
 use ottla_schema_format::{
     envelope::{Envelope, Indexes, KEY_HEADER, SchemaId, VALUE_HEADER},
     limits::{MAX_DEPTH, count_steps},
 };
 use ottla_types::ErrorCode;
 
-pub use self::findings::{Findings, Reason};
+pub use self::findings::{InvalidReason, ValidationResults};
 use self::{
     budget::{Budget, QUICK_STEPS, RECORD_STEPS, Stop},
-    lookup::{Known, Lookup},
+    lookup::{Lookup, LookupResult},
 };
 use crate::Registry;
 
@@ -53,8 +53,8 @@ pub struct Validation<'a> {
     fields: [Option<Field>; 2],
     budget: Budget,
     stop: Option<Stop>,
-    findings: Findings,
-    room: Indexes,
+    findings: ValidationResults,
+    index_buffer: Indexes,
 }
 
 /// The validation state for either the keys or the values of a batch.
@@ -63,7 +63,7 @@ struct Field {
     rules: FieldValidation,
     /// The most recent schema id that makes a record valid without a check of its payload.
     last_good: Option<SchemaId>,
-    known: Vec<Known>,
+    known: Vec<LookupResult>,
 }
 
 impl<'a> Validation<'a> {
@@ -82,13 +82,13 @@ impl<'a> Validation<'a> {
             fields: [field(true, rules.key), field(false, rules.value)],
             budget: Budget::new(false),
             stop: None,
-            findings: Findings::new(if rules.refuses { batch_bytes } else { 0 }),
-            room: [0; MAX_DEPTH],
+            findings: ValidationResults::new(if rules.refuses { batch_bytes } else { 0 }),
+            index_buffer: [0; MAX_DEPTH],
         }
     }
 
     /// Returns the results of the last pass, or `None` if that pass did not reach a final result.
-    pub fn findings(&self) -> Option<&Findings> {
+    pub fn findings(&self) -> Option<&ValidationResults> {
         self.findings.are_final.then_some(&self.findings)
     }
 
@@ -105,14 +105,14 @@ impl<'a> Validation<'a> {
             let name = if field.is_key { KEY_HEADER } else { VALUE_HEADER };
             let header = record.headers.filter(|header| header.key == name).last().and_then(|it| it.value);
             let Some(envelope) = Envelope::split(header, data) else {
-                self.findings.invalid(field.noun(), Reason::NoId, &NO_ID);
+                self.findings.invalid(field.noun(), InvalidReason::NoId, &NO_ID);
                 return Ok(());
             };
             if field.last_good == Some(envelope.id) {
                 continue;
             }
             let noun = field.noun();
-            let known = field.find(&envelope, &self.lookup, &mut self.room, &mut self.budget)?;
+            let known = field.find(&envelope, &self.lookup, &mut self.index_buffer, &mut self.budget)?;
             let schema = match &known.verdict {
                 Ok(None) => continue,
                 Ok(Some(schema)) => schema,
@@ -125,14 +125,14 @@ impl<'a> Validation<'a> {
                     return Ok(());
                 }
             };
-            let message = if known.has_indexes { envelope.message(&mut self.room) } else { None };
+            let message = if known.has_indexes { envelope.message(&mut self.index_buffer) } else { None };
             let (message, payload) = message.unwrap_or((&[], envelope.payload));
             self.budget.take(RECORD_STEPS + payload.len())?;
             let (checked, steps) = count_steps(|| schema.check(message, payload));
             self.budget.take(steps)?;
             if let Err(error) = checked {
                 let text = format_args!("does not fit the schema {}. {:.300}", known.name(), error.0);
-                self.findings.invalid(noun, Reason::Payload, &text);
+                self.findings.invalid(noun, InvalidReason::Payload, &text);
                 return Ok(());
             }
         }
@@ -153,7 +153,7 @@ impl Field {
         lookup: &Lookup<'_>,
         room: &mut Indexes,
         budget: &mut Budget,
-    ) -> Result<&Known, Stop> {
+    ) -> Result<&LookupResult, Stop> {
         let has_indexes =
             self.known.iter().find(|known| known.id == envelope.id).is_some_and(|it| it.has_indexes);
         let indexes = if has_indexes { envelope.message(room).map(|(indexes, _)| indexes) } else { None };
@@ -165,7 +165,7 @@ impl Field {
                 let known = lookup.find(self.noun(), self.rules, envelope, room, budget)?;
                 // Limit the memory of these parsed schemas, because nothing else accounts for them once they
                 // are evicted from the shared cache.
-                let held: usize = self.known.iter().map(Known::bytes).sum();
+                let held: usize = self.known.iter().map(LookupResult::bytes).sum();
                 if self.known.len() == MAX_KNOWN || held > lookup.max_held_bytes() {
                     self.known.clear();
                 }
@@ -214,7 +214,7 @@ impl Inspector for Validation<'_> {
         self.findings.unchecked += 1;
     }
 
-    fn end(&mut self) -> Result<(), Refusal> {
+    fn end(&mut self) -> Result<(), BatchRejection> {
         let refuses = self.lookup.rules.refuses;
         let (code, message) = match self.stop {
             Some(Stop::CatchUp) => (ErrorCode::OPERATION_NOT_ATTEMPTED, "the batch waits for the registry"),
@@ -227,6 +227,6 @@ impl Inspector for Validation<'_> {
                 return if refuses { self.findings.verdict() } else { Ok(()) };
             }
         };
-        Err(Refusal { code, message: message.into(), record_errors: Vec::new(), defect: None })
+        Err(BatchRejection { code, message: message.into(), record_errors: Vec::new(), defect: None })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use crate::{
     Record,
-    content::{AVRO, Content},
+    content::{AVRO, SchemaContent},
     contract::Contract,
     json::{Members, Object, unquoted},
     key::Key,
@@ -26,7 +26,7 @@ pub(crate) struct Version {
     pub(crate) is_deleted: bool,
     /// The timestamp of its record, in milliseconds.
     pub(crate) timestamp: i64,
-    pub(crate) content: Arc<Content>,
+    pub(crate) content: Arc<SchemaContent>,
     /// The record's JSON members that we do not recognize, kept so that a soft deletion preserves them.
     pub(crate) unknown: Option<Box<str>>,
     /// Computed by the first search that parses the schema. Holds `None` if it cannot be parsed.
@@ -34,7 +34,7 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    pub(crate) fn new(subject: &str, number: i32, id: i32, content: Arc<Content>) -> Self {
+    pub(crate) fn new(subject: &str, number: i32, id: i32, content: Arc<SchemaContent>) -> Self {
         Self {
             subject: subject.into(),
             number,
@@ -52,7 +52,7 @@ impl Version {
         value.take_raw("subject");
         value.take_raw("version");
         let format: Option<String> = value.take("schemaType").ok()?;
-        let content = Content::new(
+        let content = SchemaContent::new(
             format.as_deref().unwrap_or(AVRO),
             unquoted(value.take_raw("schema")?)?,
             value.take("references").ok()?.unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! The keywords that bound a number or a length.
 
-use crate::{graph::Part, value::Kind};
+use crate::{graph::Subschema, value::Kind};
 
 /// A lower bound. An upper bound is stored as a lower bound of the negated value, so that the greater of two
 /// bounds is always the tighter one.
@@ -30,7 +30,7 @@ pub(crate) fn sign(keyword: &str) -> f64 {
 
 /// Returns the bounds that a subschema sets for values of this kind: on the value for numbers, otherwise on
 /// the length.
-pub(crate) fn bounds(part: Part<'_>, kind: Kind) -> impl Iterator<Item = (&'static str, f64)> {
+pub(crate) fn bounds(part: Subschema<'_>, kind: Kind) -> impl Iterator<Item = (&'static str, f64)> {
     let keywords: &[&str] = match kind {
         Kind::Null | Kind::Boolean => &[],
         Kind::Integer | Kind::Fraction => &["minimum", "exclusiveMinimum", "maximum", "exclusiveMaximum"],
@@ -42,6 +42,6 @@ pub(crate) fn bounds(part: Part<'_>, kind: Kind) -> impl Iterator<Item = (&'stat
 }
 
 /// Returns a bound of the subschema that this number or length violates.
-pub(crate) fn broken(part: Part<'_>, kind: Kind, measure: f64) -> Option<(&'static str, f64)> {
+pub(crate) fn violated_bound(part: Subschema<'_>, kind: Kind, measure: f64) -> Option<(&'static str, f64)> {
     bounds(part, kind).find(|(keyword, n)| Bound::inclusive(measure * sign(keyword)) < Bound::of(keyword, *n))
 }

@@ -10,16 +10,16 @@ mod members;
 
 use ottla_schema_format::{
     Invalid,
-    limits::{MAX_STEPS, Steps},
+    limits::{MAX_STEPS, StepBudget},
 };
 
 use self::failure::{Failure, Rule};
 use crate::{
     bounds,
-    graph::{BYTES_PER_STEP, Graph, Part, Role},
+    graph::{BYTES_PER_STEP, Graph, Keyword, Subschema},
     multiple::is_multiple,
     pattern::Matcher,
-    payload::Item,
+    payload::PayloadValue,
     value::float,
 };
 
@@ -41,14 +41,15 @@ const FIRST_ROUNDED: f64 = 9_007_199_254_740_992.0;
 type Outcome<'a, T = ()> = Result<T, Box<Failure<'a>>>;
 
 /// Checks a payload whose text has `bytes` bytes.
-pub(crate) fn check(graph: &Graph, payload: &Item<'_>, bytes: usize) -> Result<(), Invalid> {
-    let steps = Steps::new(MAX_STEPS.min(STEPS_PER_BYTE.saturating_mul(bytes).saturating_add(BASE_STEPS)));
+pub(crate) fn check(graph: &Graph, payload: &PayloadValue<'_>, bytes: usize) -> Result<(), Invalid> {
+    let steps =
+        StepBudget::new(MAX_STEPS.min(STEPS_PER_BYTE.saturating_mul(bytes).saturating_add(BASE_STEPS)));
     let mut check = Check { steps, matcher: Matcher::default(), depth: 0, guesses: 0 };
     check.visit(graph.part(0), payload, &mut []).map_err(|failure| failure.explain())
 }
 
 /// The result of a subschema whose failure does not end the check.
-enum Verdict<'a> {
+enum MatchResult<'a> {
     Fits,
     /// The value matches if the guesses are right.
     MayFit,
@@ -60,7 +61,7 @@ enum Verdict<'a> {
 /// The `seen` parameter of its methods tracks, for each item or member of the value, whether a subschema has
 /// evaluated it. It is empty unless an `unevaluated…` keyword needs it.
 struct Check {
-    steps: Steps,
+    steps: StepBudget,
     matcher: Matcher,
     depth: usize,
     /// The number of guesses so far, excluding those in failed branches.
@@ -72,7 +73,7 @@ impl<'a> Check {
         self.steps.take(steps).or_else(|_| Rule::Work.broken())
     }
 
-    fn visit(&mut self, part: Part<'a>, value: &'a Item<'a>, seen: &mut [bool]) -> Outcome<'a> {
+    fn visit(&mut self, part: Subschema<'a>, value: &'a PayloadValue<'a>, seen: &mut [bool]) -> Outcome<'a> {
         if self.depth == MAX_NESTING {
             return Rule::Nesting.broken();
         }
@@ -82,8 +83,12 @@ impl<'a> Check {
         }
         self.depth += 1;
         let outcome = match value {
-            Item::Array(_) => self.with_rest(part, Role::UnevaluatedItems, value, seen),
-            Item::Object(_) => self.with_rest(part, Role::UnevaluatedProperties, value, seen),
+            PayloadValue::Array(_) => {
+                self.apply_with_unevaluated(part, Keyword::UnevaluatedItems, value, seen)
+            }
+            PayloadValue::Object(_) => {
+                self.apply_with_unevaluated(part, Keyword::UnevaluatedProperties, value, seen)
+            }
             _ => self.in_place(part, value, seen),
         };
         self.depth -= 1;
@@ -93,28 +98,28 @@ impl<'a> Check {
     /// Visits a subschema that may fail. Only a success changes `seen`.
     fn attempt(
         &mut self,
-        part: Part<'a>,
-        value: &'a Item<'a>,
+        part: Subschema<'a>,
+        value: &'a PayloadValue<'a>,
         seen: &mut [bool],
-    ) -> Outcome<'a, Verdict<'a>> {
+    ) -> Outcome<'a, MatchResult<'a>> {
         self.take(seen.len())?;
         let mut own = vec![false; seen.len()];
         let guesses = self.guesses;
         match self.visit(part, value, &mut own) {
             Ok(()) => {
                 seen.iter_mut().zip(own).for_each(|(seen, own)| *seen |= own);
-                Ok(if self.guesses == guesses { Verdict::Fits } else { Verdict::MayFit })
+                Ok(if self.guesses == guesses { MatchResult::Fits } else { MatchResult::MayFit })
             }
             Err(failure) if failure.is_limit() => Err(failure),
             Err(failure) => {
                 self.guesses = guesses;
-                Ok(Verdict::Fails(failure))
+                Ok(MatchResult::Fails(failure))
             }
         }
     }
 
     /// Checks the keywords without subschemas.
-    fn rules(&mut self, part: Part<'a>, value: &'a Item<'a>) -> Outcome<'a> {
+    fn rules(&mut self, part: Subschema<'a>, value: &'a PayloadValue<'a>) -> Outcome<'a> {
         let rules = &part.node().rules;
         let kind = value.kind();
         self.take(VISIT_STEPS)?;
@@ -126,7 +131,7 @@ impl<'a> Check {
             return Rule::Values.broken();
         }
         if !rules.limits.is_empty()
-            && let Some((keyword, bound)) = bounds::broken(part, kind, value.measure())
+            && let Some((keyword, bound)) = bounds::violated_bound(part, kind, value.measure())
         {
             if bound.abs() < FIRST_ROUNDED || bound != value.measure() {
                 return Rule::Bound(keyword, bound, value.measure()).broken();
@@ -134,7 +139,7 @@ impl<'a> Check {
             self.guesses += 1;
         }
         match value {
-            Item::Number(number) => {
+            PayloadValue::Number(number) => {
                 let Some(&divisor) = rules.limits.get("multipleOf") else { return Ok(()) };
                 self.take(DIVISION_STEPS)?;
                 let whole = number.as_i128().map(|whole| is_multiple(whole, divisor));
@@ -142,15 +147,15 @@ impl<'a> Check {
                     return Rule::Multiple(divisor, number).broken();
                 }
             }
-            Item::String(text) => {
+            PayloadValue::String(text) => {
                 if let Some(pattern) = &rules.pattern
                     && self.matches(part, pattern, text)? == Some(false)
                 {
                     return Rule::Pattern(pattern).broken();
                 }
             }
-            Item::Array(items) if rules.unique => self.unique(items)?,
-            Item::Object(_) => {
+            PayloadValue::Array(items) if rules.unique => self.unique(items)?,
+            PayloadValue::Object(_) => {
                 if let Some(name) = rules.required.iter().find(|name| value.get(name).is_none()) {
                     return Rule::Required(name).broken();
                 }
@@ -161,7 +166,7 @@ impl<'a> Check {
     }
 
     /// Matches a pattern of `owner`. If the pattern is unchecked, it counts a guess, and returns `None`.
-    fn matches(&mut self, owner: Part<'a>, pattern: &str, text: &str) -> Outcome<'a, Option<bool>> {
+    fn matches(&mut self, owner: Subschema<'a>, pattern: &str, text: &str) -> Outcome<'a, Option<bool>> {
         self.take(1 + pattern.len() / BYTES_PER_STEP)?;
         let Some(pattern) = owner.graph.patterns.get(pattern) else {
             self.guesses += 1;
@@ -173,30 +178,35 @@ impl<'a> Check {
 
     /// Applies the in-place subschemas: those that apply to the value itself rather than to its items or
     /// members.
-    fn in_place(&mut self, part: Part<'a>, value: &'a Item<'a>, seen: &mut [bool]) -> Outcome<'a> {
+    fn in_place(
+        &mut self,
+        part: Subschema<'a>,
+        value: &'a PayloadValue<'a>,
+        seen: &mut [bool],
+    ) -> Outcome<'a> {
         for edges in part.node().in_place().chunk_by(|a, b| a.role == b.role) {
             self.take(edges.len())?;
             let first = part.at(&edges[0]);
             match edges[0].role {
-                role @ (Role::AnyOf | Role::OneOf) => self.branches(part, role, value, seen)?,
-                Role::Not => {
-                    if matches!(self.attempt(first, value, &mut [])?, Verdict::Fits) {
+                role @ (Keyword::AnyOf | Keyword::OneOf) => self.branches(part, role, value, seen)?,
+                Keyword::Not => {
+                    if matches!(self.attempt(first, value, &mut [])?, MatchResult::Fits) {
                         return Rule::Not.broken();
                     }
                 }
-                Role::If => {
+                Keyword::If => {
                     let next = match self.attempt(first, value, seen)? {
-                        Verdict::Fits => part.child(Role::Then),
-                        Verdict::MayFit => None,
-                        Verdict::Fails(_) => part.child(Role::Else),
+                        MatchResult::Fits => part.child(Keyword::Then),
+                        MatchResult::MayFit => None,
+                        MatchResult::Fails(_) => part.child(Keyword::Else),
                     };
                     next.map_or(Ok(()), |next| self.visit(next, value, seen))?;
                 }
-                Role::Then | Role::Else => {}
+                Keyword::Then | Keyword::Else => {}
                 role => {
                     for edge in edges {
                         self.take(edge.name.len() / BYTES_PER_STEP)?;
-                        if role == Role::AllOf || value.get(&edge.name).is_some() {
+                        if role == Keyword::AllOf || value.get(&edge.name).is_some() {
                             self.visit(part.at(edge), value, seen)?;
                         }
                     }
@@ -210,9 +220,9 @@ impl<'a> Check {
     /// type.
     fn branches(
         &mut self,
-        part: Part<'a>,
-        role: Role,
-        value: &'a Item<'a>,
+        part: Subschema<'a>,
+        role: Keyword,
+        value: &'a PayloadValue<'a>,
         seen: &mut [bool],
     ) -> Outcome<'a> {
         let mut reason: Option<Box<Failure<'a>>> = None;
@@ -220,14 +230,14 @@ impl<'a> Check {
         let mut may_fit = false;
         for (index, edge) in part.edges(role).iter().enumerate() {
             match self.attempt(part.at(edge), value, seen)? {
-                Verdict::Fits if role == Role::AnyOf && seen.is_empty() => return Ok(()),
-                Verdict::Fits if role == Role::OneOf => {
+                MatchResult::Fits if role == Keyword::AnyOf && seen.is_empty() => return Ok(()),
+                MatchResult::Fits if role == Keyword::OneOf => {
                     if let Some(earlier) = sure.replace(index) {
                         return Rule::OneOf(earlier, index).broken();
                     }
                 }
-                Verdict::Fits | Verdict::MayFit => may_fit = true,
-                Verdict::Fails(failure) => {
+                MatchResult::Fits | MatchResult::MayFit => may_fit = true,
+                MatchResult::Fails(failure) => {
                     if reason.as_ref().is_none_or(|known| known.is_other_type() && !failure.is_other_type()) {
                         reason = Some(failure);
                     }

@@ -17,14 +17,14 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use ottla_schema_format::{
     Comparison, Policy,
-    limits::{MAX_FINDINGS, Steps},
+    limits::{MAX_FINDINGS, StepBudget},
 };
 
 use self::cases::Case;
 use crate::{
-    graph::{Graph, Node, Part, Role},
+    graph::{Graph, Keyword, Node, Subschema},
     pattern::Matcher,
-    value::{Kind, shown},
+    value::{Kind, abbreviate},
 };
 
 /// Maximum nesting of branches within a comparison. Deeper nesting is reported as an incompatibility.
@@ -36,7 +36,7 @@ pub(crate) fn compare(reader: &Graph, writer: &Graph, policy: Policy, steps: usi
     let mut comparer = Comparer {
         policy,
         mode: Mode::Report,
-        steps: Steps::new(steps),
+        steps: StepBudget::new(steps),
         matcher: Matcher::default(),
         nesting: 0,
         path: String::new(),
@@ -76,8 +76,8 @@ type Outcome<T = ()> = Result<T, Stop>;
 
 /// The claim that `reader` accepts every value that matches all subschemas in `writer`.
 struct Claim<'a> {
-    reader: Part<'a>,
-    writer: Vec<Part<'a>>,
+    reader: Subschema<'a>,
+    writer: Vec<Subschema<'a>>,
     path: String,
 }
 
@@ -87,7 +87,7 @@ type ClaimKey = (Vec<*const Node>, bool);
 struct Comparer<'a> {
     policy: Policy,
     mode: Mode,
-    steps: Steps,
+    steps: StepBudget,
     matcher: Matcher,
     nesting: usize,
     /// The path to the current value in the data, for messages.
@@ -131,7 +131,7 @@ impl<'a> Comparer<'a> {
 
     /// Accepts a change with a warning, because Confluent Schema Registry accepts it although some old data
     /// may not match.
-    fn exception(&mut self, finding: &str) -> Outcome {
+    fn accept_with_warning(&mut self, finding: &str) -> Outcome {
         self.take(PAIR_STEPS)?;
         if self.mode == Mode::Exact {
             return Err(Stop::Mismatch);
@@ -143,12 +143,12 @@ impl<'a> Comparer<'a> {
         Ok(())
     }
 
-    fn key(&self, reader: Part<'a>, writer: &[Part<'a>]) -> ClaimKey {
+    fn key(&self, reader: Subschema<'a>, writer: &[Subschema<'a>]) -> ClaimKey {
         (writer.iter().chain([&reader]).map(|part| part.identity()).collect(), self.mode == Mode::Exact)
     }
 
     /// Adds a claim about the value at `step`, which is a name or an index within the current value.
-    fn covers(&mut self, reader: Part<'a>, writer: Vec<Part<'a>>, step: &str) -> Outcome {
+    fn covers(&mut self, reader: Subschema<'a>, writer: Vec<Subschema<'a>>, step: &str) -> Outcome {
         self.take(PAIR_STEPS + writer.len())?;
         let key = self.key(reader, &writer);
         if reader.accepts_all() || self.assumed.contains(&key) || self.has_same(reader, &writer)? {
@@ -160,7 +160,7 @@ impl<'a> Comparer<'a> {
         self.assumed.insert(key.clone());
         self.assumed_in_order.push(key);
         let slash = if step.is_empty() { "" } else { "/" };
-        let path = shown(&format!("{}{slash}{}", self.path, shown(step)));
+        let path = abbreviate(&format!("{}{slash}{}", self.path, abbreviate(step)));
         self.waiting.push_back(Claim { reader, writer, path });
         Ok(())
     }
@@ -216,7 +216,7 @@ impl<'a> Comparer<'a> {
     }
 
     /// Proves that `reader` accepts all values of a case.
-    fn accepts(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+    fn accepts(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         if self.has_same(reader, &case.parts)? {
             return Ok(());
         }
@@ -234,16 +234,16 @@ impl<'a> Comparer<'a> {
                 Kind::Object => this.object(reader, case)?,
                 _ => {}
             }
-            reader.edges(Role::AllOf).iter().try_for_each(|edge| this.accepts(reader.at(edge), case))?;
-            this.choice(reader, Role::AnyOf, case)?;
-            this.choice(reader, Role::OneOf, case)?;
+            reader.edges(Keyword::AllOf).iter().try_for_each(|edge| this.accepts(reader.at(edge), case))?;
+            this.choice(reader, Keyword::AnyOf, case)?;
+            this.choice(reader, Keyword::OneOf, case)?;
             this.negation(reader, case)?;
             this.condition(reader, case)
         })
     }
 
     /// Proves that `reader` accepts those values of a case that also match all subschemas in `more`.
-    fn accepts_within(&mut self, reader: Part<'a>, case: &Case<'a>, more: &[Part<'a>]) -> Outcome {
+    fn accepts_within(&mut self, reader: Subschema<'a>, case: &Case<'a>, more: &[Subschema<'a>]) -> Outcome {
         let cases = self.cases(&[&case.parts, more].concat(), Some(case))?;
         cases.iter().try_for_each(|case| self.accepts(reader, case))
     }

@@ -18,7 +18,7 @@ pub(crate) const BYTES_PER_STEP: usize = 16;
 
 /// The keyword that leads to a subschema. A `$ref` is an `AllOf`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Role {
+pub(crate) enum Keyword {
     AllOf,
     AnyOf,
     OneOf,
@@ -27,7 +27,7 @@ pub(crate) enum Role {
     Then,
     Else,
     /// An entry of `dependentRequired`, as a subschema with `required`.
-    Needs,
+    DependentRequired,
     Dependent,
     Property,
     Pattern,
@@ -40,7 +40,7 @@ pub(crate) enum Role {
     UnevaluatedItems,
 }
 
-impl Role {
+impl Keyword {
     /// True if the subschema applies to the value itself, and not to a value within it.
     pub(crate) fn is_in_place(self) -> bool {
         self < Self::Property
@@ -55,7 +55,7 @@ impl Role {
             Self::If => "if",
             Self::Then => "then",
             Self::Else => "else",
-            Self::Needs => "dependencies",
+            Self::DependentRequired => "dependencies",
             Self::Dependent => "dependentSchemas",
             Self::Property => "properties",
             Self::Pattern => "patternProperties",
@@ -71,7 +71,7 @@ impl Role {
 }
 
 pub(crate) struct Edge {
-    pub(crate) role: Role,
+    pub(crate) role: Keyword,
     /// The property or the pattern, for the roles that have one.
     pub(crate) name: String,
     pub(crate) to: usize,
@@ -101,7 +101,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn edges(&self, role: Role) -> &[Edge] {
+    pub(crate) fn edges(&self, role: Keyword) -> &[Edge] {
         let start = self.edges.partition_point(|edge| edge.role < role);
         &self.edges[start..self.edges.partition_point(|edge| edge.role <= role)]
     }
@@ -110,7 +110,7 @@ impl Node {
         &self.edges[..self.edges.partition_point(|edge| edge.role.is_in_place())]
     }
 
-    pub(crate) fn named(&self, role: Role, name: &str) -> Option<&Edge> {
+    pub(crate) fn named(&self, role: Keyword, name: &str) -> Option<&Edge> {
         let edges = self.edges(role);
         edges.binary_search_by(|edge| edge.name.as_str().cmp(name)).ok().map(|at| &edges[at])
     }
@@ -134,7 +134,7 @@ pub(crate) struct Graph {
     pub(crate) nodes: Vec<Node>,
     /// For each node, the node to use in its place: itself, or the final target if it consists only of a
     /// `$ref`.
-    meanings: Vec<usize>,
+    ref_targets: Vec<usize>,
     pub(crate) patterns: Patterns,
 }
 
@@ -148,21 +148,21 @@ impl Graph {
             follow(&mut nodes, id, MAX_CHAIN, &mut lengths, &mut meanings)?;
         }
         let mut texts = nodes.iter().flat_map(|node| {
-            node.edges(Role::Pattern)
+            node.edges(Keyword::Pattern)
                 .iter()
                 .map(|edge| edge.name.as_str())
                 .chain(node.rules.pattern.as_deref())
         });
         let patterns = Patterns::new(&mut texts);
-        Ok(Self { nodes, meanings, patterns })
+        Ok(Self { nodes, ref_targets: meanings, patterns })
     }
 
-    pub(crate) fn part(&self, id: usize) -> Part<'_> {
-        Part { graph: self, id: self.meanings[id] }
+    pub(crate) fn part(&self, id: usize) -> Subschema<'_> {
+        Subschema { graph: self, id: self.ref_targets[id] }
     }
 }
 
-/// Computes a node's entry in `meanings`, and the length of the longest chain of in-place subschemas that
+/// Computes a node's entry in `ref_targets`, and the length of the longest chain of in-place subschemas that
 /// starts at it.
 fn follow(
     nodes: &mut [Node],
@@ -187,7 +187,7 @@ fn follow(
         longest = longest.max(lengths[to]);
     }
     lengths[id] = longest + 1;
-    if let [Edge { role: Role::AllOf, to, .. }] = nodes[id].edges[..]
+    if let [Edge { role: Keyword::AllOf, to, .. }] = nodes[id].edges[..]
         && nodes[id].rules == Rules::default()
     {
         meanings[id] = meanings[to];
@@ -198,12 +198,12 @@ fn follow(
 
 /// A handle to a subschema: a node together with its graph.
 #[derive(Clone, Copy)]
-pub(crate) struct Part<'a> {
+pub(crate) struct Subschema<'a> {
     pub(crate) graph: &'a Graph,
     pub(crate) id: usize,
 }
 
-impl<'a> Part<'a> {
+impl<'a> Subschema<'a> {
     pub(crate) fn node(self) -> &'a Node {
         &self.graph.nodes[self.id]
     }
@@ -214,24 +214,27 @@ impl<'a> Part<'a> {
     }
 
     pub(crate) fn has_default_for(self, property: &str) -> bool {
-        self.named(Role::Property, property).is_some_and(|edge| self.graph.nodes[edge.to].has_default)
+        self.named(Keyword::Property, property).is_some_and(|edge| self.graph.nodes[edge.to].has_default)
     }
 
     pub(crate) fn at(self, edge: &Edge) -> Self {
         self.graph.part(edge.to)
     }
 
-    pub(crate) fn child(self, role: Role) -> Option<Self> {
+    pub(crate) fn child(self, role: Keyword) -> Option<Self> {
         self.edges(role).first().map(|edge| self.at(edge))
     }
 
     /// Returns the subschema of `prefixItems` or `items` for this index.
     pub(crate) fn item(self, index: usize) -> Option<Self> {
-        self.edges(Role::Prefix).get(index).map(|edge| self.at(edge)).or_else(|| self.child(Role::Items))
+        self.edges(Keyword::Prefix)
+            .get(index)
+            .map(|edge| self.at(edge))
+            .or_else(|| self.child(Keyword::Items))
     }
 }
 
-impl Deref for Part<'_> {
+impl Deref for Subschema<'_> {
     type Target = Node;
 
     fn deref(&self) -> &Node {

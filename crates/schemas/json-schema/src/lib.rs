@@ -3,7 +3,6 @@
 //! `read` turns the documents of any draft into one `graph` in which all references are resolved. `compare`
 //! checks the compatibility of two such graphs, and `check` validates a `payload` against one.
 
-mod addresses;
 mod bounds;
 mod check;
 mod compare;
@@ -13,12 +12,13 @@ mod pattern;
 mod payload;
 mod print;
 mod read;
+mod resolver;
 #[cfg(test)]
 mod tests;
 mod value;
 
 use ottla_schema_format::{
-    Comparison, Form, Invalid, Policy, Referenced, Schema,
+    Comparison, Form, Invalid, Policy, Schema, SchemaReference,
     json::Json,
     limits::{MAX_SCHEMA_BYTES, MAX_STEPS},
 };
@@ -56,7 +56,7 @@ fn check_size(text: &str) -> Result<(), Invalid> {
 }
 
 impl Schema for JsonSchema {
-    fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+    fn parse(text: &str, references: &[SchemaReference<'_>]) -> Result<Self, Invalid> {
         check_size(text)?;
         let mut document = Json::parse(text)?;
         print::rewrite_numbers(&mut document);
@@ -79,7 +79,7 @@ impl Schema for JsonSchema {
         self.stored.clone()
     }
 
-    fn reads(&self, writer: &Self, policy: Policy) -> Comparison {
+    fn can_read(&self, writer: &Self, policy: Policy) -> Comparison {
         compare::compare(&self.graph, &writer.graph, policy, MAX_STEPS)
     }
 

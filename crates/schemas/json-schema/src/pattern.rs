@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use ottla_schema_format::limits::{MAX_STEPS, Steps};
+use ottla_schema_format::limits::{MAX_STEPS, StepBudget};
 use regex_automata::nfa::thompson::{
     Compiler, Config, WhichCaptures,
     pikevm::{Cache, PikeVM},
@@ -70,7 +70,7 @@ impl Patterns {
     pub(crate) fn new(texts: &mut dyn Iterator<Item = &str>) -> Self {
         let mut known = HashSet::new();
         let mut states_left = MAX_STATES;
-        let mut steps = Steps::new(MAX_STEPS);
+        let mut steps = StepBudget::new(MAX_STEPS);
         let compiled = texts
             .filter(|text| text.len() <= MAX_PATTERN_BYTES && known.insert(*text))
             .take(MAX_PATTERNS)
@@ -98,7 +98,7 @@ pub(crate) fn is_broken(text: &str) -> bool {
         && translate(text).is_some_and(|text| ast::parse::Parser::new().parse(&text).is_err_and(is_fatal))
 }
 
-fn compile(text: &str, states_left: &mut usize, steps: &mut Steps) -> Option<Pattern> {
+fn compile(text: &str, states_left: &mut usize, steps: &mut StepBudget) -> Option<Pattern> {
     let text = translate(text)?;
     let tree = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(&text).ok()?;
     let size = Size::of(&tree);

@@ -16,7 +16,7 @@ pub(crate) const MAX_VALUES: usize = 200_000;
 
 /// A value in a payload. It takes 24 bytes, whereas `serde_json::Value` takes over 600 bytes for each object.
 #[derive(PartialEq, Eq, Hash)]
-pub(crate) enum Item<'a> {
+pub(crate) enum PayloadValue<'a> {
     Null,
     Bool(bool),
     Number(Number),
@@ -26,7 +26,7 @@ pub(crate) enum Item<'a> {
     Object(Box<[[Self; 2]]>),
 }
 
-impl Item<'_> {
+impl PayloadValue<'_> {
     pub(crate) fn kind(&self) -> Kind {
         match self {
             Self::Null => Kind::Null,
@@ -95,7 +95,7 @@ impl Item<'_> {
     }
 }
 
-impl<'a> Deserialize<'a> for Item<'a> {
+impl<'a> Deserialize<'a> for PayloadValue<'a> {
     fn deserialize<D: Deserializer<'a>>(from: D) -> Result<Self, D::Error> {
         from.deserialize_any(Builder)
     }
@@ -104,57 +104,57 @@ impl<'a> Deserialize<'a> for Item<'a> {
 struct Builder;
 
 impl<'a> Visitor<'a> for Builder {
-    type Value = Item<'a>;
+    type Value = PayloadValue<'a>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a value")
     }
 
-    fn visit_unit<E>(self) -> Result<Item<'a>, E> {
-        Ok(Item::Null)
+    fn visit_unit<E>(self) -> Result<PayloadValue<'a>, E> {
+        Ok(PayloadValue::Null)
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<Item<'a>, E> {
-        Ok(Item::Bool(value))
+    fn visit_bool<E>(self, value: bool) -> Result<PayloadValue<'a>, E> {
+        Ok(PayloadValue::Bool(value))
     }
 
-    fn visit_i64<E>(self, value: i64) -> Result<Item<'a>, E> {
-        Ok(Item::Number(value.into()))
+    fn visit_i64<E>(self, value: i64) -> Result<PayloadValue<'a>, E> {
+        Ok(PayloadValue::Number(value.into()))
     }
 
-    fn visit_u64<E>(self, value: u64) -> Result<Item<'a>, E> {
-        Ok(Item::Number(value.into()))
+    fn visit_u64<E>(self, value: u64) -> Result<PayloadValue<'a>, E> {
+        Ok(PayloadValue::Number(value.into()))
     }
 
-    fn visit_f64<E>(self, value: f64) -> Result<Item<'a>, E> {
-        Ok(normal(value).map_or(Item::Null, Item::Number))
+    fn visit_f64<E>(self, value: f64) -> Result<PayloadValue<'a>, E> {
+        Ok(normal(value).map_or(PayloadValue::Null, PayloadValue::Number))
     }
 
-    fn visit_borrowed_str<E>(self, text: &'a str) -> Result<Item<'a>, E> {
-        Ok(Item::String(text.into()))
+    fn visit_borrowed_str<E>(self, text: &'a str) -> Result<PayloadValue<'a>, E> {
+        Ok(PayloadValue::String(text.into()))
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Item<'a>, E> {
-        Ok(Item::String(text.to_owned().into()))
+    fn visit_str<E>(self, text: &str) -> Result<PayloadValue<'a>, E> {
+        Ok(PayloadValue::String(text.to_owned().into()))
     }
 
-    fn visit_seq<A: SeqAccess<'a>>(self, mut from: A) -> Result<Item<'a>, A::Error> {
+    fn visit_seq<A: SeqAccess<'a>>(self, mut from: A) -> Result<PayloadValue<'a>, A::Error> {
         let mut items = Vec::new();
         while let Some(item) = from.next_element()? {
             items.push(item);
         }
-        Ok(Item::Array(items.into()))
+        Ok(PayloadValue::Array(items.into()))
     }
 
-    fn visit_map<A: MapAccess<'a>>(self, mut from: A) -> Result<Item<'a>, A::Error> {
-        let mut members: Vec<[Item<'a>; 2]> = Vec::new();
-        while let Some(member) = from.next_entry::<Item<'a>, Item<'a>>()? {
+    fn visit_map<A: MapAccess<'a>>(self, mut from: A) -> Result<PayloadValue<'a>, A::Error> {
+        let mut members: Vec<[PayloadValue<'a>; 2]> = Vec::new();
+        while let Some(member) = from.next_entry::<PayloadValue<'a>, PayloadValue<'a>>()? {
             members.push(member.into());
         }
         members.reverse();
         members.sort_by(|a, b| a[0].text().cmp(b[0].text()));
         members.dedup_by(|a, b| a[0] == b[0]);
-        Ok(Item::Object(members.into()))
+        Ok(PayloadValue::Object(members.into()))
     }
 }
 
@@ -170,7 +170,7 @@ fn scan(text: &[u8], mut each: impl FnMut(u8, bool)) {
 }
 
 /// Parses a payload, if its depth and its size are within the limits.
-pub(crate) fn parse(payload: &[u8]) -> Result<Item<'_>, Invalid> {
+pub(crate) fn parse(payload: &[u8]) -> Result<PayloadValue<'_>, Invalid> {
     let mut depth = 0_usize;
     let mut deepest = 0;
     let mut values = 0;

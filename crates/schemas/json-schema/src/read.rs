@@ -6,16 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use ottla_schema_format::{
-    Invalid, Referenced,
+    Invalid, SchemaReference,
     json::Json,
-    limits::{MAX_STEPS, Steps},
+    limits::{MAX_STEPS, StepBudget},
 };
 
 use crate::{
-    addresses::{Addresses, Place, draft_at},
-    graph::{Edge, Graph, Node, Role, Rules},
+    graph::{Edge, Graph, Keyword, Node, Rules},
     pattern,
-    value::{Kinds, of_json, shown},
+    resolver::{RefResolver, SubschemaLocation, draft_at},
+    value::{Kinds, abbreviate, of_json},
 };
 
 /// Maximum number of subschemas in a schema and its references. More are refused.
@@ -37,17 +37,18 @@ const COUNTS: [&str; 8] = [
     "maxContains",
 ];
 
-pub(crate) fn graph(schema: &Json, references: &[Referenced<'_>]) -> Result<Graph, Invalid> {
-    let mut steps = Steps::new(MAX_STEPS);
+pub(crate) fn graph(schema: &Json, references: &[SchemaReference<'_>]) -> Result<Graph, Invalid> {
+    let mut steps = StepBudget::new(MAX_STEPS);
     let mut parsed = Vec::new();
-    for Referenced { name, text } in references {
+    for SchemaReference { name, text } in references {
         steps.take(1 + (name.len() + text.len()) / PARSED_PER_STEP)?;
-        let failed = |error| Invalid(format!("The reference \"{}\" is not valid JSON. {error}", shown(name)));
+        let failed =
+            |error| Invalid(format!("The reference \"{}\" is not valid JSON. {error}", abbreviate(name)));
         parsed.push((*name, Json::parse(text).map_err(failed)?));
     }
     let mut documents = vec![("", schema)];
     documents.extend(parsed.iter().map(|(name, json)| (*name, json)));
-    let addresses = Addresses::new(&documents, &mut steps)?;
+    let addresses = RefResolver::new(&documents, &mut steps)?;
     let root = addresses.root(0);
     let mut reader = Reader {
         addresses,
@@ -70,13 +71,13 @@ pub(crate) fn graph(schema: &Json, references: &[Referenced<'_>]) -> Result<Grap
 }
 
 struct Reader<'a> {
-    addresses: Addresses<'a>,
-    steps: Steps,
+    addresses: RefResolver<'a>,
+    steps: StepBudget,
     nodes: Vec<Node>,
     ids: HashMap<*const Json, usize>,
-    waiting: VecDeque<(usize, Place<'a>, String)>,
+    waiting: VecDeque<(usize, SubschemaLocation<'a>, String)>,
     /// The subschema that is being read, its path for messages, and its node.
-    place: Place<'a>,
+    place: SubschemaLocation<'a>,
     path: String,
     node: Node,
 }
@@ -90,13 +91,13 @@ impl<'a> Reader<'a> {
         Ok(self.nodes.len() - 1)
     }
 
-    fn id_of(&mut self, place: Place<'a>, path: &str) -> Result<usize, Invalid> {
+    fn id_of(&mut self, place: SubschemaLocation<'a>, path: &str) -> Result<usize, Invalid> {
         if let Some(id) = self.ids.get(&std::ptr::from_ref(place.json)) {
             return Ok(*id);
         }
         let id = self.add(Node::default())?;
         self.ids.insert(place.json, id);
-        self.waiting.push_back((id, place, shown(path)));
+        self.waiting.push_back((id, place, abbreviate(path)));
         Ok(id)
     }
 
@@ -208,57 +209,59 @@ impl<'a> Reader<'a> {
         let sibling = |key| self.place.json.get(key);
         match key {
             "$ref" | "$dynamicRef" | "$recursiveRef" => self.reference(key, value),
-            "allOf" => self.list(Role::AllOf, key, value),
-            "anyOf" => self.list(Role::AnyOf, key, value),
-            "oneOf" => self.list(Role::OneOf, key, value),
-            "not" => self.edge(Role::Not, "", key, value),
-            "if" => self.edge(Role::If, "", key, value),
-            "then" if sibling("if").is_some() => self.edge(Role::Then, "", key, value),
-            "else" if sibling("if").is_some() => self.edge(Role::Else, "", key, value),
-            "properties" => self.map(Role::Property, key, value),
-            "patternProperties" => self.map(Role::Pattern, key, value),
-            "dependencies" | "dependentSchemas" => self.map(Role::Dependent, key, value),
-            "dependentRequired" => self.map(Role::Needs, key, value),
-            "additionalProperties" => self.edge(Role::Additional, "", key, value),
-            "propertyNames" => self.edge(Role::Names, "", key, value),
-            "unevaluatedProperties" => self.edge(Role::UnevaluatedProperties, "", key, value),
-            "prefixItems" => self.list(Role::Prefix, key, value),
-            "items" if draft < 2020 && matches!(value, Json::Array(_)) => self.list(Role::Prefix, key, value),
-            "items" => self.edge(Role::Items, "", key, value),
-            "additionalItems" if matches!(sibling("items"), Some(Json::Array(_))) => {
-                self.edge(Role::Items, "", key, value)
+            "allOf" => self.list(Keyword::AllOf, key, value),
+            "anyOf" => self.list(Keyword::AnyOf, key, value),
+            "oneOf" => self.list(Keyword::OneOf, key, value),
+            "not" => self.edge(Keyword::Not, "", key, value),
+            "if" => self.edge(Keyword::If, "", key, value),
+            "then" if sibling("if").is_some() => self.edge(Keyword::Then, "", key, value),
+            "else" if sibling("if").is_some() => self.edge(Keyword::Else, "", key, value),
+            "properties" => self.map(Keyword::Property, key, value),
+            "patternProperties" => self.map(Keyword::Pattern, key, value),
+            "dependencies" | "dependentSchemas" => self.map(Keyword::Dependent, key, value),
+            "dependentRequired" => self.map(Keyword::DependentRequired, key, value),
+            "additionalProperties" => self.edge(Keyword::Additional, "", key, value),
+            "propertyNames" => self.edge(Keyword::Names, "", key, value),
+            "unevaluatedProperties" => self.edge(Keyword::UnevaluatedProperties, "", key, value),
+            "prefixItems" => self.list(Keyword::Prefix, key, value),
+            "items" if draft < 2020 && matches!(value, Json::Array(_)) => {
+                self.list(Keyword::Prefix, key, value)
             }
-            "contains" => self.edge(Role::Contains, "", key, value),
-            "unevaluatedItems" => self.edge(Role::UnevaluatedItems, "", key, value),
+            "items" => self.edge(Keyword::Items, "", key, value),
+            "additionalItems" if matches!(sibling("items"), Some(Json::Array(_))) => {
+                self.edge(Keyword::Items, "", key, value)
+            }
+            "contains" => self.edge(Keyword::Contains, "", key, value),
+            "unevaluatedItems" => self.edge(Keyword::UnevaluatedItems, "", key, value),
             _ => Ok(()),
         }
     }
 
-    fn edge(&mut self, role: Role, name: &str, step: &str, json: &'a Json) -> Result<(), Invalid> {
+    fn edge(&mut self, role: Keyword, name: &str, step: &str, json: &'a Json) -> Result<(), Invalid> {
         let to = self.id_of(self.addresses.within(self.place, json), &format!("{}/{step}", self.path))?;
         self.node.edges.push(Edge { role, name: name.to_owned(), to });
         Ok(())
     }
 
-    fn list(&mut self, role: Role, key: &str, value: &'a Json) -> Result<(), Invalid> {
+    fn list(&mut self, role: Keyword, key: &str, value: &'a Json) -> Result<(), Invalid> {
         match value {
-            Json::Array(items) if !items.is_empty() || matches!(role, Role::Prefix | Role::AllOf) => {
+            Json::Array(items) if !items.is_empty() || matches!(role, Keyword::Prefix | Keyword::AllOf) => {
                 (0..).zip(items).try_for_each(|(at, item)| self.edge(role, "", &format!("{key}/{at}"), item))
             }
             _ => Err(self.wrong(key, "an array with at least one schema")),
         }
     }
 
-    fn map(&mut self, role: Role, key: &str, value: &'a Json) -> Result<(), Invalid> {
+    fn map(&mut self, role: Keyword, key: &str, value: &'a Json) -> Result<(), Invalid> {
         let Json::Object(members) = value else { return Err(self.wrong(key, "an object")) };
         for (name, json) in members {
-            if role == Role::Pattern {
-                self.pattern(&shown(name), name)?;
+            if role == Keyword::Pattern {
+                self.pattern(&abbreviate(name), name)?;
             }
-            if role == Role::Needs || key == "dependencies" && matches!(json, Json::Array(_)) {
-                let rules = Rules { required: self.names(&shown(name), json)?, ..Rules::default() };
+            if role == Keyword::DependentRequired || key == "dependencies" && matches!(json, Json::Array(_)) {
+                let rules = Rules { required: self.names(&abbreviate(name), json)?, ..Rules::default() };
                 let to = self.add(Node { rules, ..Node::default() })?;
-                self.node.edges.push(Edge { role: Role::Needs, name: name.clone(), to });
+                self.node.edges.push(Edge { role: Keyword::DependentRequired, name: name.clone(), to });
             } else {
                 self.edge(role, name, &format!("{key}/{name}"), json)?;
             }
@@ -282,11 +285,11 @@ impl<'a> Reader<'a> {
                     "At {}, \"{key}\" names \"{}\", which is neither in the schema nor in its references. \
                      Addresses are never fetched: register that schema, and add it as a reference.",
                     self.path,
-                    shown(reference)
+                    abbreviate(reference)
                 )));
             }
         };
-        self.node.edges.push(Edge { role: Role::AllOf, name: String::new(), to });
+        self.node.edges.push(Edge { role: Keyword::AllOf, name: String::new(), to });
         Ok(())
     }
 }

@@ -38,7 +38,7 @@ fn check(schema: &JsonSchema, payload: &str) -> Result<(), String> {
 
 /// Compares as the level BACKWARD does.
 fn change(old: &str, new: &str, policy: Policy) -> Comparison {
-    schema(new).reads(&schema(old), policy)
+    schema(new).can_read(&schema(old), policy)
 }
 
 /// Returns the texts for 0 to `count`, with commas between them.

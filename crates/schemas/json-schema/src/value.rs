@@ -99,7 +99,7 @@ pub(crate) fn of_json(json: &Json) -> Value {
 }
 
 /// Shortens a text for use in a message.
-pub(crate) fn shown(text: &str) -> String {
+pub(crate) fn abbreviate(text: &str) -> String {
     let half = MAX_SHOWN_CHARS / 2;
     match (text.char_indices().nth(half), text.char_indices().nth_back(half)) {
         (Some((head, _)), Some((tail, _))) if head < tail => format!("{}…{}", &text[..head], &text[tail..]),

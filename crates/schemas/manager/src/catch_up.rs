@@ -18,8 +18,8 @@ use tokio::{
 
 use crate::{
     Service, TOPIC,
+    broker_clients::{QUICK_TIMEOUT, TopicLeader},
     follow::LoadedCopy,
-    link::{Place, QUICK_TIMEOUT},
 };
 
 /// Coordinates the catch-up rounds, which are numbered from 1.
@@ -80,7 +80,7 @@ impl Service {
     }
 
     /// Waits up to a few seconds for the copy to apply all records before `end`.
-    pub(crate) async fn reach(&self, place: Place, end: Offset) -> Result<(), String> {
+    pub(crate) async fn reach(&self, place: TopicLeader, end: Offset) -> Result<(), String> {
         let has_all = |copy: &LoadedCopy| copy.topic == place.topic && copy.position.next >= end;
         let mut copies = self.copy.subscribe();
         let reached = timeout(QUICK_TIMEOUT, copies.wait_for(|copy| copy.as_ref().is_some_and(has_all)));

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use ottla_codec::messages::{OttlaSchemasRequest, SchemasAction};
-use ottla_membership::internal_topic::{Position, Subscriber, VerifiedBatches};
+use ottla_membership::internal_topic::{ReadPosition, Subscriber, VerifiedBatches};
 use ottla_records::batches;
 use ottla_schemas_core::{Registry, State};
 use ottla_types::{ErrorCode, NO_LEADER, NodeId, TopicId};
 use tracing::{error, info, warn};
 
-use crate::{Service, TOPIC, link::Place, topic};
+use crate::{Service, TOPIC, broker_clients::TopicLeader, topic};
 
 /// A copy of `_schemas` that has been read to the end of the topic at least once.
 #[derive(Clone)]
@@ -17,11 +17,11 @@ pub(crate) struct LoadedCopy {
     pub(crate) registry: Arc<Registry>,
     pub(crate) topic: TopicId,
     /// The end of the applied batches. `registry` is ahead of this while a response is being applied.
-    pub(crate) position: Position,
+    pub(crate) position: ReadPosition,
 }
 
 /// Builds a request to the leader on behalf of a copy that ends at `position`.
-pub(crate) fn request_at(position: Position, action: SchemasAction) -> OttlaSchemasRequest {
+pub(crate) fn request_at(position: ReadPosition, action: SchemasAction) -> OttlaSchemasRequest {
     action.request().with_offset(position.next).with_last_epoch(position.epoch)
 }
 
@@ -29,19 +29,19 @@ impl Subscriber for Service {
     const TOPIC: &str = TOPIC;
     const FEATURE: &str = "The schema registry";
 
-    type Source = Place;
+    type Source = TopicLeader;
 
-    fn assign(&self, topic: TopicId, leaders: &[NodeId]) -> Vec<Place> {
+    fn assign(&self, topic: TopicId, leaders: &[NodeId]) -> Vec<TopicLeader> {
         if self.loaded().is_some_and(|copy| copy.topic != topic) {
             error!("{TOPIC} was deleted, so its schemas are lost. Register them again");
             self.copy.send_replace(None);
         }
-        let place = Place { topic, leader: leaders.first().copied().unwrap_or(NO_LEADER) };
+        let place = TopicLeader { topic, leader: leaders.first().copied().unwrap_or(NO_LEADER) };
         self.link.place.send_replace(place);
         vec![place]
     }
 
-    async fn advance(&self, place: &Place) -> Result<(), String> {
+    async fn advance(&self, place: &TopicLeader) -> Result<(), String> {
         match self.loaded() {
             Some(copy) => self.read_more(*place, copy).await,
             None => self.load(*place).await,
@@ -56,10 +56,10 @@ impl Service {
 
     /// Reads the whole topic. After a failure, the load starts from the beginning, because in the meantime
     /// compaction may remove the tombstones for records that were already read.
-    async fn load(&self, place: Place) -> Result<(), String> {
+    async fn load(&self, place: TopicLeader) -> Result<(), String> {
         let ask = async |request| self.ask_leader(place, request).await.map_err(|failure| failure.reason);
         let mut state = State::default();
-        let mut position = Position::default();
+        let mut position = ReadPosition::default();
         let mut end = ask(request_at(position, SchemasAction::FindEnd)).await?.end;
         while position.next < end {
             let response = ask(request_at(position, SchemasAction::Read)).await?;
@@ -88,13 +88,15 @@ impl Service {
                 stats.skipped_records
             );
         }
-        if let Some(danger) = topic::danger(&self.parts.image.get(), &self.parts.replicas.config()) {
+        if let Some(danger) =
+            topic::unsafe_config_message(&self.parts.image.get(), &self.parts.replicas.config())
+        {
             warn!("The schema registry refuses changes. {danger}");
         }
     }
 
     /// Waits for new records and applies them. Discards the copy if the leader's log no longer continues it.
-    async fn read_more(&self, place: Place, copy: LoadedCopy) -> Result<(), String> {
+    async fn read_more(&self, place: TopicLeader, copy: LoadedCopy) -> Result<(), String> {
         let response = match self.ask_leader(place, request_at(copy.position, SchemasAction::Read)).await {
             Err(failure) if failure.code == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
                 error!("{TOPIC} has lost records, so the schema registry loads it again");

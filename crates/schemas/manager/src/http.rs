@@ -9,7 +9,7 @@ use axum::{
     extract,
     http::{self, HeaderValue, Method, StatusCode, header, request::Parts},
 };
-use ottla_http::{LoginError, Remote};
+use ottla_http::{AuthError, RemoteClient};
 use ottla_schemas_core::{CONTENT_TYPE, MAX_BODY_BYTES, Request, Response};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -19,8 +19,8 @@ use tracing::info;
 
 use crate::{
     Service,
-    requests::{Call, unavailable},
-    rights::User,
+    authorization::User,
+    requests::{UserRequest, unavailable},
 };
 
 /// Bodies up to this size need no memory reservation, because the connection limit already accounts for them.
@@ -61,16 +61,16 @@ impl BodyMemory {
             return Some(text.into());
         }
         let memory = self.responses.clone().try_acquire_many_owned(self.permits(text.len())).ok()?;
-        Some(Bytes::from_owner(Held { text, _memory: memory }))
+        Some(Bytes::from_owner(ReservedBody { text, _memory: memory }))
     }
 }
 
-struct Held {
+struct ReservedBody {
     text: String,
     _memory: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for ReservedBody {
     fn as_ref(&self) -> &[u8] {
         self.text.as_bytes()
     }
@@ -95,14 +95,14 @@ pub(crate) fn routes(service: Arc<Service>) -> Router {
 
 impl Service {
     /// Authenticates the client, and only then reads the body.
-    async fn receive(&self, head: &Parts, body: Body) -> Result<Call, Response> {
+    async fn receive(&self, head: &Parts, body: Body) -> Result<UserRequest, Response> {
         // Prevents cross-site request forgery: browsers set `Origin` on every such request, and would also
         // attach the user's credentials.
         if head.method != Method::GET && head.headers.contains_key(header::ORIGIN) {
             let message = "Web pages may only send GET to the schema registry. Remove the header Origin.";
             return Err(Response::error(403, 40301, message));
         }
-        let user = self.log_in(head).await?;
+        let user = self.authenticate(head).await?;
         let (body, memory) = match body.is_end_stream() {
             true => (Vec::new(), None),
             false => self.read_body(head, body).await?,
@@ -110,11 +110,12 @@ impl Service {
         let has_body = !body.is_empty();
         let query = head.uri.query().unwrap_or_default();
         let request = Request::new(head.method.as_str(), head.uri.path(), query, body)?;
-        Ok(Call { request, user, has_body, _memory: memory })
+        Ok(UserRequest { request, user, has_body, _memory: memory })
     }
 
-    async fn log_in(&self, head: &Parts) -> Result<User, Response> {
-        let remote = head.extensions.get::<Remote>().ok_or_else(|| unavailable("The sender is unknown"))?;
+    async fn authenticate(&self, head: &Parts) -> Result<User, Response> {
+        let remote =
+            head.extensions.get::<RemoteClient>().ok_or_else(|| unavailable("The sender is unknown"))?;
         let address = remote.address.ip().to_canonical();
         let error = match self.parts.gate.user_of(head, remote).await {
             Ok(principal) => {
@@ -123,18 +124,18 @@ impl Service {
             }
             Err(error) => error,
         };
-        if error == LoginError::Wrong && self.warnings.admits(address, self.parts.clock.ticks()) {
+        if error == AuthError::Wrong && self.warnings.admits(address, self.parts.clock.ticks()) {
             info!("A client at {address} failed to authenticate to the schema registry");
         }
         let (status, code, message) = match error {
-            LoginError::Wrong => (401, 40101, "The name, the password or the token is wrong."),
-            LoginError::TooMany => {
+            AuthError::Wrong => (401, 40101, "The name, the password or the token is wrong."),
+            AuthError::TooMany => {
                 (429, 42901, "Too many failed authentication attempts for this user. Wait for a minute.")
             }
-            LoginError::NoPasswords if self.parts.gate.entrances().is_err() => {
+            AuthError::NoPasswords if self.parts.gate.auth_methods().is_err() => {
                 (401, 40101, "No client can authenticate to this schema registry. See the broker's log.")
             }
-            LoginError::NoPasswords => {
+            AuthError::NoPasswords => {
                 (401, 40101, "Authenticate with the password, token or certificate of a Kafka client.")
             }
         };

@@ -7,14 +7,14 @@
 //! Start reading at `Service::answer` in `requests.rs`. `follow.rs` keeps the copy up to date, and `write.rs`
 //! stores changes.
 
+mod authorization;
+mod broker_clients;
 mod catch_up;
-mod counts;
 mod follow;
 mod http;
-mod link;
 mod local;
+mod metrics;
 mod requests;
-mod rights;
 mod topic;
 mod validation;
 mod write;
@@ -24,11 +24,11 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use ottla_codec::messages::{OttlaSchemasRequest, OttlaSchemasResponse};
-use ottla_config::{BrokerConfig, MemoryPart, SchemaRegistryConfig, state::Write};
-use ottla_http::{Entrance, Gate, Site};
+use ottla_config::{BrokerConfig, MemoryPool, SchemaRegistryConfig, state::StateWrite};
+use ottla_http::{AuthMethod, Site, SiteAuthenticator};
 use ottla_membership::controller::ActiveController;
 use ottla_metadata::ImageCell;
-use ottla_metrics::Source;
+use ottla_metrics::MetricsSource;
 use ottla_net::{Tls, peer::PeerOptions};
 use ottla_replica_manager::ReplicaManager;
 use ottla_schemas_core::Settings;
@@ -41,10 +41,11 @@ use tokio::{
 };
 use tracing::{info, warn};
 
+pub use crate::{authorization::User, local::LocalRegistry, validation::Validator};
 use crate::{
-    catch_up::Rounds, counts::Counts, follow::LoadedCopy, http::BodyMemory, link::Link, validation::Checks,
+    broker_clients::BrokerClients, catch_up::Rounds, follow::LoadedCopy, http::BodyMemory, metrics::Counts,
+    validation::ValidatorState,
 };
-pub use crate::{local::LocalRegistry, rights::User, validation::Validator};
 
 const TOPIC: &str = SchemaRegistryConfig::TOPIC;
 
@@ -52,14 +53,15 @@ const TOPIC: &str = SchemaRegistryConfig::TOPIC;
 const THREADS: usize = 2;
 
 /// Handles a request locally, in the same way as this broker handles one from another node.
-pub type AskHere = Box<dyn Fn(OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> + Send + Sync>;
+pub type LocalHandler =
+    Box<dyn Fn(OttlaSchemasRequest) -> BoxFuture<'static, OttlaSchemasResponse> + Send + Sync>;
 
 /// Stores id ceilings for these new reservations in object storage, or returns why it cannot. A ceiling tells
 /// a restore how many ids to skip.
-pub type StoreCeilings = Box<dyn Fn(&[Write]) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type StoreCeilings = Box<dyn Fn(&[StateWrite]) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// The broker's components and settings that the registry depends on.
-pub struct RegistryParts {
+pub struct RegistryDependencies {
     /// Id of the cluster.
     pub cluster_id: Arc<str>,
     /// Version of this node.
@@ -73,11 +75,11 @@ pub struct RegistryParts {
     /// Settings of connections to other brokers.
     pub peers: PeerOptions,
     /// Serves the requests for which this broker is the leader or the coordinator.
-    pub ask_here: AskHere,
+    pub ask_here: LocalHandler,
     /// `None` if the cluster cannot be restored from a backup, so that no ceilings are needed.
     pub store_ceilings: Option<StoreCeilings>,
     /// Authenticates clients.
-    pub gate: Arc<Gate>,
+    pub gate: Arc<SiteAuthenticator>,
     /// `None` if the cluster has no ACLs.
     pub authorizer: Option<Arc<ArcSwap<Authorizer>>>,
     /// `None` for plain HTTP.
@@ -90,9 +92,9 @@ pub struct RegistryParts {
 
 /// The state that the tasks and the requests share.
 struct Service {
-    parts: RegistryParts,
+    parts: RegistryDependencies,
     settings: Settings,
-    link: Link,
+    link: BrokerClients,
     /// `None` until the topic is read to its end.
     copy: watch::Sender<Option<LoadedCopy>>,
     rounds: Rounds,
@@ -104,7 +106,7 @@ struct Service {
     readers: Arc<Semaphore>,
     bodies: BodyMemory,
     counts: Counts,
-    checks: Checks,
+    checks: ValidatorState,
     /// Limits the warnings that clients can cause.
     warnings: WarningLimit<100, 60_000>,
 }
@@ -125,8 +127,8 @@ impl SchemaRegistry {
     /// Starts loading the topic and serving `listener`. Requests wait until the topic is loaded.
     ///
     /// Without a listener, the registry serves only the [`Validator`], and loads the topic on demand for it.
-    pub fn start(parts: RegistryParts, listener: Option<TcpListener>) -> Self {
-        let eighth = parts.replicas.config().memory.of(MemoryPart::Schemas) / 8;
+    pub fn start(parts: RegistryDependencies, listener: Option<TcpListener>) -> Self {
+        let eighth = parts.replicas.config().memory.of(MemoryPool::Schemas) / 8;
         let service = Arc::new(Service {
             settings: Settings {
                 cluster_id: parts.cluster_id.to_string(),
@@ -134,7 +136,7 @@ impl SchemaRegistry {
                 max_state_bytes: 5 * eighth,
                 max_cache_bytes: eighth,
             },
-            link: Link::new(&parts),
+            link: BrokerClients::new(&parts),
             copy: watch::Sender::new(None),
             rounds: Rounds::default(),
             writer: Mutex::new(()),
@@ -142,12 +144,12 @@ impl SchemaRegistry {
             readers: Semaphore::new(THREADS).into(),
             bodies: BodyMemory::new(2 * eighth),
             counts: Counts::default(),
-            checks: Checks::default(),
+            checks: ValidatorState::default(),
             warnings: WarningLimit::default(),
             parts,
         });
-        let RegistryParts { replicas, tls, max_connections, .. } = &service.parts;
-        replicas.metrics().memory.add(MemoryPart::Schemas.name(), &service, Service::used_bytes);
+        let RegistryDependencies { replicas, tls, max_connections, .. } = &service.parts;
+        replicas.metrics().memory.add(MemoryPool::Schemas.name(), &service, Service::used_bytes);
         let checks = Task::start("schema-checks", service.clone().support_checks(listener.is_some()));
         let Some(listener) = listener else { return Self { service, _tasks: vec![checks] } };
         report_start(&service.parts, &listener);
@@ -156,7 +158,7 @@ impl SchemaRegistry {
             checks,
             Task::start("schemas-topic", service.clone().keep_topic()),
             Task::start("schemas-catch-up", service.clone().run_rounds()),
-            Task::start("schemas-upkeep", service.clone().keep_up()),
+            Task::start("schemas-upkeep", service.clone().run_maintenance()),
             ottla_http::start_api("schemas-http", listener, tls.clone(), routes, *max_connections),
         ];
         Self { service, _tasks: tasks }
@@ -168,22 +170,22 @@ impl SchemaRegistry {
     }
 
     /// Returns the registry's metrics.
-    pub fn metrics(&self) -> Arc<dyn Source> {
+    pub fn metrics(&self) -> Arc<dyn MetricsSource> {
         self.service.clone()
     }
 }
 
 /// Logs the registry's address, and warns about authentication settings that may surprise the operator.
-fn report_start(parts: &RegistryParts, listener: &TcpListener) {
+fn report_start(parts: &RegistryDependencies, listener: &TcpListener) {
     let Ok(local) = listener.local_addr() else { return };
     info!("The schema registry is at {}://{local}", if parts.tls.is_some() { "https" } else { "http" });
-    match (parts.gate.entrances().as_deref(), &parts.replicas.config().schema_registry.login_listener) {
+    match (parts.gate.auth_methods().as_deref(), &parts.replicas.config().schema_registry.login_listener) {
         (Err(why), _) => warn!("No client can authenticate to the schema registry. {why}"),
-        (Ok([Entrance::Open]), Some(name)) => warn!(
+        (Ok([AuthMethod::Open]), Some(name)) => warn!(
             "The schema registry does not authenticate clients, because the listener in \
              ottla.schema.registry.authentication.listener={name} does not"
         ),
-        (Ok([Entrance::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
+        (Ok([AuthMethod::Password { .. }, ..]), _) if !local.ip().is_loopback() && parts.tls.is_none() => {
             warn!(
                 "Passwords reach the schema registry without encryption. Set ottla.schema.registry.ssl.enable=true"
             )

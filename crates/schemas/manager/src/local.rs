@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::{FutureExt as _, future::BoxFuture};
 use ottla_schemas_core::{Request, Response};
 
-use crate::{SchemaRegistry, Service, User, requests::Call};
+use crate::{SchemaRegistry, Service, User, requests::UserRequest};
 
 /// Answers requests of the API without HTTP.
 pub struct LocalRegistry(Arc<Service>);
@@ -27,7 +27,7 @@ impl LocalRegistry {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let has_body = !body.is_empty();
         match Request::new(method, path, query, body) {
-            Ok(request) => self.0.answer(Call { request, user, has_body, _memory: None }).boxed(),
+            Ok(request) => self.0.answer(UserRequest { request, user, has_body, _memory: None }).boxed(),
             Err(refusal) => std::future::ready(refusal).boxed(),
         }
     }

@@ -12,15 +12,17 @@ use tokio::{
 };
 use tracing::warn;
 
-use crate::{Service, TOPIC, follow::LoadedCopy, link::QUICK_TIMEOUT, rights::User, write::WriteError};
+use crate::{
+    Service, TOPIC, authorization::User, broker_clients::QUICK_TIMEOUT, follow::LoadedCopy, write::WriteError,
+};
 
 /// How long a request is retried before it fails with status 503. Most leader elections take less time.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a failed attempt.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A request with its sender.
-pub(crate) struct Call {
+pub(crate) struct UserRequest {
     pub(crate) request: Request,
     pub(crate) user: User,
     pub(crate) has_body: bool,
@@ -56,10 +58,10 @@ fn busy() -> Response {
 
 impl Service {
     /// Returns the response to a request.
-    pub(crate) async fn answer(&self, call: Call) -> Response {
+    pub(crate) async fn answer(&self, call: UserRequest) -> Response {
         let call = Arc::new(call);
         let response =
-            match self.loaded().and_then(|copy| copy.registry.answer_quickly(&call.request, &call.user)) {
+            match self.loaded().and_then(|copy| copy.registry.try_fast_path(&call.request, &call.user)) {
                 Some(response) => response,
                 None => self.answer_slowly(&call).boxed().await.unwrap_or_else(|refusal| refusal),
             };
@@ -69,8 +71,8 @@ impl Service {
         response
     }
 
-    async fn answer_slowly(&self, call: &Arc<Call>) -> Result<Response, Response> {
-        let deadline = Instant::now() + PATIENCE;
+    async fn answer_slowly(&self, call: &Arc<UserRequest>) -> Result<Response, Response> {
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut turn = None;
         let mut awaited = None;
         loop {
@@ -186,7 +188,7 @@ impl Service {
     /// Catches up and decides. If catching up fails, a lookup that the stale copy can satisfy still succeeds.
     async fn decide_when_current(
         &self,
-        call: &Arc<Call>,
+        call: &Arc<UserRequest>,
         deadline: Instant,
     ) -> Result<(LoadedCopy, Decision), Response> {
         let mut may_be_stale = call.request.catch_up() == CatchUp::IfPossible;
@@ -213,7 +215,7 @@ impl Service {
     async fn decide(
         &self,
         copy: LoadedCopy,
-        call: &Arc<Call>,
+        call: &Arc<UserRequest>,
         deadline: Instant,
     ) -> Result<(LoadedCopy, Decision), Response> {
         let threads = if call.has_body { &self.parsers } else { &self.readers };

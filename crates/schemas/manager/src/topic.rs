@@ -9,7 +9,7 @@ use ottla_membership::internal_topic::{self, default_replication_factor};
 use ottla_metadata::Image;
 use ottla_schemas_core::MAX_APPEND_BYTES;
 
-use crate::{RegistryParts, Service, TOPIC};
+use crate::{RegistryDependencies, Service, TOPIC};
 
 const CREATION_REMEDY: &str = "The schema registry waits for it. Start all brokers, or create the topic with \
                                one partition and cleanup.policy=compact";
@@ -17,7 +17,7 @@ const CREATION_REMEDY: &str = "The schema registry waits for it. Start all broke
 impl Service {
     /// Keeps the copy current, and creates the topic whenever it is missing. Never returns.
     pub(crate) async fn keep_topic(self: Arc<Self>) {
-        let RegistryParts { controller, image, clock, replicas, .. } = &self.parts;
+        let RegistryDependencies { controller, image, clock, replicas, .. } = &self.parts;
         let settings = |brokers| creation(&replicas.config(), brokers);
         let create = async {
             loop {
@@ -42,7 +42,7 @@ fn creation(config: &BrokerConfig, brokers: usize) -> CreatableTopic {
 }
 
 /// Returns a message with the remedy if the topic could lose schemas or is read-only.
-pub(crate) fn danger(image: &Image, config: &BrokerConfig) -> Option<String> {
+pub(crate) fn unsafe_config_message(image: &Image, config: &BrokerConfig) -> Option<String> {
     let topic = image.topic(TOPIC)?;
     let settings = config.topic(image.configs.topic(TOPIC));
     if let Some(mirror) = settings.mirror.as_ref().filter(|mirror| mirror.state.is_read_only()) {

@@ -14,12 +14,12 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::BoxFuture};
-use ottla_config::{Creator, SchemaValidation};
+use ottla_config::{SchemaValidation, StateCreator};
 use ottla_membership::internal_topic;
 use ottla_metrics::Counter;
 use ottla_records::validate::Inspector;
-use ottla_replica_manager::{Appended, ProduceRefusal, Replica};
-use ottla_schemas_core::{Findings, Freshness, Validation};
+use ottla_replica_manager::{AppendResult, ProduceRefusal, Replica};
+use ottla_schemas_core::{Freshness, Validation, ValidationResults};
 use ottla_types::{ErrorCode, WarnEachMinute};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -42,11 +42,11 @@ const TOO_LARGE: &str =
     "The batch is too large for the check of its schemas. Send smaller batches, or smaller records";
 
 /// Appends a batch, and passes its records to an inspector.
-type Append<'a> = dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal> + 'a;
+type Append<'a> = dyn Fn(&mut dyn Inspector) -> Result<AppendResult, ProduceRefusal> + 'a;
 
 /// The state of validation on this broker.
 #[derive(Default)]
-pub(crate) struct Checks {
+pub(crate) struct ValidatorState {
     topics: Topics,
     /// The time of the next or last attempt to catch up.
     attempt: Mutex<Option<Instant>>,
@@ -67,13 +67,13 @@ impl Validator {
     /// The error from `append`. After OPERATION_NOT_ATTEMPTED, the caller waits once and calls this again.
     pub fn check(
         &self,
-        client: &Creator<'_>,
+        client: &StateCreator<'_>,
         replica: &Replica,
         rules: &SchemaValidation,
         batch_bytes: usize,
         waited: Option<&Result<(), String>>,
         append: &Append<'_>,
-    ) -> Result<Appended, ProduceRefusal> {
+    ) -> Result<AppendResult, ProduceRefusal> {
         let Service { checks, parts, copy, .. } = &*self.0;
         let topic = checks.topics.get(replica);
         let freshness = match waited {
@@ -89,7 +89,7 @@ impl Validator {
         let mut result = append(&mut validation);
         // Count the findings only if they decided the outcome. A batch that fails for another reason will be
         // retried, and a duplicate of a stored batch succeeds whatever its records contain.
-        let has_decided = |findings: &&Findings| match &result {
+        let has_decided = |findings: &&ValidationResults| match &result {
             Ok(_) => !rules.refuses || findings.listed.is_empty(),
             Err(refusal) => refusal.code == ErrorCode::INVALID_RECORD,
         };

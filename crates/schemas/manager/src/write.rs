@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_codec::messages::{OttlaSchemasRequest, SchemasAction};
-use ottla_config::{SchemaRegistryConfig, mirror::TopicMirror, state::Write};
+use ottla_config::{SchemaRegistryConfig, mirror::TopicMirror, state::StateWrite};
 use ottla_metadata::Image;
 use ottla_net::blocking::block_in_place;
 use ottla_records::BatchBuilder;
@@ -20,8 +20,8 @@ use tracing::{info, warn};
 
 use crate::{
     Service,
+    broker_clients::{Failure, QUICK_TIMEOUT, TopicLeader},
     follow::{LoadedCopy, request_at},
-    link::{Failure, Place, QUICK_TIMEOUT},
     topic,
 };
 
@@ -51,7 +51,7 @@ impl Service {
     /// not hold the `writer` lock while they wait, so that slow object storage does not delay other changes.
     pub(crate) async fn store_ceilings(&self, append: &Append) -> Result<(), String> {
         match &self.parts.store_ceilings {
-            Some(store) if !append.notes.is_empty() => store(&append.notes).await,
+            Some(store) if !append.reservations.is_empty() => store(&append.reservations).await,
             _ => Ok(()),
         }
     }
@@ -66,8 +66,8 @@ impl Service {
         if copy.topic != place.topic || copy.position.next != append.expected_offset {
             return Err(WriteError::Conflict);
         }
-        if !append.notes.is_empty() {
-            self.store_notes(&append.notes).await?;
+        if !append.reservations.is_empty() {
+            self.store_notes(&append.reservations).await?;
         }
         if !append.records.is_empty() {
             self.append(place, copy, append).await?;
@@ -78,7 +78,7 @@ impl Service {
 
     /// Stores the reservations atomically. If they are stored despite an error, the next attempt uses the
     /// reserved id.
-    async fn store_notes(&self, notes: &[Write]) -> Result<(), WriteError> {
+    async fn store_notes(&self, notes: &[StateWrite]) -> Result<(), WriteError> {
         self.parts.controller.write_state(notes, QUICK_TIMEOUT).await.map_err(|code| match code {
             ErrorCode::INVALID_UPDATE_VERSION => WriteError::Conflict,
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => WriteError::Refused(
@@ -92,7 +92,7 @@ impl Service {
         })
     }
 
-    async fn append(&self, place: Place, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
+    async fn append(&self, place: TopicLeader, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
         let mut batch = BatchBuilder::new(0);
         let now = self.parts.clock.wall();
         for record in &append.records {
@@ -132,7 +132,7 @@ impl Service {
     async fn check_safety(&self) -> Result<(), WriteError> {
         const GROUP: &str = SchemaRegistryConfig::GROUP;
         let image = self.parts.image.get();
-        if let Some(danger) = topic::danger(&image, &self.parts.replicas.config()) {
+        if let Some(danger) = topic::unsafe_config_message(&image, &self.parts.replicas.config()) {
             return Err(WriteError::Refused(danger));
         }
         if image.topic(OFFSETS_TOPIC).is_none() {
@@ -158,7 +158,7 @@ impl Service {
 
     /// Runs the background work that protects ids: the claim on the topic, and the maintenance writes. Never
     /// returns.
-    pub(crate) async fn keep_up(self: Arc<Self>) {
+    pub(crate) async fn run_maintenance(self: Arc<Self>) {
         tokio::join!(self.claim_topic(), self.write_upkeep_unless_mirrored());
     }
 
@@ -201,7 +201,7 @@ impl Service {
             let waited = copies.wait_for(|copy| copy.as_ref().is_some_and(is_new)).await.map(|it| it.clone());
             let Ok(Some(copy)) = waited else { return };
             let notes = self.parts.image.get().configs.broker_default().clone();
-            let Some(append) = block_in_place(|| copy.registry.upkeep(&notes)) else {
+            let Some(append) = block_in_place(|| copy.registry.next_maintenance(&notes)) else {
                 finished = Arc::downgrade(&copy.registry);
                 continue;
             };

@@ -4,7 +4,7 @@ use ottla_schema_format::{Invalid, limits::MAX_DEPTH};
 
 use crate::{
     refuse,
-    types::{FieldType, Kind, Label, MessageType, Scalar, Types},
+    types::{FieldType, Kind, Label, MessageType, Scalar, TypeTable},
     wire::{self, END_GROUP, FIXED32, FIXED64, LENGTH, START_GROUP, VARINT},
 };
 
@@ -12,7 +12,7 @@ use crate::{
 const MAX_REQUIRED: usize = 511;
 
 /// One bit for each required field that was seen. Bit 0 is not used.
-type Seen = [u64; (MAX_REQUIRED + 1) / 64];
+type RequiredFieldBits = [u64; (MAX_REQUIRED + 1) / 64];
 
 /// The validation rules for the fields of one message.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ pub(crate) struct Rules {
 #[derive(Clone, Copy, Debug, Default)]
 struct Rule {
     content: Content,
-    /// The bit in [`Seen`], or 0 if the field is not required.
+    /// The bit in [`RequiredFieldBits`], or 0 if the field is not required.
     bit: u16,
     /// The type of a message or group.
     message: u32,
@@ -101,24 +101,24 @@ fn content(field: &FieldType) -> Content {
 }
 
 /// Checks that a payload is one message of this type. Unknown fields only need to be well-formed.
-pub(crate) fn message(types: &Types, message: usize, mut payload: &[u8]) -> Result<(), Invalid> {
+pub(crate) fn message(types: &TypeTable, message: usize, mut payload: &[u8]) -> Result<(), Invalid> {
     walk(types, message, &mut payload, None, MAX_DEPTH)
 }
 
 /// Checks fields up to the end of `input`, or up to the end of the group with this number.
 fn walk(
-    types: &Types,
+    types: &TypeTable,
     message: usize,
     input: &mut &[u8],
     group: Option<u32>,
     depth_left: usize,
 ) -> Result<(), Invalid> {
     let message = &*types.messages[message];
-    let mut seen = Seen::default();
+    let mut seen = RequiredFieldBits::default();
     let mut rest = *input;
     while !rest.is_empty() || group.is_some() {
         let Some((number, wire_type)) = wire::tag(&mut rest) else { return Err(no_tag(message)) };
-        let fault = |problem| fault(types, message, number, problem);
+        let error = |problem| error(types, message, number, problem);
         let rule = message.rules.of(number);
         let inner_depth = || depth_left.checked_sub(1).ok_or_else(too_deep);
         let is_complete = match (wire_type, rule.content) {
@@ -133,7 +133,7 @@ fn walk(
             }
             (LENGTH, Content::Bytes | Content::Unknown) => wire::delimited(&mut rest).is_some(),
             (LENGTH, Content::Text) => match wire::delimited(&mut rest) {
-                Some(text) if !is_utf8(text) => return Err(fault("is not valid UTF-8")),
+                Some(text) if !is_utf8(text) => return Err(error("is not valid UTF-8")),
                 text => text.is_some(),
             },
             (LENGTH, Content::Varints) => wire::delimited(&mut rest).is_some_and(are_varints),
@@ -149,10 +149,10 @@ fn walk(
                 walk(types, rule.message as usize, &mut rest, Some(number), inner_depth()?).map(|()| true)?
             }
             (END_GROUP, _) if group == Some(number) => break,
-            _ => return Err(fault("has the wrong wire type")),
+            _ => return Err(error("has the wrong wire type")),
         };
         if !is_complete {
-            return Err(fault("is truncated, or has a malformed number"));
+            return Err(error("is truncated, or has a malformed number"));
         }
         if rule.bit != 0 {
             seen[usize::from(rule.bit / 64)] |= 1 << (rule.bit % 64);
@@ -176,18 +176,18 @@ fn are_varints(mut rest: &[u8]) -> bool {
     true
 }
 
-fn check_required(types: &Types, message: &MessageType, seen: &Seen) -> Result<(), Invalid> {
+fn check_required(types: &TypeTable, message: &MessageType, seen: &RequiredFieldBits) -> Result<(), Invalid> {
     let count = seen.iter().map(|bits| bits.count_ones()).sum::<u32>();
     if count == u32::from(message.rules.required) {
         return Ok(());
     }
     let required = message.fields.iter().filter(|field| field.label == Label::Required);
     let missing = (1_usize..).zip(required).find(|(bit, _)| seen[bit / 64] & 1 << (bit % 64) == 0);
-    Err(fault(types, message, missing.map_or(0, |(_, field)| field.number), "is required, but is missing"))
+    Err(error(types, message, missing.map_or(0, |(_, field)| field.number), "is required, but is missing"))
 }
 
 #[cold]
-fn fault(types: &Types, message: &MessageType, number: u32, problem: &str) -> Invalid {
+fn error(types: &TypeTable, message: &MessageType, number: u32, problem: &str) -> Invalid {
     Invalid(match message.field(number) {
         Some(field) => {
             format!("The field {}.{} ({}) {problem}.", message.name, field.name, types.name(field.kind))

@@ -5,12 +5,12 @@ use std::collections::{HashMap, HashSet};
 
 use ottla_schema_format::{
     Comparison, Invalid,
-    limits::{MAX_FINDINGS, MAX_STEPS, Steps},
+    limits::{MAX_FINDINGS, MAX_STEPS, StepBudget},
 };
 
-use crate::types::{FieldType, Kind, Label, MessageType, Scalar, Types};
+use crate::types::{FieldType, Kind, Label, MessageType, Scalar, TypeTable};
 
-pub(crate) fn schemas(reader: &Types, writer: &Types) -> Comparison {
+pub(crate) fn schemas(reader: &TypeTable, writer: &TypeTable) -> Comparison {
     let mut comparer =
         Comparer { reader, writer, found: Comparison::default(), pending: Vec::new(), seen: HashSet::new() };
     if let Err(Invalid(error)) = comparer.run() {
@@ -20,8 +20,8 @@ pub(crate) fn schemas(reader: &Types, writer: &Types) -> Comparison {
 }
 
 struct Comparer<'a> {
-    reader: &'a Types,
-    writer: &'a Types,
+    reader: &'a TypeTable,
+    writer: &'a TypeTable,
     found: Comparison,
     /// Pairs of the reader's and the writer's messages that remain to be compared.
     pending: Vec<(usize, usize)>,
@@ -39,15 +39,15 @@ impl Comparer<'_> {
             return Ok(());
         }
         let by_name: HashMap<_, _> =
-            reader.own.clone().map(|own| (&reader.messages[own].name, own)).collect();
-        for written in writer.own.clone().filter(|&own| !writer.messages[own].is_map_entry) {
+            reader.own_messages.clone().map(|own| (&reader.messages[own].name, own)).collect();
+        for written in writer.own_messages.clone().filter(|&own| !writer.messages[own].is_map_entry) {
             let name = &writer.messages[written].name;
             match by_name.get(name) {
                 Some(&read) => self.visit(read, written),
                 None => self.problem(format!("The reader's schema lacks the message {name}.")),
             }
         }
-        let mut steps = Steps::new(MAX_STEPS);
+        let mut steps = StepBudget::new(MAX_STEPS);
         self.pending.reverse();
         while let Some((read, written)) = self.pending.pop() {
             let read = &reader.messages[read];
@@ -91,7 +91,7 @@ impl Comparer<'_> {
     fn kinds(&mut self, place: &str, read: Kind, written: Kind) {
         let Self { reader, writer, .. } = *self;
         let change = || {
-            let name = |types: &Types, kind| {
+            let name = |types: &TypeTable, kind| {
                 format!(
                     "{}{}",
                     if matches!(kind, Kind::Group(_)) { "the group " } else { "" },
@@ -120,7 +120,7 @@ impl Comparer<'_> {
                     change() + " These types have different encodings. Add a field with a new number.",
                 );
             }
-            _ if !holds(read, written) => self.warn(change() + " Some values do not fit."),
+            _ if !can_represent(read, written) => self.warn(change() + " Some values do not fit."),
             _ => {}
         }
     }
@@ -128,11 +128,11 @@ impl Comparer<'_> {
     fn labels(&mut self, place: &str, read: &FieldType, written: &FieldType) {
         let only_in = |side| format!("{place} is repeated only in the {side}'s schema.");
         match (read.label, written.label) {
-            (Label::Repeated, Label::Optional | Label::Required) if written.kind.is_number() => {
+            (Label::Repeated, Label::Optional | Label::Required) if written.kind.is_packable() => {
                 self.problem(only_in("reader") + " A labeled numeric field cannot become repeated.");
             }
             (Label::Repeated, _) => {}
-            (_, Label::Repeated) if written.kind.is_number() => {
+            (_, Label::Repeated) if written.kind.is_packable() => {
                 self.problem(only_in("writer") + " A singular field cannot read a packed list.");
             }
             (_, Label::Repeated) => self.warn(only_in("writer") + " The reader keeps only one value."),
@@ -197,7 +197,7 @@ fn family(kind: Kind) -> Option<Scalar> {
 }
 
 /// True if `read` can represent every value of `written`, which has the same encoding.
-fn holds(read: Kind, written: Kind) -> bool {
+fn can_represent(read: Kind, written: Kind) -> bool {
     let scalar = |kind| if let Kind::Scalar(scalar) = kind { scalar } else { Scalar::Int32 };
     scalar(read) == scalar(written)
         || matches!(

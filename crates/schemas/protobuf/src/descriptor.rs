@@ -6,7 +6,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD_NO_PAD};
 use ottla_schema_format::{
     Invalid,
-    limits::{MAX_DEPTH, Steps},
+    limits::{MAX_DEPTH, StepBudget},
 };
 use prost_reflect::{
     prost::{self, Message as _},
@@ -16,7 +16,7 @@ use prost_reflect::{
 use crate::{
     refuse,
     types::Label,
-    wire::{self, Raw},
+    wire::{self, WireValue},
 };
 
 /// The steps charged for each string or message in a serialized descriptor, where two bytes can decode to a
@@ -192,7 +192,7 @@ impl File {
         text.trim().bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/' | b'='))
     }
 
-    pub(crate) fn from_base64(text: &str, steps: &mut Steps) -> Result<Self, Invalid> {
+    pub(crate) fn from_base64(text: &str, steps: &mut StepBudget) -> Result<Self, Invalid> {
         let Ok(bytes) = STANDARD_NO_PAD.decode(text.trim().trim_end_matches('=')) else {
             refuse!("The schema is neither Protobuf's text nor a descriptor in base64.");
         };
@@ -202,9 +202,7 @@ impl File {
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, Invalid> {
         let Ok(file) = Self::decode(bytes) else {
-            refuse!(
-                "The schema is base64, but it is not a FileDescriptorProto, or is nested too deeply."
-            );
+            refuse!("The schema is base64, but it is not a FileDescriptorProto, or is nested too deeply.");
         };
         match file.syntax.as_str() {
             "" | "proto2" | "proto3" => Ok(file),
@@ -245,7 +243,7 @@ pub(crate) fn no_editions() -> Invalid {
 fn count_pieces(mut rest: &[u8], depth_left: usize) -> usize {
     let mut count = 0;
     while let Some((_, _, value)) = wire::field(&mut rest) {
-        if let Raw::Bytes(inner) = value {
+        if let WireValue::Bytes(inner) = value {
             count += 1 + depth_left.checked_sub(1).map_or(0, |left| count_pieces(inner, left));
         }
     }

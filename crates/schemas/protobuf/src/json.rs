@@ -8,7 +8,7 @@ use std::{collections::HashSet, io};
 use ottla_schema_format::{
     Invalid,
     json::Json,
-    limits::{MAX_DEPTH, Steps},
+    limits::{MAX_DEPTH, StepBudget},
 };
 use prost_reflect::{DynamicMessage, ReflectMessage as _, Value, prost::Message as _};
 
@@ -16,8 +16,8 @@ use crate::{
     check,
     pool::{NULL_VALUE, Pool},
     refuse,
-    types::{Label, Types},
-    wire::{self, Raw},
+    types::{Label, TypeTable},
+    wire::{self, WireValue},
 };
 
 /// The bytes of memory that we count for one value.
@@ -37,14 +37,15 @@ const LIST_VALUE: &str = "google.protobuf.ListValue";
 
 /// Returns the JSON of a payload that has passed the check.
 pub(crate) fn decode(
-    types: &Types,
+    types: &TypeTable,
     pool: &Pool,
     message: usize,
     payload: &[u8],
     max_bytes: usize,
 ) -> Result<String, Invalid> {
     let budget = max_bytes.saturating_mul(COST_PER_BYTE).saturating_add(BASE_COST + 4 * payload.len());
-    let mut builder = Builder { types, pool, widest: widest(types), budget: Steps::new(budget), max_bytes };
+    let mut builder =
+        Builder { types, pool, widest: max_field_count(types), budget: StepBudget::new(budget), max_bytes };
     let value = builder.build(message, payload, MAX_DEPTH)?;
     let mut out = Limited { bytes: Vec::new(), max_bytes };
     match serde_json::to_writer(&mut out, &value) {
@@ -55,8 +56,8 @@ pub(crate) fn decode(
 }
 
 /// Returns the payload for a JSON text.
-pub(crate) fn encode(types: &Types, pool: &Pool, message: usize, json: &str) -> Result<Vec<u8>, Invalid> {
-    let per_object = MESSAGE_COST + widest(types);
+pub(crate) fn encode(types: &TypeTable, pool: &Pool, message: usize, json: &str) -> Result<Vec<u8>, Invalid> {
+    let per_object = MESSAGE_COST + max_field_count(types);
     let cost = json.bytes().map(|byte| match byte {
         b'{' => per_object,
         b',' | b'[' => VALUE_COST,
@@ -111,7 +112,7 @@ fn path_at(json: &str, end: usize) -> String {
 }
 
 /// Returns the names of the repeated fields whose items can be `null`.
-fn lists_of_nulls(types: &Types) -> HashSet<&str> {
+fn lists_of_nulls(types: &TypeTable) -> HashSet<&str> {
     // `ListValue` is excluded because its list has no name in JSON. Other well-known messages are included,
     // because a user can extend them.
     let messages = types.messages.iter().filter(|it| !(it.is_well_known && it.name == LIST_VALUE));
@@ -141,7 +142,7 @@ fn refuse_null_lists(json: &Json, lists: &HashSet<&str>) -> Result<(), Invalid> 
 
 /// Returns the largest number of fields in any message. It bounds the work per message, because the library
 /// iterates over all fields of each message that it processes.
-fn widest(types: &Types) -> usize {
+fn max_field_count(types: &TypeTable) -> usize {
     types.messages.iter().map(|message| message.fields.len()).max().unwrap_or(0)
 }
 
@@ -151,10 +152,10 @@ fn too_large(max_bytes: usize) -> Invalid {
 
 /// Builds values within a budget, in which a byte of memory and a visit to a field cost one unit each.
 struct Builder<'a> {
-    types: &'a Types,
+    types: &'a TypeTable,
     pool: &'a Pool,
     widest: usize,
-    budget: Steps,
+    budget: StepBudget,
     max_bytes: usize,
 }
 
@@ -187,11 +188,11 @@ impl Builder<'_> {
             let field = message.field(number);
             let is_in_oneof = field.is_some_and(|field| field.oneof.is_some());
             self.spend(VALUE_COST + if is_in_oneof { message.fields.len() } else { 0 })?;
-            let Raw::Bytes(bytes) = raw else { continue };
+            let WireValue::Bytes(bytes) = raw else { continue };
             let unknown_group = (wire_type == wire::START_GROUP).then_some(0);
             if let Some(inner) = field.map_or(unknown_group, |field| field.kind.message()) {
                 self.weigh(inner, bytes, depth_left.checked_sub(1).ok_or_else(check::too_deep)?)?;
-            } else if let Some(packed) = field.filter(|field| field.kind.is_number()) {
+            } else if let Some(packed) = field.filter(|field| field.kind.is_packable()) {
                 let count = match packed.kind.wire_type() {
                     wire::VARINT => bytes.iter().filter(|&&byte| byte < 0x80).count(),
                     _ => bytes.len() / 4,

@@ -25,9 +25,9 @@ mod wire;
 
 use std::sync::OnceLock;
 
-use ottla_schema_format::{Comparison, Form, Invalid, Policy, Referenced, Schema};
+use ottla_schema_format::{Comparison, Form, Invalid, Policy, Schema, SchemaReference};
 
-use crate::{descriptor::File, link::Linker, pool::Pool, types::Types};
+use crate::{descriptor::File, link::Linker, pool::Pool, types::TypeTable};
 
 /// Returns early from the current function with an [`Invalid`] that has the formatted message.
 macro_rules! refuse {
@@ -45,7 +45,7 @@ pub struct Protobuf {
     stored: String,
     normalized: String,
     serialized: String,
-    types: Types,
+    types: TypeTable,
     /// Built lazily, because only the conversion to and from JSON needs it, and most schemas are never used
     /// for that.
     pool: OnceLock<Result<Pool, Invalid>>,
@@ -81,7 +81,7 @@ impl Protobuf {
 }
 
 impl Schema for Protobuf {
-    fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid> {
+    fn parse(text: &str, references: &[SchemaReference<'_>]) -> Result<Self, Invalid> {
         if text.trim().is_empty() {
             refuse!("The schema is empty.");
         }
@@ -110,7 +110,7 @@ impl Schema for Protobuf {
         }
     }
 
-    fn reads(&self, writer: &Self, _: Policy) -> Comparison {
+    fn can_read(&self, writer: &Self, _: Policy) -> Comparison {
         compare::schemas(&self.types, &writer.types)
     }
 

@@ -99,7 +99,7 @@ pub(crate) fn default_value(
         Kind::Scalar(_) => text.parse::<i128>().ok().map(|value| value.to_string()),
         Kind::Enum(index) => {
             let constants = &linker.types.enums[index].constants;
-            linker.names.spend(constants.len() / 16)?;
+            linker.names.charge_steps(constants.len() / 16)?;
             constants.iter().any(|(name, _)| name == text).then(|| text.clone())
         }
         Kind::Message(_) | Kind::Group(_) => None,

@@ -5,7 +5,7 @@ use std::{
     collections::{HashMap, HashSet},
 };
 
-use ottla_schema_format::{Invalid, limits::Steps};
+use ottla_schema_format::{Invalid, limits::StepBudget};
 
 use crate::{
     descriptor::Field,
@@ -22,17 +22,17 @@ pub(crate) type Symbols = HashMap<String, Vec<Symbol>>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Symbol {
     pub(crate) file: usize,
-    pub(crate) meaning: Meaning,
+    pub(crate) meaning: SymbolKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum SymbolKind {
     Type(Kind),
     Extension { extendee: usize, number: u32 },
 }
 
 /// Resolves names from the point of view of the file that is being linked.
-pub(crate) struct Names {
+pub(crate) struct NameResolver {
     pub(crate) symbols: Symbols,
     /// The file that is being linked.
     pub(crate) file: usize,
@@ -40,21 +40,21 @@ pub(crate) struct Names {
     pub(crate) visible: HashSet<usize>,
     /// The imports that are neither references nor built in. They only matter if a name is not found.
     pub(crate) missing: Vec<String>,
-    pub(crate) steps: RefCell<Steps>,
+    pub(crate) steps: RefCell<StepBudget>,
 }
 
-impl Names {
-    pub(crate) fn spend(&self, steps: usize) -> Result<(), Invalid> {
+impl NameResolver {
+    pub(crate) fn charge_steps(&self, steps: usize) -> Result<(), Invalid> {
         self.steps.borrow_mut().take(steps)
     }
 
-    pub(crate) fn declare(&mut self, full_name: &str, meaning: Meaning) -> Result<(), Invalid> {
+    pub(crate) fn declare(&mut self, full_name: &str, meaning: SymbolKind) -> Result<(), Invalid> {
         let symbols = self.symbols.entry(full_name.to_owned()).or_default();
         if symbols.last().is_some_and(|symbol| symbol.file == self.file) {
             refuse!("The name {full_name} is declared twice.");
         }
         symbols.push(Symbol { file: self.file, meaning });
-        self.spend(1 + full_name.len() / 16)
+        self.charge_steps(1 + full_name.len() / 16)
     }
 
     /// Resolves the type of a field in a scope.
@@ -71,8 +71,8 @@ impl Names {
 
     /// Resolves a name in a scope to a message or enum.
     fn kind(&self, scope: &str, name: &str) -> Result<Kind, Invalid> {
-        if let Some((_, Meaning::Type(kind))) =
-            self.find(scope, name, |found| matches!(found, Meaning::Type(_)))?
+        if let Some((_, SymbolKind::Type(kind))) =
+            self.find(scope, name, |found| matches!(found, SymbolKind::Type(_)))?
         {
             return Ok(kind);
         }
@@ -96,8 +96,8 @@ impl Names {
     }
 
     /// Resolves a name in a scope to an extension, and returns its full name and its meaning.
-    pub(crate) fn extension(&self, scope: &str, name: &str) -> Option<(&str, Meaning)> {
-        self.find(scope, name, |found| matches!(found, Meaning::Extension { .. })).ok()?
+    pub(crate) fn extension(&self, scope: &str, name: &str) -> Option<(&str, SymbolKind)> {
+        self.find(scope, name, |found| matches!(found, SymbolKind::Extension { .. })).ok()?
     }
 
     /// Searches the scope and then each enclosing scope. A name with a leading dot is fully qualified.
@@ -105,13 +105,13 @@ impl Names {
         &self,
         scope: &str,
         name: &str,
-        fits: fn(Meaning) -> bool,
-    ) -> Result<Option<(&str, Meaning)>, Invalid> {
+        fits: fn(SymbolKind) -> bool,
+    ) -> Result<Option<(&str, SymbolKind)>, Invalid> {
         let (mut scope, name) = name.strip_prefix('.').map_or((scope, name), |full| ("", full));
         loop {
-            self.spend(1 + (scope.len() + name.len()) / 64)?;
+            self.charge_steps(1 + (scope.len() + name.len()) / 64)?;
             if let Some((full_name, symbols)) = self.symbols.get_key_value(&join(scope, name)) {
-                self.spend(symbols.len() / 4)?;
+                self.charge_steps(symbols.len() / 4)?;
                 let is_found = |symbol: &&Symbol| self.visible.contains(&symbol.file) && fits(symbol.meaning);
                 if let Some(symbol) = symbols.iter().rfind(is_found) {
                     return Ok(Some((full_name, symbol.meaning)));

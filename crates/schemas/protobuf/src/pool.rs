@@ -17,7 +17,7 @@ use prost_reflect::{
     },
 };
 
-use crate::types::{EnumType, FieldType, Kind, Label, MessageType, Types};
+use crate::types::{EnumType, FieldType, Kind, Label, MessageType, TypeTable};
 
 /// The enum that is `null` in JSON.
 pub(crate) const NULL_VALUE: &str = "google.protobuf.NullValue";
@@ -31,7 +31,7 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    pub(crate) fn new(types: &Types) -> Result<Self, Invalid> {
+    pub(crate) fn new(types: &TypeTable) -> Result<Self, Invalid> {
         let mut by_name = HashMap::new();
         for (index, message) in types.messages.iter().enumerate() {
             // The library assumes that any message with a well-known name has the well-known fields.
@@ -45,7 +45,7 @@ impl Pool {
         }
         let null = types.enums.iter().position(|declared| declared.name == NULL_VALUE);
         let mut pool = DescriptorPool::new();
-        pool.add_file_descriptor_protos(Describer { types, names: &names, null }.files())
+        pool.add_file_descriptor_protos(DescriptorBuilder { types, names: &names, null }.files())
             .map_err(|error| Invalid(format!("The schema's messages cannot be mapped to JSON: {error}.")))?;
         let messages = names.iter().map(|name| pool.get_message_by_name(name)).collect::<Option<_>>();
         Ok(Self {
@@ -55,14 +55,14 @@ impl Pool {
     }
 }
 
-struct Describer<'a> {
-    types: &'a Types,
+struct DescriptorBuilder<'a> {
+    types: &'a TypeTable,
     names: &'a [String],
     /// The index of [`NULL_VALUE`].
     null: Option<usize>,
 }
 
-impl Describer<'_> {
+impl DescriptorBuilder<'_> {
     /// Returns one file for each syntax. They import each other.
     fn files(&self) -> Vec<FileDescriptorProto> {
         let file = |syntax: &str, other: &str| FileDescriptorProto {

@@ -16,7 +16,7 @@ use crate::{
 
 /// Returns the descriptor of the file that was linked last, in base64.
 pub(crate) fn base64(linker: &Linker<'_>, mut file: File) -> Result<String, Invalid> {
-    let completer = Completer(linker);
+    let completer = DescriptorResolver(linker);
     let package = &file.package;
     // A descriptor needs a name, and a schema has none.
     file.name = "default".into();
@@ -34,9 +34,9 @@ pub(crate) fn base64(linker: &Linker<'_>, mut file: File) -> Result<String, Inva
     Ok(STANDARD.encode(file.encode_to_vec()))
 }
 
-struct Completer<'a>(&'a Linker<'a>);
+struct DescriptorResolver<'a>(&'a Linker<'a>);
 
-impl Completer<'_> {
+impl DescriptorResolver<'_> {
     fn scope(
         &self,
         scope: &str,

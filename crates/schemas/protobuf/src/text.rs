@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 
-use ottla_schema_format::{Invalid, limits::Steps};
+use ottla_schema_format::{Invalid, limits::StepBudget};
 use prost_reflect::prost::Message as _;
 
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 /// The steps charged for one statement or list item, for each of which the library keeps several structs.
 const STEPS_PER_ITEM: usize = 24;
 
-pub(crate) fn parse(text: &str, steps: &mut Steps) -> Result<File, Invalid> {
+pub(crate) fn parse(text: &str, steps: &mut StepBudget) -> Result<File, Invalid> {
     let text = prepare(text.trim_start_matches('\u{FEFF}'), steps)?;
     if text.trim_start().starts_with("edition") {
         return Err(no_editions());
@@ -37,7 +37,7 @@ pub(crate) fn parse(text: &str, steps: &mut Steps) -> Result<File, Invalid> {
 
 /// Strips the comments from the text, preserving line numbers, and charges the steps that parsing it will
 /// cost.
-fn prepare(mut rest: &str, steps: &mut Steps) -> Result<String, Invalid> {
+fn prepare(mut rest: &str, steps: &mut StepBudget) -> Result<String, Invalid> {
     let mut out = String::with_capacity(rest.len());
     let mut cost = Cost::default();
     while let Some(first) = rest.chars().next() {

@@ -8,7 +8,7 @@ pub(crate) use prost_reflect::prost_types::field_descriptor_proto::Type as Scala
 use crate::{check::Rules, wire};
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Types {
+pub(crate) struct TypeTable {
     /// The first entry has no fields and represents unknown groups. The entries for the options messages are
     /// shared by all schemas.
     pub(crate) messages: Vec<Arc<MessageType>>,
@@ -16,15 +16,15 @@ pub(crate) struct Types {
     /// The package of the schema's own file.
     pub(crate) package: String,
     /// The messages of the schema's own file, with the nested ones.
-    pub(crate) own: Range<usize>,
+    pub(crate) own_messages: Range<usize>,
     /// The outermost messages of the schema's own file.
-    pub(crate) outermost: Nested,
+    pub(crate) outermost: ScopeMessages,
 }
 
 /// The messages of a scope, in declaration order. The message indexes of every record are resolved here, in
 /// constant time per index.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Nested {
+pub(crate) struct ScopeMessages {
     pub(crate) all: Vec<usize>,
     pub(crate) without_map_entries: Vec<usize>,
 }
@@ -37,7 +37,7 @@ pub(crate) struct MessageType {
     pub(crate) fields: Vec<FieldType>,
     pub(crate) rules: Rules,
     pub(crate) oneofs: Vec<String>,
-    pub(crate) nested: Nested,
+    pub(crate) nested: ScopeMessages,
     pub(crate) extension_ranges: Vec<Range<i32>>,
     pub(crate) is_map_entry: bool,
     pub(crate) is_proto3: bool,
@@ -83,7 +83,7 @@ pub(crate) enum Label {
     Repeated,
 }
 
-impl Types {
+impl TypeTable {
     /// Resolves a record's message indexes, counting map entries as messages. Returns `None` if they select a
     /// map entry, because that is never the type of a record.
     pub(crate) fn with_map_entries(&self, indexes: &[usize]) -> Option<usize> {
@@ -96,7 +96,7 @@ impl Types {
         self.follow(indexes, |nested| &nested.without_map_entries)
     }
 
-    fn follow(&self, indexes: &[usize], list: fn(&Nested) -> &[usize]) -> Option<usize> {
+    fn follow(&self, indexes: &[usize], list: fn(&ScopeMessages) -> &[usize]) -> Option<usize> {
         let pick = |nested, index: usize| list(nested).get(index).copied();
         let (&first, inner) = indexes.split_first().unwrap_or((&0, &[]));
         let outermost = pick(&self.outermost, first)?;
@@ -149,7 +149,7 @@ impl Kind {
     }
 
     /// True if repeated values can be packed into one field.
-    pub(crate) fn is_number(self) -> bool {
+    pub(crate) fn is_packable(self) -> bool {
         !matches!(self.wire_type(), wire::LENGTH | wire::START_GROUP)
     }
 

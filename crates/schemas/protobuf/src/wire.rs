@@ -15,7 +15,7 @@ pub(crate) const MAX_NUMBER: i32 = (1 << 29) - 1;
 
 /// The value of one field.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Raw<'a> {
+pub(crate) enum WireValue<'a> {
     /// A varint, or the bits of a number with a fixed size.
     Number(u64),
     /// The content of a length-delimited value or of a group.
@@ -67,13 +67,13 @@ pub(crate) fn take<'a>(rest: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
 }
 
 /// Returns a value of this wire type.
-pub(crate) fn value<'a>(rest: &mut &'a [u8], wire_type: u8) -> Option<Raw<'a>> {
+pub(crate) fn value<'a>(rest: &mut &'a [u8], wire_type: u8) -> Option<WireValue<'a>> {
     Some(match wire_type {
-        VARINT => Raw::Number(varint(rest)?),
-        FIXED64 => Raw::Number(u64::from_le_bytes(take(rest, 8)?.try_into().ok()?)),
-        FIXED32 => Raw::Number(u32::from_le_bytes(take(rest, 4)?.try_into().ok()?).into()),
-        LENGTH => Raw::Bytes(delimited(rest)?),
-        START_GROUP => Raw::Bytes(group(rest)?),
+        VARINT => WireValue::Number(varint(rest)?),
+        FIXED64 => WireValue::Number(u64::from_le_bytes(take(rest, 8)?.try_into().ok()?)),
+        FIXED32 => WireValue::Number(u32::from_le_bytes(take(rest, 4)?.try_into().ok()?).into()),
+        LENGTH => WireValue::Bytes(delimited(rest)?),
+        START_GROUP => WireValue::Bytes(group(rest)?),
         _ => return None,
     })
 }
@@ -93,24 +93,24 @@ fn group<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Returns the next field's number, wire type and value.
-pub(crate) fn field<'a>(rest: &mut &'a [u8]) -> Option<(u32, u8, Raw<'a>)> {
+pub(crate) fn field<'a>(rest: &mut &'a [u8]) -> Option<(u32, u8, WireValue<'a>)> {
     let (number, wire_type) = tag(rest)?;
     Some((number, wire_type, value(rest, wire_type)?))
 }
 
 /// Appends a field.
-pub(crate) fn put(out: &mut Vec<u8>, number: u32, wire_type: u8, value: Raw<'_>) {
+pub(crate) fn put(out: &mut Vec<u8>, number: u32, wire_type: u8, value: WireValue<'_>) {
     let tag = |wire_type| u64::from(number) << 3 | u64::from(wire_type);
     encode_varint(tag(wire_type), out);
     match (value, wire_type) {
-        (Raw::Number(bits), FIXED64) => out.extend(bits.to_le_bytes()),
-        (Raw::Number(bits), FIXED32) => out.extend((bits as u32).to_le_bytes()),
-        (Raw::Number(bits), _) => encode_varint(bits, out),
-        (Raw::Bytes(bytes), START_GROUP) => {
+        (WireValue::Number(bits), FIXED64) => out.extend(bits.to_le_bytes()),
+        (WireValue::Number(bits), FIXED32) => out.extend((bits as u32).to_le_bytes()),
+        (WireValue::Number(bits), _) => encode_varint(bits, out),
+        (WireValue::Bytes(bytes), START_GROUP) => {
             out.extend(bytes);
             encode_varint(tag(END_GROUP), out);
         }
-        (Raw::Bytes(bytes), _) => {
+        (WireValue::Bytes(bytes), _) => {
             encode_varint(bytes.len() as u64, out);
             out.extend(bytes);
         }

@@ -83,7 +83,7 @@ fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
 }
 
 /// Encodes a schema id, followed by Protobuf's message indexes. `message` is empty for other formats.
-pub fn head(id: SchemaId, message: &[usize]) -> Vec<u8> {
+pub fn encode_prefix(id: SchemaId, message: &[usize]) -> Vec<u8> {
     let mut bytes = match id {
         SchemaId::Id(id) => [&[0], &id.to_be_bytes()[..]].concat(),
         SchemaId::Guid(guid) => [&[1], &guid[..]].concat(),
@@ -132,7 +132,7 @@ mod tests {
     fn reads_and_writes_indexes_when_they_follow_the_id() {
         for (indexes, bytes) in [(&[0][..], &[0][..]), (&[1], &[2, 2]), (&[64, 0], &[4, 0x80, 1, 0])] {
             let prefix = [&[0, 0, 0, 0, 7], bytes].concat();
-            assert_eq!(head(SchemaId::Id(7), indexes), prefix);
+            assert_eq!(encode_prefix(SchemaId::Id(7), indexes), prefix);
             let expected = Some((indexes.to_vec(), b"x".to_vec()));
             assert_eq!(message(None, &[&prefix[..], b"x"].concat()), expected);
             assert_eq!(message(Some(&[&[1; 17], bytes].concat()), b"x"), expected);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_indexes_when_they_are_cut_negative_or_too_many() {
+    fn refuses_indexes_when_they_are_truncated_negative_or_too_many() {
         let many = [&[0xca, 1][..], &[0; 101]].concat();
         for bytes in [&[][..], &[2], &[1], &[2, 3], &[0x80; 9], &[2, 0xfe, 0xff, 0xff, 0xff, 0x7f], &many] {
             assert_eq!(message(None, &[&[0; 5], bytes].concat()), None, "{bytes:?}");

@@ -15,7 +15,7 @@ pub struct Invalid(pub String);
 
 /// A schema that another schema references.
 #[derive(Clone, Copy, Debug)]
-pub struct Referenced<'a> {
+pub struct SchemaReference<'a> {
     /// The name under which it is referenced: a type in Avro, a file in Protobuf, an address in JSON Schema.
     pub name: &'a str,
     /// Its stored text.
@@ -66,14 +66,14 @@ pub trait Schema: Send + Sync + Sized {
     ///
     /// # Errors
     /// The text or a reference is not a valid schema, a reference is missing, or a limit is exceeded.
-    fn parse(text: &str, references: &[Referenced<'_>]) -> Result<Self, Invalid>;
+    fn parse(text: &str, references: &[SchemaReference<'_>]) -> Result<Self, Invalid>;
 
     /// Returns a text that parses to the same schema.
     fn print(&self, form: Form) -> String;
 
     /// Checks whether this schema can read data that was written with `writer`. Exceeding the step limit is
     /// reported as a problem.
-    fn reads(&self, writer: &Self, policy: Policy) -> Comparison;
+    fn can_read(&self, writer: &Self, policy: Policy) -> Comparison;
 
     /// Returns the name that `RecordNameStrategy` uses as the subject, if the schema has one.
     fn record_name(&self, message: &[usize]) -> Option<String>;

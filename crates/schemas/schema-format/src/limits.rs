@@ -8,17 +8,17 @@ use crate::Invalid;
 pub const MAX_SCHEMA_BYTES: usize = 1 << 20;
 /// Maximum nesting of a schema or a payload. Deeper ones are refused, so that a stack of 2 MiB suffices.
 pub const MAX_DEPTH: usize = 100;
-/// Maximum [`Steps`] for one parse or one comparison. A schema that needs more is rejected.
+/// Maximum [`StepBudget`] for one parse or one comparison. A schema that needs more is rejected.
 pub const MAX_STEPS: usize = 2_000_000;
 /// Maximum number of problems, and of warnings, in a comparison. Further ones are left out.
 pub const MAX_FINDINGS: usize = 20;
 
 thread_local! {
-    /// The total steps used by all [`Steps`] budgets that were dropped on this thread.
+    /// The total steps used by all [`StepBudget`] budgets that were dropped on this thread.
     static TAKEN: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Runs `work`, and returns its result and the number of [`Steps`] that it used, so that a caller can limit
+/// Runs `work`, and returns its result and the number of [`StepBudget`] that it used, so that a caller can limit
 /// the total for many parses and comparisons.
 pub fn count_steps<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = TAKEN.get();
@@ -28,12 +28,12 @@ pub fn count_steps<T>(work: impl FnOnce() -> T) -> (T, usize) {
 
 /// A budget of steps for one operation. A step visits one field, branch or value.
 #[derive(Debug)]
-pub struct Steps {
+pub struct StepBudget {
     allowed: usize,
     left: usize,
 }
 
-impl Steps {
+impl StepBudget {
     /// Creates a budget of this many steps.
     pub fn new(steps: usize) -> Self {
         Self { allowed: steps, left: steps }
@@ -52,7 +52,7 @@ impl Steps {
     }
 }
 
-impl Drop for Steps {
+impl Drop for StepBudget {
     fn drop(&mut self) {
         TAKEN.set(TAKEN.get().wrapping_add(self.allowed - self.left));
     }

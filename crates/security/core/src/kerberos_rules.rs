@@ -19,7 +19,7 @@ static RULE: LazyLock<Regex> = LazyLock::new(|| {
 
 /// Rules in the order in which they are tried.
 #[derive(Clone, Debug)]
-pub struct KerberosNames {
+pub struct KerberosNameRules {
     rules: Vec<Rule>,
 }
 
@@ -46,7 +46,7 @@ struct Substitution {
     is_global: bool,
 }
 
-impl KerberosNames {
+impl KerberosNameRules {
     /// Parses rules such as `RULE:[1:$1@$0](.*@EXAMPLE.COM)s/@.*//` and `DEFAULT`.
     ///
     /// # Errors
@@ -152,7 +152,7 @@ mod tests {
 
     fn user(rules: &[&str], principal: &str) -> Result<String, String> {
         let rules: Vec<String> = rules.iter().map(|rule| (*rule).to_owned()).collect();
-        KerberosNames::parse(&rules)?.user(principal, "REALM.COM")
+        KerberosNameRules::parse(&rules)?.user(principal, "REALM.COM")
     }
 
     /// The cases are those of Kafka's own tests.

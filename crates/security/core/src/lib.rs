@@ -12,6 +12,6 @@ pub mod relay;
 pub mod sasl;
 pub mod token;
 
-pub use kerberos_rules::KerberosNames;
+pub use kerberos_rules::KerberosNameRules;
 pub use principal::Principal;
 pub use principal_rules::PrincipalRules;

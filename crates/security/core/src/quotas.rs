@@ -24,10 +24,10 @@ use ottla_codec::persisted::metadata::ClientQuotaRecord;
 use ottla_types::Millis;
 
 pub use fetch::FetchCharge;
-pub use groups::Group;
-use groups::Groups;
+pub use groups::QuotaGroup;
+use groups::QuotaGroupMap;
 pub use limits::Limits;
-pub use mutations::{Mutations, Requester};
+pub use mutations::{MutationQuotas, Requester};
 pub use usage::Usage;
 
 /// A type of quota that brokers enforce per request.
@@ -93,25 +93,25 @@ pub struct Quotas {
     /// 0 while no quotas are configured. Otherwise, it changes whenever connections must refresh their cached
     /// [`ClientQuotas`] by calling [`client`](Self::client) again.
     generation: AtomicU64,
-    books: Mutex<Books>,
+    books: Mutex<QuotaState>,
     exempt: OnceLock<Usage>,
 }
 
 #[derive(Debug, Default)]
-struct Books {
+struct QuotaState {
     /// Counts the changes, and supplies the values of `generation`.
     changes: u64,
     /// True if any user or client quota is configured.
     is_used: bool,
     /// One entry for each type in [`QuotaType::ALL`].
-    books: [Book; QuotaType::ALL.len()],
+    books: [QuotaTypeState; QuotaType::ALL.len()],
 }
 
 /// The configured limits and the measured usage for one quota type.
 #[derive(Debug, Default)]
-struct Book {
+struct QuotaTypeState {
     limits: Limits,
-    groups: Groups<Arc<Usage>>,
+    groups: QuotaGroupMap<Arc<Usage>>,
 }
 
 /// The quotas that apply to one client. A quota type that does not limit the client is `None`.
@@ -164,7 +164,7 @@ impl Quotas {
         }
         let mutations = Limits::of(mutations::KEY, records);
         books.is_used = !mutations.is_empty() || books.books.iter().any(|book| !book.limits.is_empty());
-        self.renew(&mut books);
+        self.bump_generation(&mut books);
     }
 
     /// Returns the quotas of a client. As in Kafka, a missing client id is treated as the empty string.
@@ -187,20 +187,20 @@ impl Quotas {
             Some(usage.clone())
         });
         if has_forgotten {
-            self.renew(&mut books);
+            self.bump_generation(&mut books);
         }
         ClientQuotas { generation: self.generation(), usages }
     }
 
     /// Returns each group of clients that share a quota of this type, with its usage.
     #[must_use]
-    pub fn used(&self, kind: QuotaType, now: Millis) -> Vec<(Group, Arc<Usage>)> {
+    pub fn used(&self, kind: QuotaType, now: Millis) -> Vec<(QuotaGroup, Arc<Usage>)> {
         let mut books = self.lock();
         let groups = &mut books.books[kind as usize].groups;
         let has_forgotten = groups.forget_idle(now);
         let used = groups.iter().map(|(group, usage)| (group.clone(), usage.clone())).collect();
         if has_forgotten {
-            self.renew(&mut books);
+            self.bump_generation(&mut books);
         }
         used
     }
@@ -211,12 +211,12 @@ impl Quotas {
         self.exempt.get_or_init(|| Usage::new(self.window, None, Millis(0)))
     }
 
-    fn renew(&self, books: &mut Books) {
+    fn bump_generation(&self, books: &mut QuotaState) {
         books.changes += 1;
         self.generation.store(if books.is_used { books.changes } else { 0 }, Ordering::Release);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Books> {
+    fn lock(&self) -> MutexGuard<'_, QuotaState> {
         self.books.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

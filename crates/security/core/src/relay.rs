@@ -26,14 +26,14 @@ const ENVELOPE: &[u8] = b"Envelope";
 
 /// The actual sender of a request that is made on behalf of another user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Relay {
+pub struct RelaySender {
     /// The identity with which the sender has authenticated.
     pub principal: Principal,
     /// Address of the sender.
     pub address: IpAddr,
 }
 
-impl Relay {
+impl RelaySender {
     /// The tagged field in which an Envelope identifies the sender of OttlaActAs. Kafka ignores it.
     pub const TAG: i32 = 10_000;
 
@@ -84,7 +84,7 @@ pub fn is_envelope_from_node(envelope: &EnvelopeRequest, image: &Image) -> bool 
 /// Hashes the Envelope, so that a large request is read only once rather than once per signature.
 fn digest(envelope: &EnvelopeRequest) -> Vec<u8> {
     let principal = envelope.request_principal.as_deref().unwrap_or_default();
-    let relay = envelope.unknown_tagged_fields.get(&Relay::TAG).map_or(&[][..], |it| &it[..]);
+    let relay = envelope.unknown_tagged_fields.get(&RelaySender::TAG).map_or(&[][..], |it| &it[..]);
     chain(ENVELOPE, &[principal, &envelope.client_host_address, relay, &envelope.request_data])
 }
 
@@ -115,7 +115,7 @@ fn signature(fields: &[&[u8]], image: &Image, id: NodeId) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use ottla_codec::persisted::metadata::RegisterBrokerRecord;
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
     use uuid::{Builder, Uuid};
 
     use super::*;
@@ -127,7 +127,7 @@ mod tests {
             let key =
                 if *key == 0 { Uuid::nil() } else { Builder::from_custom_bytes([*key; 16]).into_uuid() };
             let record = RegisterBrokerRecord::default().with_broker_id(id).with_incarnation_id(key);
-            image.apply(&Fact::at_level(record, i16::MAX));
+            image.apply(&MetadataEntry::at_level(record, i16::MAX));
         }
         image
     }
@@ -163,7 +163,7 @@ mod tests {
             signed().with_request_data("other".into()),
             signed().with_request_principal(Some("root".into())),
             signed().with_client_host_address("there".into()),
-            signed().with_unknown_tagged_field(Relay::TAG, "node".into()),
+            signed().with_unknown_tagged_field(RelaySender::TAG, "node".into()),
         ] {
             assert!(!is_envelope_from_node(&changed, &image(&[1, 2])));
         }
@@ -172,10 +172,11 @@ mod tests {
     #[test]
     fn decodes_a_relay_only_when_it_is_whole() {
         for address in ["10.0.0.1", "::1"] {
-            let relay = Relay { principal: Principal::user("node"), address: address.parse().expect("IP") };
+            let relay =
+                RelaySender { principal: Principal::user("node"), address: address.parse().expect("IP") };
             let bytes = relay.encode();
-            assert!((0..bytes.len() - 1).all(|end| Relay::decode(bytes.slice(..end)).is_none()));
-            assert_eq!(Relay::decode(bytes), Some(relay));
+            assert!((0..bytes.len() - 1).all(|end| RelaySender::decode(bytes.slice(..end)).is_none()));
+            assert_eq!(RelaySender::decode(bytes), Some(relay));
         }
     }
 }

@@ -19,9 +19,9 @@ mod jwt;
 mod plain;
 pub mod scram;
 
-pub use authentication::{Accepted, Authentication, Failure, Stage};
+pub use authentication::{Authentication, AuthenticationFailure, Stage, TokenResponse};
 pub use client::Client;
-pub use exchange::Surroundings;
+pub use exchange::SaslContext;
 pub use gssapi::{Kerberos, SecurityContext};
 pub use jwt::{KeySet, KeySets, TokenError, expiry as token_expiry, token_in_response, unsigned_token};
 

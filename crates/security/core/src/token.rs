@@ -49,7 +49,7 @@ pub fn owner(request: &CreateDelegationTokenRequest, client: &Principal) -> Prin
 }
 
 /// True if all renewers of a new token are users. Others are not supported.
-pub fn are_users(request: &CreateDelegationTokenRequest) -> bool {
+pub fn renewers_are_users(request: &CreateDelegationTokenRequest) -> bool {
     request.renewers.iter().all(|renewer| *renewer.principal_type == *"User")
 }
 
@@ -63,7 +63,10 @@ pub fn fits(request: &CreateDelegationTokenRequest, client: &Principal) -> bool 
 }
 
 /// True if the owner's existing tokens in `tokens` are below the memory limit, so that it may create another.
-pub fn has_room<'a>(owner: &Principal, tokens: impl Iterator<Item = &'a DelegationTokenRecord>) -> bool {
+pub fn is_below_owner_limit<'a>(
+    owner: &Principal,
+    tokens: impl Iterator<Item = &'a DelegationTokenRecord>,
+) -> bool {
     let size = |token: &DelegationTokenRecord| {
         let principals = token.renewers.iter().chain([&token.owner, &token.requester]);
         size_of_val(token) + principals.map(|name| size_of_val(name) + name.len()).sum::<usize>()
@@ -72,13 +75,13 @@ pub fn has_room<'a>(owner: &Principal, tokens: impl Iterator<Item = &'a Delegati
 }
 
 /// True if the client may renew or expire the token. `client` has the form `User:alice`.
-pub fn belongs_to(token: &DelegationTokenRecord, client: &str) -> bool {
+pub fn is_owner_or_renewer(token: &DelegationTokenRecord, client: &str) -> bool {
     *token.owner == *client || token.renewers.iter().any(|renewer| **renewer == *client)
 }
 
 /// True if `matches` accepts a principal of the token: its owner, its requester or a renewer. All of them may
-/// see the token (KIP-373). The requester may not renew it, see [`belongs_to`].
-pub fn concerns(token: &DelegationTokenRecord, matches: impl Fn(&str) -> bool) -> bool {
+/// see the token (KIP-373). The requester may not renew it, see [`is_owner_or_renewer`].
+pub fn involves_principal(token: &DelegationTokenRecord, matches: impl Fn(&str) -> bool) -> bool {
     matches(&token.owner)
         || matches(&token.requester)
         || token.renewers.iter().any(|renewer| matches(renewer))
@@ -131,9 +134,9 @@ mod tests {
             .with_renewers(vec!["User:ben".into()])
             .with_max_timestamp(20)
             .with_expiration_timestamp(10);
-        let concerned = |client: &str| concerns(&token, |principal| principal == client);
+        let concerned = |client: &str| involves_principal(&token, |principal| principal == client);
         assert!(["User:ann", "User:ben", "User:admin"].into_iter().all(concerned) && !concerned("User:eve"));
-        let belongs = |client| belongs_to(&token, client);
+        let belongs = |client| is_owner_or_renewer(&token, client);
         assert!(belongs("User:ann") && belongs("User:ben") && !belongs("User:admin") && !belongs("ann"));
         assert!(!has_expired(&token, Millis(10)) && has_expired(&token, Millis(11)));
         assert_eq!(principal(&token.owner), Principal::user("ann"));

@@ -15,7 +15,7 @@ mod algorithms;
 mod certificate;
 mod certificate_usage;
 mod keys;
-mod old_certificate;
+mod legacy_certificate;
 mod revocation;
 mod settings;
 mod signed;
@@ -27,7 +27,7 @@ pub use revocation::RevocationLists;
 pub use settings::Settings;
 
 /// A callback that reads the file at a path.
-pub type Files<'a> = &'a dyn Fn(&str) -> std::io::Result<Vec<u8>>;
+pub type ReadFile<'a> = &'a dyn Fn(&str) -> std::io::Result<Vec<u8>>;
 
 /// An error in the TLS settings. The message names the setting or file, and says how to fix it.
 #[derive(Debug, thiserror::Error)]

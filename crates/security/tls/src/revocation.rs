@@ -20,30 +20,30 @@ use x509_cert::{
 };
 
 use crate::{
-    Files, SettingsError,
+    ReadFile, SettingsError,
     certificate::{distinguished_name, parse},
-    signed::{PublicKey, Signed},
+    signed::{PublicKey, SignedData},
     stores::sections,
-    trust::{Trust, refusal},
+    trust::{TrustStore, refusal},
 };
 
 /// A CA's name is truncated to this many characters in error messages.
-const SHOWN: usize = 200;
+const MAX_LOGGED_CHARS: usize = 200;
 
-const DAMAGED: &str = "is corrupt, or it has no revocation list in PEM or DER format";
+const CORRUPT: &str = "is corrupt, or it has no revocation list in PEM or DER format";
 
 /// The revocation lists of a listener. Without any list, revocation is not checked.
 #[derive(Debug, Default)]
-pub struct RevocationLists(Vec<List>);
+pub struct RevocationLists(Vec<RevocationList>);
 
 #[derive(Debug)]
-struct List {
+struct RevocationList {
     issuer: Name,
     /// Serial numbers of the revoked certificates.
     serials: HashSet<Vec<u8>>,
     /// The list expires at this time.
     next_update: Option<Time>,
-    signed: Signed,
+    signed: SignedData,
     /// Caches the key that has verified the list's signature. It is set lazily, because the keys of
     /// intermediate CAs become known only during a handshake.
     signer: OnceLock<Vec<u8>>,
@@ -51,7 +51,11 @@ struct List {
 
 impl RevocationLists {
     /// Reads all configured files. A list whose issuer is a trusted CA must be signed by that CA.
-    pub(crate) fn read(config: &TlsConfig, trust: &Trust, files: Files<'_>) -> Result<Self, SettingsError> {
+    pub(crate) fn read(
+        config: &TlsConfig,
+        trust: &TrustStore,
+        files: ReadFile<'_>,
+    ) -> Result<Self, SettingsError> {
         if config.demands_revocation_lists && config.revocation_lists.is_empty() {
             return Err(SettingsError(format!(
                 "-Dcom.sun.net.ssl.checkRevocation=true requires revocation lists, and Ottla reads them \
@@ -64,11 +68,11 @@ impl RevocationLists {
                 |why: &str| SettingsError(format!("{path} {why}. Correct the file, or {REVOCATION_LISTS}"));
             let remark = if path.contains("://") { " (Ottla does not download lists)" } else { "" };
             let bytes = files(path).map_err(|why| unusable(&format!("cannot be read{remark}: {why}")))?;
-            for list in split(bytes).ok_or_else(|| unusable(DAMAGED))? {
-                let list = List::read(&list).map_err(unusable)?;
+            for list in split(bytes).ok_or_else(|| unusable(CORRUPT))? {
+                let list = RevocationList::read(&list).map_err(unusable)?;
                 let keys = trust.keys_of(&list.issuer);
-                if !keys.is_empty() && !keys.iter().any(|key| list.is_by(key, &trust.algorithms)) {
-                    let ca = shown(&list.issuer);
+                if !keys.is_empty() && !keys.iter().any(|key| list.is_signed_by(key, &trust.algorithms)) {
+                    let ca = display_name(&list.issuer);
                     return Err(unusable(&format!(
                         "has a list issued by {ca} whose signature is wrong or not supported"
                     )));
@@ -92,14 +96,14 @@ impl RevocationLists {
 
     /// Returns the names of the CAs that have a list.
     pub fn issuers(&self) -> impl Iterator<Item = String> {
-        self.0.iter().map(|list| shown(&list.issuer))
+        self.0.iter().map(|list| display_name(&list.issuer))
     }
 
     /// Returns a description of each list, for the log.
     pub fn describe(&self) -> Vec<String> {
-        let describe = |list: &List| {
+        let describe = |list: &RevocationList| {
             let expiry = list.next_update.map_or("never".to_owned(), |time| time.to_string());
-            format!("{}: {} revoked, expiry {expiry}", shown(&list.issuer), list.serials.len())
+            format!("{}: {} revoked, expiry {expiry}", display_name(&list.issuer), list.serials.len())
         };
         self.0.iter().map(describe).collect()
     }
@@ -122,7 +126,7 @@ impl RevocationLists {
                 self.0.iter().filter(|list| list.issuer == *certificate.issuer()).collect();
             if let Some(issuer) = path.get(position + 1) {
                 let key = PublicKey::of(issuer).ok_or(CertificateError::BadEncoding)?;
-                lists.retain(|list| list.is_by(&key, algorithms));
+                lists.retain(|list| list.is_signed_by(&key, algorithms));
                 check_serial(certificate, &lists)?;
                 check_current(certificate.issuer(), &lists, now)?;
             } else if certificate.issuer() != certificate.subject() {
@@ -135,11 +139,11 @@ impl RevocationLists {
     }
 }
 
-impl List {
+impl RevocationList {
     /// Reads a list in DER encoding. The error says what is wrong with its file.
     fn read(whole: &[u8]) -> Result<Self, &'static str> {
-        let signed = Signed::read(whole).ok_or(DAMAGED)?;
-        let list = decode(&signed.bytes).ok_or(DAMAGED)?;
+        let signed = SignedData::read(whole).ok_or(CORRUPT)?;
+        let list = decode(&signed.bytes).ok_or(CORRUPT)?;
         let entries = list.revoked_certificates.unwrap_or_default();
         let of_entries = entries.iter().filter_map(|entry| entry.crl_entry_extensions.as_ref());
         let partial = [ID_CE_DELTA_CRL_INDICATOR, ID_CE_ISSUING_DISTRIBUTION_POINT];
@@ -161,11 +165,11 @@ impl List {
     }
 
     /// True if the owner of the key has signed the list.
-    fn is_by(&self, key: &PublicKey, algorithms: &WebPkiSupportedAlgorithms) -> bool {
+    fn is_signed_by(&self, key: &PublicKey, algorithms: &WebPkiSupportedAlgorithms) -> bool {
         if let Some(signer) = self.signer.get() {
             return *signer == key.info;
         }
-        let is_signer = self.signed.is_by(key, algorithms);
+        let is_signer = self.signed.is_signed_by(key, algorithms);
         if is_signer {
             self.signer.get_or_init(|| key.info.clone());
         }
@@ -190,11 +194,11 @@ fn decode(signed: &[u8]) -> Option<TbsCertList> {
     TbsCertList::from_der(&fields.to_der().ok()?).ok()
 }
 
-fn check_serial(certificate: &TbsCertificate, lists: &[&List]) -> Result<(), Error> {
+fn check_serial(certificate: &TbsCertificate, lists: &[&RevocationList]) -> Result<(), Error> {
     let serial = certificate.serial_number();
     if lists.iter().any(|list| list.serials.contains(serial.as_bytes())) {
-        let owner = shown(certificate.subject());
-        let ca = shown(certificate.issuer());
+        let owner = display_name(certificate.subject());
+        let ca = display_name(certificate.issuer());
         // Print the serial number without colons, as in OpenSSL's index file.
         let serial = serial.to_string().replace(':', "");
         return Err(refusal(&format!(
@@ -204,20 +208,23 @@ fn check_serial(certificate: &TbsCertificate, lists: &[&List]) -> Result<(), Err
     Ok(())
 }
 
-fn check_current(ca: &Name, lists: &[&List], now: UnixTime) -> Result<(), Error> {
+fn check_current(ca: &Name, lists: &[&RevocationList], now: UnixTime) -> Result<(), Error> {
     if lists.iter().any(|list| list.next_update.is_none_or(|time| now.as_secs() < seconds(time))) {
         return Ok(());
     }
     let problem = if lists.is_empty() { "has signed no revocation list" } else { "has only an expired list" };
-    Err(refusal(&format!("the CA {} {problem} in {REVOCATION_LISTS}. Add its current list", shown(ca))))
+    Err(refusal(&format!(
+        "the CA {} {problem} in {REVOCATION_LISTS}. Add its current list",
+        display_name(ca)
+    )))
 }
 
 fn seconds(time: Time) -> u64 {
     time.to_unix_duration().as_secs()
 }
 
-pub(crate) fn shown(name: &Name) -> String {
-    distinguished_name(name).chars().take(SHOWN).collect()
+pub(crate) fn display_name(name: &Name) -> String {
+    distinguished_name(name).chars().take(MAX_LOGGED_CHARS).collect()
 }
 
 #[cfg(test)]

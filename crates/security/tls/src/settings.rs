@@ -12,10 +12,10 @@ use rustls::{
 use tracing::warn;
 
 use crate::{
-    CertificateNames, Files, RevocationLists, SettingsError, algorithms,
+    CertificateNames, ReadFile, RevocationLists, SettingsError, algorithms,
     keys::Keys,
     stores,
-    trust::{Clients, Servers, Trust},
+    trust::{ClientVerifier, ServerVerifier, TrustStore},
 };
 
 /// The keys, trusted certificates and cipher suites of a listener or a client.
@@ -27,7 +27,7 @@ pub struct Settings {
     config: TlsConfig,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
-    trust: Arc<Trust>,
+    trust: Arc<TrustStore>,
     keys: Option<Arc<Keys>>,
 }
 
@@ -36,11 +36,12 @@ impl Settings {
     ///
     /// # Errors
     /// If a setting or a file cannot be used.
-    pub fn read(listener: &str, config: TlsConfig, files: Files<'_>) -> Result<Self, SettingsError> {
+    pub fn read(listener: &str, config: TlsConfig, files: ReadFile<'_>) -> Result<Self, SettingsError> {
         let identities = stores::identities(&config, files)?;
         let versions = versions(listener, &config)?;
         let provider = Arc::new(provider(listener, &config, &versions)?);
-        let trust = Trust::new(stores::trusted(&config, files)?, provider.signature_verification_algorithms);
+        let trust =
+            TrustStore::new(stores::trusted(&config, files)?, provider.signature_verification_algorithms);
         let keys = Keys::new(identities, &provider)?;
         Ok(Self { config, provider, versions, trust: Arc::new(trust), keys })
     }
@@ -49,7 +50,11 @@ impl Settings {
     ///
     /// # Errors
     /// If a file cannot be used, or if `config` requires revocation lists but names none.
-    pub fn read_lists(&self, config: &TlsConfig, files: Files<'_>) -> Result<RevocationLists, SettingsError> {
+    pub fn read_lists(
+        &self,
+        config: &TlsConfig,
+        files: ReadFile<'_>,
+    ) -> Result<RevocationLists, SettingsError> {
         RevocationLists::read(config, &self.trust, files)
     }
 
@@ -80,17 +85,17 @@ impl Settings {
             return Ok(WebPkiClientVerifier::no_client_auth());
         }
         let required = self.config.client_auth == ClientAuth::Required;
-        Ok(Arc::new(Clients::new(self.trust.clone(), lists.clone(), required)?))
+        Ok(Arc::new(ClientVerifier::new(self.trust.clone(), lists.clone(), required)?))
     }
 
     /// Returns the verifier for the certificates of other nodes.
     pub fn node_verifier(&self, lists: &Arc<RevocationLists>) -> Arc<dyn ServerCertVerifier> {
-        Arc::new(Servers::nodes(self.trust.clone(), lists.clone(), self.config.checks_host_names))
+        Arc::new(ServerVerifier::nodes(self.trust.clone(), lists.clone(), self.config.checks_host_names))
     }
 
     /// Returns the verifier for the certificates of identity providers.
-    pub(crate) fn provider_verifier(&self) -> Arc<dyn ServerCertVerifier> {
-        Arc::new(Servers::identity_providers(self.trust.clone(), self.config.checks_host_names))
+    pub(crate) fn identity_provider_verifier(&self) -> Arc<dyn ServerCertVerifier> {
+        Arc::new(ServerVerifier::identity_providers(self.trust.clone(), self.config.checks_host_names))
     }
 
     /// Returns the server configuration, for incoming connections.
@@ -133,7 +138,7 @@ impl Settings {
     /// # Errors
     /// If none of the cipher suites works with the enabled TLS versions.
     pub fn trial_client(&self) -> Result<ClientConfig, SettingsError> {
-        self.client_with(Arc::new(Servers::nodes(self.trust.clone(), Arc::default(), false)))
+        self.client_with(Arc::new(ServerVerifier::nodes(self.trust.clone(), Arc::default(), false)))
     }
 
     /// Returns the configuration for connections to an identity provider, whose chain is verified by rustls'
@@ -142,13 +147,13 @@ impl Settings {
     /// # Errors
     /// If the settings require revocation lists, or if none of the cipher suites works with the enabled TLS
     /// versions.
-    pub fn provider_client(&self) -> Result<ClientConfig, SettingsError> {
+    pub fn identity_provider_client(&self) -> Result<ClientConfig, SettingsError> {
         if self.config.demands_revocation_lists {
             let problem =
                 "Ottla does not support -Dcom.sun.net.ssl.checkRevocation for identity providers. Remove it";
             return Err(SettingsError(problem.into()));
         }
-        self.client_with(self.provider_verifier())
+        self.client_with(self.identity_provider_verifier())
     }
 
     fn client_with(&self, verifier: Arc<dyn ServerCertVerifier>) -> Result<ClientConfig, SettingsError> {

@@ -46,7 +46,7 @@ impl PublicKey {
 
 /// A certificate or revocation list, split into the signed data, the signature algorithm and the signature.
 #[derive(Debug)]
-pub(crate) struct Signed {
+pub(crate) struct SignedData {
     /// The signed part, in DER encoding.
     pub(crate) bytes: Vec<u8>,
     /// Algorithm of the signature, as a DER value without tag and length.
@@ -54,7 +54,7 @@ pub(crate) struct Signed {
     signature: Vec<u8>,
 }
 
-impl Signed {
+impl SignedData {
     /// Splits a certificate or list in DER encoding. `None` if it is malformed.
     pub(crate) fn read(whole: &[u8]) -> Option<Self> {
         let parts = Vec::<AnyRef<'_>>::from_der(whole).ok()?;
@@ -68,7 +68,7 @@ impl Signed {
     }
 
     /// True if the owner of the key has made the signature.
-    pub(crate) fn is_by(&self, key: &PublicKey, algorithms: &WebPkiSupportedAlgorithms) -> bool {
+    pub(crate) fn is_signed_by(&self, key: &PublicKey, algorithms: &WebPkiSupportedAlgorithms) -> bool {
         let all = algorithms.all.iter().copied();
         let fitting = all.filter(|algorithm| *algorithm.signature_alg_id() == self.algorithm[..]);
         key.verifies(fitting, &self.bytes, &self.signature)

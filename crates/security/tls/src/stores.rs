@@ -7,10 +7,10 @@ use pkcs8::PrivateKeyInfoRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use self::{
-    encrypted::Failure,
+    encrypted::DecryptError,
     jks::{JavaStore, KeyEntry},
 };
-use crate::{Files, SettingsError};
+use crate::{ReadFile, SettingsError};
 
 mod bags;
 mod encrypted;
@@ -39,7 +39,7 @@ enum Contents {
 }
 
 /// Reads this node's keys and their certificates. Empty if none are configured.
-pub(crate) fn identities(config: &TlsConfig, files: Files<'_>) -> Result<Vec<Identity>> {
+pub(crate) fn identities(config: &TlsConfig, files: ReadFile<'_>) -> Result<Vec<Identity>> {
     let store = &config.key_store;
     let key = config.key.as_deref();
     let chain = store.certificates.as_deref();
@@ -111,7 +111,7 @@ pub(crate) fn identities(config: &TlsConfig, files: Files<'_>) -> Result<Vec<Ide
 }
 
 /// Reads the trusted certificates, falling back to the system's if no trust store is configured.
-pub(crate) fn trusted(config: &TlsConfig, files: Files<'_>) -> Result<Vec<CertificateDer<'static>>> {
+pub(crate) fn trusted(config: &TlsConfig, files: ReadFile<'_>) -> Result<Vec<CertificateDer<'static>>> {
     let store = &config.trust_store;
     if let Some(text) = &store.certificates {
         if store.location.is_some() {
@@ -190,7 +190,7 @@ fn require_pem(store: &KeyStoreConfig, what: &str, key: &str) -> Result<()> {
 }
 
 /// Reads a file and detects its format. `name` is `keystore` or `truststore`.
-fn read(path: &str, store: &KeyStoreConfig, name: &str, files: Files<'_>) -> Result<Contents> {
+fn read(path: &str, store: &KeyStoreConfig, name: &str, files: ReadFile<'_>) -> Result<Contents> {
     let bytes = files(path).map_err(|why| {
         SettingsError(format!(
             "Failed to load SSL {name} {path} of type {}: {why}. Correct ssl.{name}.location, or the permissions of the file",
@@ -266,9 +266,9 @@ fn pem_key(text: &str, password: Option<&str>, source: &str) -> Result<PrivateKe
     let key = key.ok_or_else(|| malformed(source))?;
     match encrypted::decrypt(&key, password) {
         Ok(key) => pkcs8_key(&key, source),
-        Err(Failure::Malformed) => Err(malformed(source)),
-        Err(Failure::WrongPassword) => Err(wrong_password(source, "ssl.key.password")),
-        Err(Failure::Unsupported(scheme)) => error(&format!(
+        Err(DecryptError::Malformed) => Err(malformed(source)),
+        Err(DecryptError::WrongPassword) => Err(wrong_password(source, "ssl.key.password")),
+        Err(DecryptError::Unsupported(scheme)) => error(&format!(
             "{source} has a private key whose encryption ({scheme}) is not supported. Convert the key with \
              openssl pkcs8 -topk8 -v2 aes-256-cbc -provider default -provider legacy"
         )),

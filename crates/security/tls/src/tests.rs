@@ -81,7 +81,7 @@ pub(crate) fn assert_refused(result: &Result<(), String>, cause: &str) {
 }
 
 /// A chain of `cases/chains.pem`.
-pub(crate) struct Prepared {
+pub(crate) struct ChainCase {
     pub(crate) name: String,
     /// The expected result as a client's chain and as that of the node `localhost`: `accepted`, or a
     /// substring of the error.
@@ -89,11 +89,11 @@ pub(crate) struct Prepared {
     pub(crate) chain: Vec<CertificateDer<'static>>,
 }
 
-pub(crate) fn prepared() -> Vec<Prepared> {
+pub(crate) fn prepared() -> Vec<ChainCase> {
     let read = |text: &str| {
         let head: Vec<_> = text.lines().next().expect("a head").split(" | ").collect();
         let chain = pem_certificates(text, head[0]).expect("certificates");
-        Prepared { name: head[0].into(), results: [head[1].into(), head[2].into()], chain }
+        ChainCase { name: head[0].into(), results: [head[1].into(), head[2].into()], chain }
     };
     let text = format!("\n{}", read_text("cases/chains.pem"));
     text.split("\ncase ").skip(1).map(read).collect()

@@ -4,7 +4,7 @@
 //! with Ottla. ADR 0028 lists each check that is relaxed for this reason.
 //!
 //! A certificate is verified in one of three ways: it is itself in the trust store, it is a version 1 or 2
-//! certificate (`version1`), or webpki builds its path (`chain`). All three end in [`Trust::check_path`].
+//! certificate (`version1`), or webpki builds its path (`chain`). All three end in [`TrustStore::check_path`].
 
 use std::sync::OnceLock;
 
@@ -15,16 +15,16 @@ use rustls::{
 };
 use x509_cert::name::Name;
 
-use self::{adapted::Adapted, causes::Subjects, constraints::Constraints};
+use self::{adapted::AdaptedCertificate, causes::Subjects, constraints::Constraints};
 pub(crate) use self::{
     causes::refusal,
-    verifiers::{Clients, Servers},
+    verifiers::{ClientVerifier, ServerVerifier},
 };
 use crate::{
     RevocationLists,
     certificate::{is_ca, parse},
-    old_certificate::OldCertificate,
-    revocation::shown,
+    legacy_certificate::LegacyCertificate,
+    revocation::display_name,
     signed::PublicKey,
 };
 
@@ -42,7 +42,7 @@ const MAX_CHAIN: usize = 10;
 
 /// The trusted certificates.
 #[derive(Debug)]
-pub(crate) struct Trust {
+pub(crate) struct TrustStore {
     /// All trusted certificates.
     certificates: Vec<CertificateDer<'static>>,
     /// The trusted certificates that are CAs. webpki does not check this for trust anchors.
@@ -57,26 +57,26 @@ pub(crate) struct Trust {
 
 /// The side of the connection that presents a certificate.
 #[derive(Clone, Copy)]
-enum Owner {
+enum PeerRole {
     Client,
     Server,
 }
 
 /// The certificates that a peer presents, and the time of the handshake.
 struct Chain<'a> {
-    owner: Owner,
-    own: &'a CertificateDer<'a>,
-    others: &'a [CertificateDer<'a>],
+    owner: PeerRole,
+    end_entity: &'a CertificateDer<'a>,
+    intermediates: &'a [CertificateDer<'a>],
     now: UnixTime,
 }
 
-impl Trust {
+impl TrustStore {
     pub(crate) fn new(
         certificates: Vec<CertificateDer<'static>>,
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Self {
         let with_anchor = |ca: &CertificateDer<'static>| {
-            let copy = Adapted::issuer(ca).copy;
+            let copy = AdaptedCertificate::issuer(ca).copy;
             let anchor = webpki::anchor_from_trusted_cert(&copy).ok()?;
             Some((ca.clone(), anchor.to_owned()))
         };
@@ -93,7 +93,7 @@ impl Trust {
 
     /// Returns the names of the trusted CAs, for the log.
     pub(crate) fn ca_names(&self) -> impl Iterator<Item = String> {
-        self.cas.iter().filter_map(|ca| Some(shown(parse(ca).ok()?.tbs_certificate().subject())))
+        self.cas.iter().filter_map(|ca| Some(display_name(parse(ca).ok()?.tbs_certificate().subject())))
     }
 
     /// True if the certificate itself is in the trust store.
@@ -104,12 +104,12 @@ impl Trust {
     /// Checks that a certificate is either trusted directly or chains to a trusted CA. Returns the name
     /// constraints of its CAs.
     fn verify(&self, chain: &Chain<'_>, lists: &RevocationLists) -> Result<Constraints, Error> {
-        let own: &[u8] = chain.own;
-        check_length(chain.others)?;
+        let own: &[u8] = chain.end_entity;
+        check_length(chain.intermediates)?;
         if self.has(own) {
             return self.check_path(&[own], lists, chain.now);
         }
-        match OldCertificate::read(own) {
+        match LegacyCertificate::read(own) {
             Some(old) => self.check_path(&[own, version1::signer(&old, self, chain.now)?], lists, chain.now),
             None => chain::verify(chain, self, lists),
         }

@@ -7,10 +7,10 @@ use std::{
     path::Path,
 };
 
-use ottla_bucket::{Abilities, Bucket};
+use ottla_bucket::{Bucket, StoreCapabilities};
 use ottla_config::{
-    ConfigError, ConfigErrors, FileText, Inputs, Layers, Loaded, ReadFile, describe_broker, environment,
-    inspect, load, properties,
+    ConfigError, ConfigErrors, ConfigSources, FileText, Layers, LoadedConfig, ReadFile, describe_broker,
+    environment, inspect, load, properties,
 };
 
 /// Maximum size in bytes of a file that a config provider reads. Placeholders that refer to a larger file are
@@ -25,7 +25,7 @@ pub fn load_config(
     file: Option<&Path>,
     environment: &[(String, String)],
     overrides: &[String],
-) -> Result<Loaded, String> {
+) -> Result<LoadedConfig, String> {
     with_inputs(file, environment, overrides, load)
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn inspect_config(
     file: Option<&Path>,
     environment: &[(String, String)],
     overrides: &[String],
-) -> Result<(Loaded, Vec<ConfigError>), String> {
+) -> Result<(LoadedConfig, Vec<ConfigError>), String> {
     with_inputs(file, environment, overrides, inspect)
 }
 
@@ -44,14 +44,14 @@ fn with_inputs<T>(
     file: Option<&Path>,
     environment: &[(String, String)],
     overrides: &[String],
-    load: fn(&Inputs<'_>) -> Result<T, ConfigErrors>,
+    load: fn(&ConfigSources<'_>) -> Result<T, ConfigErrors>,
 ) -> Result<T, String> {
     let logins = match environment::login_file(environment) {
         Some(path) => {
             let text = fs::read_to_string(path);
             Some((
                 path,
-                text.map_err(|fault| format!("cannot read the JAAS file {path} from KAFKA_OPTS: {fault}"))?,
+                text.map_err(|error| format!("cannot read the JAAS file {path} from KAFKA_OPTS: {error}"))?,
             ))
         }
         None => None,
@@ -60,21 +60,22 @@ fn with_inputs<T>(
     let files = ReadFile(read);
     let memory = crate::memory_limit::find();
     let Some(path) = file else {
-        return load(&Inputs { file: None, environment, overrides, logins, files, memory })
+        return load(&ConfigSources { file: None, environment, overrides, jaas_file: logins, files, memory })
             .map_err(|errors: ConfigErrors| errors.to_string());
     };
     let shown = path.to_string_lossy();
-    let bytes = fs::read(path).map_err(|fault| {
-        format!("cannot read the configuration file {shown}: {fault}. Without a file argument, a cluster of one node starts")
+    let bytes = fs::read(path).map_err(|error| {
+        format!("cannot read the configuration file {shown}: {error}. Without a file argument, a cluster of one node starts")
     })?;
     let text = properties::decode(&bytes);
     let file = Some(FileText { path: &shown, text: &text });
-    load(&Inputs { file, environment, overrides, logins, files, memory }).map_err(|errors| errors.to_string())
+    load(&ConfigSources { file, environment, overrides, jaas_file: logins, files, memory })
+        .map_err(|errors| errors.to_string())
 }
 
 /// Reads a file for a config provider. Unlike `server.properties`, Kafka reads such files as UTF-8.
 fn read(path: &Path) -> Result<String, String> {
-    let bytes = read_small(path).map_err(|fault| format!("cannot read {}: {fault}", path.display()))?;
+    let bytes = read_small(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     Ok(String::from_utf8(bytes).unwrap_or_else(|invalid| properties::decode(invalid.as_bytes())))
 }
 
@@ -94,7 +95,7 @@ fn read_small(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// Returns the output of `--check-config` for a valid configuration: warnings, then the main settings.
-pub fn check_config(loaded: &Loaded) -> String {
+pub fn check_config(loaded: &LoadedConfig) -> String {
     let mut text: String = loaded.warnings.iter().map(|warning| format!("WARN {warning}\n")).collect();
     let broker = &loaded.broker;
     let roles = [("broker", broker.is_broker), ("controller", broker.is_controller)];
@@ -118,9 +119,9 @@ pub fn check_config(loaded: &Loaded) -> String {
 ///
 /// # Errors
 /// The first invalid setting, with a remedy. The text contains no secrets.
-pub fn check_store(loaded: &Loaded) -> Result<(), String> {
+pub fn check_store(loaded: &LoadedConfig) -> Result<(), String> {
     let Some(store) = &loaded.broker.remote.store else { return Ok(()) };
-    Bucket::open(store).map(drop).map_err(|fault| fault.to_string())
+    Bucket::open(store).map(drop).map_err(|error| error.to_string())
 }
 
 /// Writes, reads, lists and deletes one object in the object store, for `--try-bucket`, and returns the lines
@@ -128,18 +129,18 @@ pub fn check_store(loaded: &Loaded) -> Result<(), String> {
 ///
 /// # Errors
 /// No object store is configured, or a request fails. The text includes a remedy and contains no secrets.
-pub fn try_bucket(loaded: &Loaded, random: u64) -> Result<String, String> {
+pub fn try_bucket(loaded: &LoadedConfig, random: u64) -> Result<String, String> {
     let store = loaded.broker.remote.store.as_ref();
     let store = store.ok_or("There is no bucket to try. Set ottla.remote.storage.url")?;
     let runtime =
         ottla_net::blocking::runtime(tokio::runtime::Builder::new_multi_thread().enable_all(), usize::MAX)
-            .map_err(|fault| format!("cannot start threads to try the bucket: {fault}"))?;
+            .map_err(|error| format!("cannot start threads to try the bucket: {error}"))?;
     let unique = format!("ottla-probe-{random:016x}");
     let tried = runtime.block_on(async { Bucket::open(store)?.probe(&unique).await });
     // If the store is a directory whose file system hangs, that must not delay the exit.
     runtime.shutdown_background();
-    let Abilities { objects, parts, has_conditional_writes } =
-        tried.map_err(|fault| format!("The store {store} does not work: {fault}"))?;
+    let StoreCapabilities { objects, parts, has_conditional_writes } =
+        tried.map_err(|error| format!("The store {store} does not work: {error}"))?;
     let has = if has_conditional_writes { "has" } else { "lacks" };
     Ok(format!(
         "Small uploads are verified by {objects}, and multipart uploads by {parts}.\n\
@@ -150,10 +151,10 @@ pub fn try_bucket(loaded: &Loaded, random: u64) -> Result<String, String> {
 
 /// Returns the output of `--print-config`: one line `key=value` for each key that has a value. Passwords, and
 /// values of unknown keys, are hidden.
-pub fn print_config(loaded: &Loaded) -> String {
+pub fn print_config(loaded: &LoadedConfig) -> String {
     let layers = Layers::new(loaded.settings.clone(), Default::default(), Default::default());
     let lines = describe_broker(&layers).into_iter().filter_map(|entry| {
-        let value = if entry.is_sensitive && layers.set_text(&entry.name).is_some() {
+        let value = if entry.is_sensitive && layers.explicit_text(&entry.name).is_some() {
             "[hidden]".to_owned()
         } else {
             entry.value?

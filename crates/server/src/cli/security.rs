@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_config::{Loaded, SaslLogin, environment};
+use ottla_config::{LoadedConfig, SaslCredentials, environment};
 use ottla_sasl_providers::kerberos;
-use ottla_security_core::KerberosNames;
+use ottla_security_core::KerberosNameRules;
 use ottla_storage::MetaProperties;
 use ottla_types::Clock;
 
@@ -20,7 +20,7 @@ use crate::{log_dirs::absolute, security::Security};
 /// # Errors
 /// The first setting or file that cannot be used, with the remedy.
 pub fn check_security(
-    loaded: &Loaded,
+    loaded: &LoadedConfig,
     environment: &[(String, String)],
     clock: &Arc<dyn Clock>,
     is_start: bool,
@@ -37,11 +37,11 @@ pub fn check_security(
     let mut has_kerberos = to_brokers
         .iter()
         .chain(&config.sasl.to_controllers)
-        .any(|login| matches!(**login, SaslLogin::Kerberos(_)));
+        .any(|credentials| matches!(**credentials, SaslCredentials::Kerberos(_)));
     for (name, listener) in &config.sasl.listeners {
         for rules in listener.mechanisms.iter().filter_map(|rules| rules.kerberos.as_ref()) {
             has_kerberos = true;
-            KerberosNames::parse(&rules.local_rules).map_err(|why| {
+            KerberosNameRules::parse(&rules.local_rules).map_err(|why| {
                 format!("listener {name}: {why}. Correct sasl.kerberos.principal.to.local.rules")
             })?;
         }

@@ -13,14 +13,14 @@ use tracing::info;
 
 /// Time after the first signal during which further signals are ignored, because one Ctrl-C may arrive twice:
 /// from the terminal, and from a script that forwards it.
-const SAME_REQUEST: Duration = Duration::from_millis(500);
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_millis(500);
 
 /// Returns a future that completes at the first signal. A second SIGTERM or SIGINT ends the process
 /// immediately, in case the clean shutdown hangs.
 ///
 /// # Errors
 /// The operating system does not allow signal handlers.
-pub fn stop() -> io::Result<impl Future<Output = ()>> {
+pub fn shutdown_signal() -> io::Result<impl Future<Output = ()>> {
     let mut signals = Signals::listen()?;
     let (sender, receiver) = oneshot::channel();
     Task::start("signals", async move {
@@ -32,7 +32,7 @@ pub fn stop() -> io::Result<impl Future<Output = ()>> {
         loop {
             let name = signals.next().await;
             // SIGHUP only means that the terminal was closed, so it does not count as a second signal.
-            if name != HANGUP && first.elapsed() >= SAME_REQUEST {
+            if name != HANGUP && first.elapsed() >= DUPLICATE_SIGNAL_WINDOW {
                 halt(&format!(
                     "Ending at once due to another signal {name}. The shutdown is incomplete, so the \
                      next startup recovers the logs"

@@ -149,19 +149,19 @@ pub struct FormatArgs {
 
 impl FormatArgs {
     /// Returns how the initial controllers are chosen.
-    pub fn quorum(&self) -> Quorum {
+    pub fn quorum(&self) -> InitialQuorum {
         match &self.initial_controllers {
-            Some(list) => Quorum::InitialControllers(list.clone()),
-            None if self.standalone => Quorum::Standalone,
-            None if self.no_initial_controllers => Quorum::NoInitialControllers,
-            None => Quorum::Unspecified,
+            Some(list) => InitialQuorum::InitialControllers(list.clone()),
+            None if self.standalone => InitialQuorum::Standalone,
+            None if self.no_initial_controllers => InitialQuorum::NoInitialControllers,
+            None => InitialQuorum::Unspecified,
         }
     }
 }
 
 /// The initial controllers of a dynamic quorum (KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Quorum {
+pub enum InitialQuorum {
     /// No option was given.
     Unspecified,
     /// `--standalone`: only this process.

@@ -106,16 +106,16 @@ fn accepts_the_arguments_of_kafka_storage() {
     assert_eq!(args.cluster_id, "-abc");
     assert_eq!(args.config, PathBuf::from("f"));
     assert!(args.ignore_formatted);
-    assert_eq!(args.quorum(), Quorum::Standalone);
+    assert_eq!(args.quorum(), InitialQuorum::Standalone);
     assert_eq!(args.release_version.as_deref(), Some("4.4"));
     assert_eq!(args.features, ["a=1", "b=2"]);
     assert_eq!(args.scram, ["x"]);
     assert_eq!(format("ottla storage format --config f --cluster-id -x").cluster_id, "-x");
-    assert_eq!(format("ottla storage format -c f -t x").quorum(), Quorum::Unspecified);
-    assert_eq!(format("ottla storage format -c f -t x -N").quorum(), Quorum::NoInitialControllers);
+    assert_eq!(format("ottla storage format -c f -t x").quorum(), InitialQuorum::Unspecified);
+    assert_eq!(format("ottla storage format -c f -t x -N").quorum(), InitialQuorum::NoInitialControllers);
     assert_eq!(
         format("ottla storage format -c f -t x -I 1@h:2:d").quorum(),
-        Quorum::InitialControllers("1@h:2:d".into())
+        InitialQuorum::InitialControllers("1@h:2:d".into())
     );
     assert_eq!(
         command("kafka-storage random-uuid"),

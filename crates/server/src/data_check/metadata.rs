@@ -7,18 +7,18 @@ use ottla_controller_core::{RELEASES, Release, supported_features};
 use ottla_metadata::{FeatureRange, Image, feature, records};
 use ottla_raft::{Membership, RaftError, checkpoint};
 use ottla_records::Batch;
-use ottla_storage::survey;
+use ottla_storage::inspect;
 use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 
 use super::{
     Findings,
-    damage::{self, Rest},
+    corruption::{self, SegmentTail},
 };
-use crate::{dynamic_values, quorum::initial_voters::is_only_voter};
+use crate::{dynamic_configs, quorum::initial_voters::is_only_voter};
 
 /// The state that results from replaying the metadata records read so far.
 #[derive(Default)]
-struct Replayed {
+struct ReplayedMetadata {
     image: Image,
     quorum: Membership,
     /// First offset that was not read.
@@ -29,17 +29,18 @@ struct Replayed {
 pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig {
     let name = TopicPartition::new(METADATA_TOPIC, 0).to_string();
     let dir = Path::new(&fixed.dirs.metadata_log_dir).join(name);
-    let mut replayed = Replayed::default();
-    let read = replayed.read(&dir, &mut found.errors).map_err(|fault| format!("{}: {fault}", dir.display()));
-    let rest = found.note(read);
-    if rest == Some(Rest::Nothing) && replayed.end == 0 && is_only_voter(fixed) && has_partitions(fixed) {
+    let mut replayed = ReplayedMetadata::default();
+    let read = replayed.read(&dir, &mut found.errors).map_err(|error| format!("{}: {error}", dir.display()));
+    let rest = found.ok_or_record(read);
+    if rest == Some(SegmentTail::Clean) && replayed.end == 0 && is_only_voter(fixed) && has_partitions(fixed)
+    {
         found.errors.push(format!(
             "The metadata log in {} is missing or empty, so startup would rename all partitions as strays. \
              Restore or mount it",
             dir.display()
         ));
     }
-    if rest == Some(Rest::Torn) {
+    if rest == Some(SegmentTail::Torn) {
         found.warnings.push(format!(
             "The metadata in {} was checked only up to offset {}, because no intact batch follows. If the \
              node runs, repeat the check. Otherwise, copy the directory first: startup truncates the rest",
@@ -47,49 +48,52 @@ pub(super) fn check(fixed: &BrokerConfig, found: &mut Findings) -> BrokerConfig 
             replayed.end
         ));
     }
-    let Replayed { image, quorum, end } = &replayed;
+    let ReplayedMetadata { image, quorum, end } = &replayed;
     found.errors.extend(unsupported_features(image));
     let level = image.feature_level(feature::METADATA_VERSION);
     found.is_from_kafka_3 = Release::named("3.9").is_some_and(|last| (1..=last.level).contains(&level));
     if fixed.is_controller && *end > 0 {
         found.warnings.extend(quorum_warning(fixed, quorum, image));
     }
-    found.errors.extend(dynamic_values::refusals(&Arc::new(fixed.clone()), image));
-    found.warnings.extend(dynamic_values::outdated(&Image::new(), image, usize::MAX));
-    let mut current = fixed.start_with(image.configs.broker_default(), image.configs.broker(fixed.node_id));
+    found.errors.extend(dynamic_configs::refusals(&Arc::new(fixed.clone()), image));
+    found.warnings.extend(dynamic_configs::outdated(&Image::new(), image, usize::MAX));
+    let mut current =
+        fixed.with_dynamic_configs(image.configs.broker_default(), image.configs.broker(fixed.node_id));
     // These settings were already reported as errors by `refusals` above.
-    current.broken.retain(|rule| table::find_broker(rule.key).is_none_or(|it| it.status != Status::Refused));
-    found.warnings.extend(dynamic_values::without_effect(&current, fixed));
+    current
+        .violations
+        .retain(|rule| table::find_broker(rule.key).is_none_or(|it| it.status != Status::Unsupported));
+    found.warnings.extend(dynamic_configs::without_effect(&current, fixed));
     current
 }
 
 /// True if a log directory has a partition of a topic.
 fn has_partitions(config: &BrokerConfig) -> bool {
-    let lists = config.dirs.log_dirs.iter().filter_map(|dir| survey::list_logs(Path::new(dir)).ok());
+    let lists = config.dirs.log_dirs.iter().filter_map(|dir| inspect::list_logs(Path::new(dir)).ok());
     lists.flatten().any(|log| &*log.topic != METADATA_TOPIC)
 }
 
-impl Replayed {
+impl ReplayedMetadata {
     /// Reads the newest snapshot and the records after it. Stops at the first corruption and adds it to
     /// `errors`.
-    fn read(&mut self, dir: &Path, errors: &mut Vec<String>) -> Result<Rest, RaftError> {
+    fn read(&mut self, dir: &Path, errors: &mut Vec<String>) -> Result<SegmentTail, RaftError> {
         if let Some(id) = checkpoint::newest(dir)? {
             checkpoint::read(dir, id)?.iter().try_for_each(|batch| self.apply(batch))?;
             self.end = id.end_offset;
         }
-        let segments = survey::list_segments(dir)?;
+        let segments = inspect::list_segments(dir)?;
         let first = segments.iter().rposition(|segment| segment.base <= self.end).unwrap_or(0);
-        let mut rest = Rest::Nothing;
+        let mut rest = SegmentTail::Clean;
         for (at, segment) in segments.iter().enumerate().skip(first) {
             let mut applied = Ok(());
-            rest = damage::read(segment, at + 1 == segments.len(), &mut |batch| {
+            rest = corruption::read(segment, at + 1 == segments.len(), &mut |batch| {
                 if applied.is_ok() {
                     applied = self.follow(&batch);
                 }
             })?;
             applied?;
-            if let Rest::Damaged(position) = rest {
-                errors.push(damage::describe(segment, position));
+            if let SegmentTail::Corrupt(position) = rest {
+                errors.push(corruption::describe(segment, position));
                 break;
             }
         }
@@ -111,10 +115,10 @@ impl Replayed {
 
     fn apply(&mut self, batch: &Batch) -> Result<(), RaftError> {
         let invalid = |why| RaftError::InvalidRecords { offset: batch.header.base_offset, why };
-        for fact in records::decode(batch, batch.header.partition_leader_epoch).map_err(invalid)? {
-            self.image.apply(&fact);
+        for entry in records::decode(batch, batch.header.partition_leader_epoch).map_err(invalid)? {
+            self.image.apply(&entry);
         }
-        self.quorum.learn(batch).map_err(invalid)
+        self.quorum.apply_batch(batch).map_err(invalid)
     }
 }
 

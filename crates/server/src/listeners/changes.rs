@@ -12,7 +12,7 @@ use ottla_membership::{
     registration::Registration,
 };
 use ottla_metadata::Endpoint;
-use ottla_net::{Bound, Server};
+use ottla_net::{BoundListener, Server};
 use ottla_router::CheckFiles;
 use ottla_service::Task;
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ pub(crate) struct OpenListeners {
 }
 
 /// The dependencies for changing the listeners.
-pub(crate) struct Links {
+pub(crate) struct ListenerContext {
     pub(crate) configs: watch::Receiver<Arc<BrokerConfig>>,
     pub(crate) security: Security,
     /// Tells the controller the new addresses.
@@ -37,9 +37,9 @@ pub(crate) struct Links {
     pub(crate) advertised: Vec<Endpoint>,
 }
 
-struct Follower {
+struct ListenerUpdater {
     server: Arc<Server>,
-    links: Links,
+    links: ListenerContext,
     /// Ports of the open listeners.
     open: Ports,
 }
@@ -47,16 +47,16 @@ struct Follower {
 impl OpenListeners {
     /// Serves clients on the bound listeners, and from then on keeps the listeners in line with the
     /// configuration.
-    pub(crate) fn serve(server: Server, bound: Vec<Bound>, links: Links) -> Self {
+    pub(crate) fn serve(server: Server, bound: Vec<BoundListener>, links: ListenerContext) -> Self {
         let server = Arc::new(server);
         let open = endpoints::ports(&bound);
         bound.into_iter().for_each(|bound| accept(&server, bound));
-        let follower = Follower { server: server.clone(), links, open };
+        let follower = ListenerUpdater { server: server.clone(), links, open };
         Self { server, following: Task::start("listener-changes", follower.run()) }
     }
 
     /// Returns a function that closes the connections whose requests wait for a response.
-    pub(crate) fn request_ender(&self) -> Box<dyn Fn() + Send + Sync> {
+    pub(crate) fn waiting_connection_closer(&self) -> Box<dyn Fn() + Send + Sync> {
         let server = self.server.clone();
         Box::new(move || server.end_waiting_requests())
     }
@@ -68,14 +68,14 @@ impl OpenListeners {
     }
 }
 
-fn accept(server: &Server, bound: Bound) {
+fn accept(server: &Server, bound: BoundListener) {
     if let Ok(address) = bound.local_addr() {
         info!("Awaiting socket connections on {address} (listener {})", bound.name());
     }
     server.open(bound);
 }
 
-impl Follower {
+impl ListenerUpdater {
     async fn run(mut self) {
         let mut applied = None;
         let mut may_lack_dirs = true;
@@ -149,9 +149,12 @@ pub(crate) fn check(security: &Security, configs: &watch::Receiver<Arc<BrokerCon
     let configs = configs.clone();
     Arc::new(move |layers| {
         let current = configs.borrow().clone();
-        let next = current.start_with(&layers.cluster, &layers.broker);
-        if let Some(problem) =
-            next.layers.unfilled().iter().find(|new| !current.layers.unfilled().contains(new))
+        let next = current.with_dynamic_configs(&layers.cluster, &layers.broker);
+        if let Some(problem) = next
+            .layers
+            .placeholder_errors()
+            .iter()
+            .find(|new| !current.layers.placeholder_errors().contains(new))
         {
             return Err(problem.clone());
         }
@@ -178,15 +181,15 @@ fn used_address(current: &BrokerConfig, next: &BrokerConfig) -> Option<String> {
     new.filter(|at| !is_open(&at.name)).find_map(|at| {
         let ip =
             if at.host.is_empty() { Some(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) } else { at.host.parse().ok() };
-        let fault = TcpListener::bind((ip?, at.port)).err()?;
-        (fault.kind() == io::ErrorKind::AddrInUse)
+        let error = TcpListener::bind((ip?, at.port)).err()?;
+        (error.kind() == io::ErrorKind::AddrInUse)
             .then(|| format!("Listener {at} cannot be opened, because another process listens there"))
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::{Inputs, load};
+    use ottla_config::{ConfigSources, load};
 
     use super::*;
 
@@ -195,7 +198,7 @@ mod tests {
         let overrides = [format!("listeners={listeners},CONTROLLER://127.0.0.1:0"), map.into()];
         let more = ["inter.broker.listener.name=A".to_owned()];
         let overrides = [overrides.as_slice(), &more].concat();
-        load(&Inputs { overrides: &overrides, ..Inputs::default() }).expect("valid").broker
+        load(&ConfigSources { overrides: &overrides, ..ConfigSources::default() }).expect("valid").broker
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(super) fn write_line(line: &mut String, wall: i64, event: &Event<'_>) -> fmt
     let kind = event.metadata();
     let mut message = String::new();
     write_message(&mut message, event);
-    limit::cut(&mut message, kind);
+    limit::truncate(&mut message, kind);
     let mut members = Members(line);
     members.add("level", kind.level().as_str());
     members.add("logger", kind.target());

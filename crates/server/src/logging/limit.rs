@@ -36,13 +36,13 @@ const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 /// The recent output of each limited logger.
 #[derive(Default)]
-pub(super) struct Limits(Arc<Mutex<HashMap<&'static str, Output>>>);
+pub(super) struct RateLimiter(Arc<Mutex<HashMap<&'static str, LoggerUsage>>>);
 
 #[derive(Default)]
-struct Output {
+struct LoggerUsage {
     window: u128,
     bytes: usize,
-    left_out: u64,
+    suppressed: u64,
 }
 
 /// True if lines of this kind are limited. Operators who ask for DEBUG get all lines of that level.
@@ -52,7 +52,7 @@ pub(super) fn applies(line: &Metadata<'_>) -> bool {
 }
 
 /// Truncates a line that is too long.
-pub(super) fn cut(line: &mut String, kind: &Metadata<'_>) {
+pub(super) fn truncate(line: &mut String, kind: &Metadata<'_>) {
     let most = if applies(kind) { MAX_LIMITED_LINE } else { MAX_LINE };
     if line.len() > most && *kind.level() <= Level::INFO {
         line.truncate(line.floor_char_boundary(most));
@@ -60,7 +60,7 @@ pub(super) fn cut(line: &mut String, kind: &Metadata<'_>) {
     }
 }
 
-impl Limits {
+impl RateLimiter {
     /// True if the logger may write a line at the monotonic time `now`. Otherwise counts the line as
     /// suppressed.
     pub(super) fn admits(&self, logger: &'static str, now: Duration) -> bool {
@@ -76,12 +76,12 @@ impl Limits {
         // Extend the exhausted window, so that a flood gets no new allowance until it pauses or is reported.
         // This keeps the output small even for a slow request that logs over many windows.
         output.window = window + 1;
-        output.left_out += 1;
-        if output.left_out == 1 {
+        output.suppressed += 1;
+        if output.suppressed == 1 {
             let outputs = Arc::clone(&self.0);
             spawn_job_on(&runtime, async move {
                 tokio::time::sleep(REPORT_AFTER).await;
-                let count = outputs.lock().remove(logger).map_or(0, |output| output.left_out);
+                let count = outputs.lock().remove(logger).map_or(0, |output| output.suppressed);
                 tracing::warn!("Suppressed {count} lines of {logger}, because clients trigger too many");
             });
         }
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     /// Offers a line of 1000 bytes in each of these milliseconds. Returns the number of written lines.
-    fn offer(limits: &Limits, times: std::ops::Range<u64>) -> usize {
+    fn offer(limits: &RateLimiter, times: std::ops::Range<u64>) -> usize {
         let admitted = times.filter(|ms| limits.admits("logger", Duration::from_millis(*ms)));
         admitted.fold(0, |count, _| {
             limits.wrote("logger", 1000);
@@ -109,7 +109,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_one_window_when_a_flood_lasts_longer() {
-        let limits = Limits::default();
+        let limits = RateLimiter::default();
         assert_eq!(offer(&limits, 0..500), 6);
         assert_eq!(offer(&limits, 700..900), 6, "the flood has paused");
         tokio::time::sleep(2 * REPORT_AFTER).await;

@@ -20,10 +20,10 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, poll};
 
 /// Longest time that a thread waits for its line to be written. After that, the output counts as stalled.
-const PATIENCE: Duration = Duration::from_millis(50);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Unwritten bytes above which threads wait for lines of any priority, so that a healthy output can keep up
 /// with a flood.
-const CROWDED: usize = 64 << 10;
+const BACKPRESSURE_BYTES: usize = 64 << 10;
 /// Unwritten bytes at which further lines are dropped and counted.
 const MAX_UNWRITTEN: usize = 1 << 20;
 /// Extra queue capacity in bytes for errors and audit lines. Beyond it, these lines are dropped too.
@@ -56,7 +56,7 @@ pub(super) struct Output {
 
 #[derive(Default)]
 struct Queue {
-    next: Round,
+    next: LineBatch,
     /// Bytes of `next`, and of the round that is being written.
     unwritten: usize,
     /// Number of lines submitted so far, including dropped ones.
@@ -70,7 +70,7 @@ struct Queue {
 
 /// The batch of lines that the writer takes from the queue at once.
 #[derive(Default)]
-struct Round {
+struct LineBatch {
     lines: String,
     dropped: u64,
     dropped_audit: u64,
@@ -106,8 +106,8 @@ impl Output {
             queue.next.dropped_audit += u64::from(priority == Priority::Audit);
         }
         self.has_work.notify_one();
-        if !queue.is_stalled && (priority >= Priority::Warning || queue.unwritten > CROWDED) {
-            self.wait(queue, PATIENCE);
+        if !queue.is_stalled && (priority >= Priority::Warning || queue.unwritten > BACKPRESSURE_BYTES) {
+            self.wait(queue, WRITE_TIMEOUT);
         }
     }
 
@@ -139,7 +139,7 @@ impl Output {
         }
     }
 
-    fn write_round(&self, Round { lines, dropped, dropped_audit }: &Round) {
+    fn write_round(&self, LineBatch { lines, dropped, dropped_audit }: &LineBatch) {
         // Write line by line, because a pipe may interleave larger writes with those of other processes.
         lines.split_inclusive('\n').for_each(|line| self.write_now(line));
         if *dropped > 0 {
@@ -191,7 +191,7 @@ mod tests {
                 output.write(&format!("{}\n", line(number)), priority);
             }
             let kept_audit = RESERVE.div_ceil(5_000);
-            let Round { dropped, dropped_audit, .. } = output.queue.lock().next;
+            let LineBatch { dropped, dropped_audit, .. } = output.queue.lock().next;
             assert_eq!([dropped - 498, dropped_audit], [500 - kept_audit as u64; 2]);
             for (number, read) in (0..2).chain(500..500 + kept_audit).zip(reader.lines().skip(1)) {
                 assert_eq!(read.expect("text"), line(number));

@@ -74,7 +74,7 @@ fn is_own((host, port): &(String, u16), endpoints: &[VoterEndpoint]) -> bool {
 }
 
 /// The bootstrap records of a new cluster, as chosen by formatting.
-pub(crate) struct FirstRecords {
+pub(crate) struct BootstrapRecords {
     /// Feature levels, limited to those of this release. Unknown features and those with level 0 are left
     /// out.
     pub(crate) features: Vec<(String, i16)>,
@@ -82,7 +82,7 @@ pub(crate) struct FirstRecords {
     pub(crate) others: Vec<MetadataRecord>,
 }
 
-impl FirstRecords {
+impl BootstrapRecords {
     /// Adds the users that environment variables define. Users from formatting come later in the list, so
     /// they take precedence.
     ///
@@ -98,22 +98,22 @@ impl FirstRecords {
 
 /// Reads the first records of a new cluster from the bootstrap snapshot. `dir` is the directory of the
 /// metadata log. Without a snapshot, the cluster gets the features of this release.
-pub(crate) fn first_records(dir: &Path) -> Result<FirstRecords> {
+pub(crate) fn bootstrap_records(dir: &Path) -> Result<BootstrapRecords> {
     let mut features = bootstrap_features();
     let mut others = Vec::new();
     let batches = match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
         Ok(batches) => batches,
         Err(RaftError::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-            return Ok(FirstRecords { features, others });
+            return Ok(BootstrapRecords { features, others });
         }
-        Err(fault) => return Err(fault.into()),
+        Err(error) => return Err(error.into()),
     };
     let mut formatted = Vec::new();
     for batch in batches.iter().filter(|batch| !batch.header.is_control()) {
-        let facts = records::decode(batch, 0)
+        let entries = records::decode(batch, 0)
             .map_err(|why| anyhow::anyhow!("The bootstrap snapshot is corrupt: {why}"))?;
-        for fact in &facts {
-            match fact.record() {
+        for entry in &entries {
+            match entry.record() {
                 Some(MetadataRecord::FeatureLevel(level)) => {
                     formatted.push((level.name.to_string(), level.feature_level));
                 }
@@ -122,14 +122,14 @@ pub(crate) fn first_records(dir: &Path) -> Result<FirstRecords> {
         }
     }
     if formatted.is_empty() {
-        return Ok(FirstRecords { features, others });
+        return Ok(BootstrapRecords { features, others });
     }
     for (name, level) in &mut features {
         let known = formatted.iter().find(|(formatted, _)| formatted == name);
         *level = known.map_or(0, |(_, known)| (*known).min(*level));
     }
     features.retain(|(_, level)| *level > 0);
-    Ok(FirstRecords { features, others })
+    Ok(BootstrapRecords { features, others })
 }
 
 #[cfg(test)]
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn adds_no_users_when_the_cluster_is_restored() {
         let count_after = |other: MetadataRecord| {
-            let mut first = FirstRecords { features: Vec::new(), others: vec![other] };
+            let mut first = BootstrapRecords { features: Vec::new(), others: vec![other] };
             first.add_users(std::iter::once(UserScramCredentialRecord::default()));
             first.others.len()
         };

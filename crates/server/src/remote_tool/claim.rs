@@ -1,13 +1,13 @@
 //! `ottla remote claim`: makes the running cluster the owner of the bucket (docs/bucket-owner.md).
 
 use ottla_bucket::Bucket;
-use ottla_tiered_core::owner::{Identity, is_drill};
+use ottla_tiered_core::owner::{ClusterIdentity, is_restore_test};
 use ottla_tiered_manager::owner::Takeover;
 
 /// Claims the bucket and returns the text to print. A cluster that already owns the bucket also gets a new
 /// generation, which resumes its deletions if they were suspended.
-pub(super) async fn run(bucket: &Bucket, identity: Identity) -> Result<String, String> {
-    if is_drill(&identity.cluster_id) {
+pub(super) async fn run(bucket: &Bucket, identity: ClusterIdentity) -> Result<String, String> {
+    if is_restore_test(&identity.cluster_id) {
         return Err("a restore test cannot own a bucket. Restore again without --test".to_owned());
     }
     let takeover = Takeover::begin(bucket).await?;

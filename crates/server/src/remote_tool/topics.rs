@@ -18,14 +18,14 @@ use crate::cli::TopicChoice;
 const UNKNOWN_NAME: &str = "?";
 
 /// A topic that has objects in the bucket.
-pub(super) struct Stored {
+pub(super) struct BucketTopic {
     pub(super) name: String,
     pub(super) id: TopicId,
     is_in_use: bool,
     pub(super) notices: Notices,
 }
 
-impl Stored {
+impl BucketTopic {
     fn state(&self) -> String {
         match self.notices.deletion() {
             _ if self.is_in_use => "in use".to_owned(),
@@ -39,14 +39,14 @@ impl Stored {
     }
 }
 
-impl fmt::Display for Stored {
+impl fmt::Display for BucketTopic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} with the id {}", self.name, self.id)
     }
 }
 
 /// Returns the topics of the bucket, ordered by name.
-async fn survey(bucket: &Bucket, client: &Client) -> Result<Vec<Stored>, String> {
+async fn inventory(bucket: &Bucket, client: &Client) -> Result<Vec<BucketTopic>, String> {
     let tiered = notices::tiered_topics(bucket).await.map_err(|error| error.to_string())?;
     let listed = notices::list(bucket).await.map_err(|error| error.to_string())?;
     let in_use = client.topics().await.map_err(|error| error.to_string())?;
@@ -62,12 +62,12 @@ async fn survey(bucket: &Bucket, client: &Client) -> Result<Vec<Stored>, String>
         };
         let is_in_use = in_use.contains_key(&id);
         let notices = if is_in_use { Notices::default() } else { notices::read(bucket, id).await? };
-        topics.insert((name.clone(), id), Stored { name, id, is_in_use, notices });
+        topics.insert((name.clone(), id), BucketTopic { name, id, is_in_use, notices });
     }
     Ok(topics.into_values().collect())
 }
 
-fn table(topics: &[Stored]) -> String {
+fn table(topics: &[BucketTopic]) -> String {
     let width = topics.iter().map(|topic| topic.name.len()).fold("TOPIC".len(), usize::max);
     let row = |name: &str, id: &str, state: &str| format!("{name:width$}  {id:22}  {state}\n");
     let rows = topics.iter().map(|topic| row(&topic.name, &topic.id.to_string(), &topic.state()));
@@ -76,12 +76,16 @@ fn table(topics: &[Stored]) -> String {
 
 /// Returns the table of all topics in the bucket.
 pub(super) async fn list(bucket: &Bucket, client: &Client) -> Result<String, String> {
-    Ok(table(&survey(bucket, client).await?))
+    Ok(table(&inventory(bucket, client).await?))
 }
 
 /// Finds the one deleted or orphaned topic that matches the operator's choice.
-pub(super) async fn choose(bucket: &Bucket, client: &Client, choice: &TopicChoice) -> Result<Stored, String> {
-    let mut topics = survey(bucket, client).await?;
+pub(super) async fn choose(
+    bucket: &Bucket,
+    client: &Client,
+    choice: &TopicChoice,
+) -> Result<BucketTopic, String> {
+    let mut topics = inventory(bucket, client).await?;
     topics.retain(|topic| {
         !topic.is_in_use
             && choice.topic.as_ref().is_none_or(|name| *name == topic.name)
@@ -101,7 +105,11 @@ pub(super) async fn choose(bucket: &Bucket, client: &Client, choice: &TopicChoic
 
 /// Writes a notice that tells the brokers to delete a topic's objects. They cancel the purge if the topic
 /// turns out to be in use.
-pub(super) async fn purge(bucket: &Bucket, topic: &Stored, is_confirmed: bool) -> Result<String, String> {
+pub(super) async fn purge(
+    bucket: &Bucket,
+    topic: &BucketTopic,
+    is_confirmed: bool,
+) -> Result<String, String> {
     if !is_confirmed {
         return Err(format!("this deletes all records of topic {topic} for good. Confirm it with --yes"));
     }

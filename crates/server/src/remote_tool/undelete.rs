@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 
 use ottla_bucket::Bucket;
-use ottla_client::{Client, Error, To, new_topic};
+use ottla_client::{Client, Destination, Error, new_topic};
 use ottla_codec::{
     Undelete,
     messages::{CreateTopicsRequest, create_topics_request::CreatableTopic},
 };
-use ottla_config::{BrokerConfig, kept};
-use ottla_tiered_core::{description::Description, sweep::NoticeKind};
+use ottla_config::{BrokerConfig, preserved_topic_configs};
+use ottla_tiered_core::{description::TopicDescription, sweep::NoticeKind};
 use ottla_tiered_manager::{descriptions, notices, scan};
 use ottla_types::{ErrorCode, LeaderEpoch};
 
-use super::topics::Stored;
+use super::topics::BucketTopic;
 
 /// Time in ms that the controller may take to create the topic. After a timeout, the command can be run
 /// again.
@@ -25,7 +25,7 @@ pub(super) async fn run(
     bucket: &Bucket,
     client: &Client,
     config: &BrokerConfig,
-    topic: &Stored,
+    topic: &BucketTopic,
 ) -> Result<String, String> {
     if topic.notices.is_purged() {
         return Err(too_late(topic));
@@ -33,7 +33,7 @@ pub(super) async fn run(
     let partitions = count_partitions(bucket, topic).await?;
     let description = descriptions::read(bucket, topic.id).await.map_err(|error| error.to_string())?;
     let description = description.and_then(Result::ok);
-    let epoch = topic.notices.epoch_of_return(description.as_ref().map_or(0, |it| it.leader_epoch));
+    let epoch = topic.notices.undelete_epoch(description.as_ref().map_or(0, |it| it.leader_epoch));
     let mut request = request(&topic.name, partitions, description.as_ref(), config);
     Undelete { topic_id: topic.id.0, epoch }.attach(&mut request);
     validate(client, topic, &request).await?;
@@ -52,7 +52,7 @@ pub(super) async fn run(
 }
 
 /// Returns the number of partitions up to the last one with objects. Fails if there is none.
-async fn count_partitions(bucket: &Bucket, topic: &Stored) -> Result<i32, String> {
+async fn count_partitions(bucket: &Bucket, topic: &BucketTopic) -> Result<i32, String> {
     let partitions =
         scan::partitions(bucket, &topic.name, topic.id).await.map_err(|error| error.to_string())?;
     let last = partitions.into_iter().max();
@@ -65,11 +65,11 @@ async fn count_partitions(bucket: &Bucket, topic: &Stored) -> Result<i32, String
 fn request(
     name: &str,
     partitions: i32,
-    description: Option<&Description>,
+    description: Option<&TopicDescription>,
     config: &BrokerConfig,
 ) -> CreatableTopic {
     let mut configs: BTreeMap<String, String> = match description {
-        Some(it) => kept::topic_configs(&it.own, &it.inherited, &config.layers),
+        Some(it) => preserved_topic_configs::topic_configs(&it.own, &it.inherited, &config.layers),
         None => ["retention.ms", "retention.bytes"].map(|key| (key.to_owned(), "-1".to_owned())).into(),
     };
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
@@ -78,11 +78,11 @@ fn request(
 }
 
 /// Asks the controller whether it would create the topic, so that a refusal changes nothing.
-async fn validate(client: &Client, topic: &Stored, wanted: &CreatableTopic) -> Result<(), String> {
+async fn validate(client: &Client, topic: &BucketTopic, wanted: &CreatableTopic) -> Result<(), String> {
     let request =
         CreateTopicsRequest::default().with_topics(vec![wanted.clone()]).with_timeout_ms(TIMEOUT_MS);
     let request = |_| request.clone().with_validate_only(true);
-    let answer = client.call("createTopics", To::Controller, request, |_, mut answer| {
+    let answer = client.call("createTopics", Destination::Controller, request, |_, mut answer| {
         let result = answer.topics.pop().unwrap_or_default();
         if result.error_code == ErrorCode::TOPIC_ALREADY_EXISTS.0 {
             return Ok(None);
@@ -100,7 +100,7 @@ async fn validate(client: &Client, topic: &Stored, wanted: &CreatableTopic) -> R
 }
 
 /// Cancels the pending deletion. Fails if a broker has begun to delete the objects in the meantime.
-async fn stop_purge(bucket: &Bucket, topic: &Stored, epoch: LeaderEpoch) -> Result<(), String> {
+async fn stop_purge(bucket: &Bucket, topic: &BucketTopic, epoch: LeaderEpoch) -> Result<(), String> {
     notices::write(bucket, topic.id, NoticeKind::Undeleted, epoch).await?;
     let mut now = notices::read(bucket, topic.id).await?;
     // A purge deletes all notices when it finishes, so if ours is gone, the topic has been purged.
@@ -114,6 +114,6 @@ async fn stop_purge(bucket: &Bucket, topic: &Stored, epoch: LeaderEpoch) -> Resu
     notices::remove(bucket, topic.id, &[NoticeKind::Deleted]).await
 }
 
-fn too_late(topic: &Stored) -> String {
+fn too_late(topic: &BucketTopic) -> String {
     format!("topic {topic} cannot come back, because the brokers have begun to delete its objects")
 }

@@ -11,7 +11,10 @@ use std::{
 
 use anyhow::{Result, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
-use ottla_storage::{Collect, Damage, DirOptions, Fault, Loader, Log, LogDir, MissingLog, PartitionLoader};
+use ottla_storage::{
+    CollectingLoader, CorruptRange, DirOptions, Loader, Log, LogDir, MissingLog, PartitionLoader,
+    StorageError,
+};
 use ottla_types::{Clock, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
@@ -19,12 +22,12 @@ use crate::cli::CheckArgs;
 
 /// The logs of a directory, and messages about those that cannot be opened.
 #[derive(Default)]
-struct Found {
-    logs: Collect,
+struct LoadedLogs {
+    logs: CollectingLoader,
     problems: Mutex<Vec<String>>,
 }
 
-impl Loader for Found {
+impl Loader for LoadedLogs {
     fn begin(&self, partition: &TopicPartition, topic_id: TopicId) -> Box<dyn PartitionLoader> {
         self.logs.begin(partition, topic_id)
     }
@@ -33,8 +36,8 @@ impl Loader for Found {
         self.problems.lock().push(format!("{} has lost records: its directory is gone", log.partition));
     }
 
-    fn failed(&self, partition: &TopicPartition, fault: Fault) -> Result<(), Fault> {
-        self.problems.lock().push(format!("{partition} cannot be opened: {fault}"));
+    fn failed(&self, partition: &TopicPartition, error: StorageError) -> Result<(), StorageError> {
+        self.problems.lock().push(format!("{partition} cannot be opened: {error}"));
         Ok(())
     }
 }
@@ -49,7 +52,7 @@ pub fn run(args: &CheckArgs, clock: Arc<dyn Clock>) -> ExitCode {
         let count = logs.len();
         let left = problems.len();
         writeln!(io::stdout(), "Logs checked: {count}, with {bytes} bytes. Problems left: {left}")?;
-        if logs.iter().any(|log| log.is_closed() || !log.reader().damage().is_empty()) {
+        if logs.iter().any(|log| log.is_closed() || !log.reader().corruption().is_empty()) {
             let hint = "A running broker copies these records from other replicas. If there is no healthy copy, \
                         restore the files from a backup, or discard the records with `ottla storage salvage`";
             writeln!(io::stdout(), "{hint}")?;
@@ -69,7 +72,7 @@ pub(super) fn with_logs(
     drop(crate::logging::start(&[("OTTLA_LOG".into(), "warn".into())], Arc::clone(&clock)));
     let run = || {
         let dir = open(path, clock)?;
-        let found = Found::default();
+        let found = LoadedLogs::default();
         let removed = dir.load(&found)?.truncated_bytes;
         let mut problems = found.problems.into_inner();
         if removed > 0 {
@@ -108,10 +111,12 @@ fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
         "The broker of {shown} could not open files that root writes. Run the command with `sudo -u '#{owner}'`"
     );
     match LogDir::open(path, DirOptions::default(), clock) {
-        Err(Fault::NotFormatted { .. }) => {
+        Err(StorageError::NotFormatted { .. }) => {
             bail!("{shown} has no meta.properties. Name one entry of log.dirs")
         }
-        Err(Fault::Locked { .. }) => bail!("{shown} is locked by another process. Stop its broker first"),
+        Err(StorageError::Locked { .. }) => {
+            bail!("{shown} is locked by another process. Stop its broker first")
+        }
         opened => Ok(opened?),
     }
 }
@@ -135,9 +140,9 @@ fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
             Ok(scrubbed) => {
                 scrubbed.inspect(|scrubbed| bar.inc(scrubbed.bytes)).map(|scrubbed| scrubbed.next)
             }
-            Err(fault) => {
-                problems.push(format!("{name}: {fault}. Restore or remove the file"));
-                reader.segment_after(&fault)
+            Err(error) => {
+                problems.push(format!("{name}: {error}. Restore or remove the file"));
+                reader.segment_after(&error)
             }
         };
     }
@@ -147,14 +152,14 @@ fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
 fn problems_of(log: &Log) -> Vec<String> {
     let name = log.partition();
     let reader = log.reader();
-    let loss = log.loss().map(|loss| match reader.problem() {
+    let loss = log.loss().map(|loss| match reader.loss_description() {
         Some(problem) => format!("{name} has lost records, and is closed: {problem}"),
         None if loss.gap().is_some() && !loss.lacks_end() => {
             format!("{name} has lost records, and is salvaged")
         }
         None => format!("{name} has lost records. Its broker fetches them from another replica if it can"),
     });
-    let damage = reader.damage().into_iter().map(|Damage { segment, bytes, offsets }| {
+    let corruption = reader.corruption().into_iter().map(|CorruptRange { segment, bytes, offsets }| {
         format!(
             "{name} is corrupt: offsets {} to {} cannot be read from {} (bytes {} to {})",
             offsets.start,
@@ -164,5 +169,5 @@ fn problems_of(log: &Log) -> Vec<String> {
             bytes.end - 1
         )
     });
-    loss.into_iter().chain(damage).collect()
+    loss.into_iter().chain(corruption).collect()
 }

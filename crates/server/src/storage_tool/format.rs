@@ -7,8 +7,10 @@ use ottla_codec::{
     persisted::metadata::{FeatureLevelRecord, UserScramCredentialRecord},
 };
 use ottla_config::BrokerConfig;
-use ottla_controller_core::{ELR_NEEDS, LATEST, RELEASES, Release, SCRAM_NEEDS, supported_features};
-use ottla_metadata::{Fact, feature, records};
+use ottla_controller_core::{
+    LATEST, MIN_RELEASE_FOR_ELR, MIN_RELEASE_FOR_SCRAM, RELEASES, Release, supported_features,
+};
+use ottla_metadata::{MetadataEntry, feature, records};
 use ottla_raft::{Membership, Voter, VoterEndpoint, write_bootstrap};
 use ottla_tools::{parse_feature, parse_release};
 use ottla_types::{Clock, METADATA_TOPIC, SystemClock, TopicPartition};
@@ -16,17 +18,17 @@ use rand::RngCore;
 use uuid::Uuid;
 
 use super::{
-    Outcome, directories,
+    CommandOutput, directories,
     identity::{check_distinct, common_cluster_id, format_one, read_one},
     parse_id, random_id, scram,
 };
 use crate::{
-    cli::{FormatArgs, Quorum},
+    cli::{FormatArgs, InitialQuorum},
     quorum::voter_endpoints,
 };
 
 /// Contents of the log directories of a new cluster.
-struct Plan {
+struct FormatPlan {
     metadata_directory_id: Uuid,
     /// Members of the quorum in the bootstrap snapshot.
     quorum: Membership,
@@ -36,43 +38,52 @@ struct Plan {
     users: Vec<UserScramCredentialRecord>,
 }
 
-pub(super) fn run(args: &FormatArgs, config: &BrokerConfig, rng: &mut dyn RngCore) -> Outcome {
+pub(super) fn run(args: &FormatArgs, config: &BrokerConfig, rng: &mut dyn RngCore) -> CommandOutput {
     let planned = release(args).and_then(|release| {
         let features = features(args, release)?;
         kraft_version(args)?;
         let users = users(args, release, rng)?;
         let (metadata_directory_id, quorum) = quorum(&args.quorum(), config, rng)?;
-        Ok(Plan { metadata_directory_id, quorum, release, features, users })
+        Ok(FormatPlan { metadata_directory_id, quorum, release, features, users })
     });
     match planned {
         Ok(plan) => format(args, config, &plan, rng),
-        Err(message) => Outcome::failed(message),
+        Err(message) => CommandOutput::failed(message),
     }
 }
 
 /// Writes the bootstrap snapshot: the initial voters, features and users of the cluster.
-fn bootstrap(dir: &str, plan: &Plan) -> Result<(), String> {
+fn bootstrap(dir: &str, plan: &FormatPlan) -> Result<(), String> {
     let level = plan.features.first().map_or(0, |(_, level)| *level);
-    let facts = plan.features.iter().map(|(name, feature_level)| {
+    let entries = plan.features.iter().map(|(name, feature_level)| {
         let name = StrBytes::from_string(name.clone());
         let record = FeatureLevelRecord { name, feature_level: *feature_level, ..Default::default() };
-        Fact::at_level(record, level)
+        MetadataEntry::at_level(record, level)
     });
-    let users = plan.users.iter().map(|user| Fact::at_level(user.clone(), level));
-    write_first_records(dir, &plan.quorum, &facts.chain(users).collect::<Vec<_>>())
+    let users = plan.users.iter().map(|user| MetadataEntry::at_level(user.clone(), level));
+    write_bootstrap_records(dir, &plan.quorum, &entries.chain(users).collect::<Vec<_>>())
 }
 
 /// Writes the bootstrap snapshot of the metadata directory `dir`.
-pub(super) fn write_first_records(dir: &str, quorum: &Membership, facts: &[Fact]) -> Result<(), String> {
+pub(super) fn write_bootstrap_records(
+    dir: &str,
+    quorum: &Membership,
+    entries: &[MetadataEntry],
+) -> Result<(), String> {
     let at = SystemClock::new().wall();
-    let facts = records::encode(facts, at)?;
+    let entries = records::encode(entries, at)?;
     let dir = Path::new(dir).join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
-    write_bootstrap(&dir, quorum, facts, at).map_err(|fault| fault.to_string())
+    write_bootstrap(&dir, quorum, entries, at).map_err(|error| error.to_string())
 }
 
 /// Checks all directories, then formats those that need it.
-fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn RngCore) -> Outcome {
-    let mut outcome = Outcome::default();
+fn format(
+    args: &FormatArgs,
+    config: &BrokerConfig,
+    plan: &FormatPlan,
+    rng: &mut dyn RngCore,
+) -> CommandOutput {
+    let mut outcome = CommandOutput::default();
     let mut dirs = Vec::new();
     let mut found = Vec::new();
     for dir in directories(config) {
@@ -85,13 +96,13 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
                 dirs.push(dir);
                 found.push(meta);
             }
-            Err(fault) => {
+            Err(error) => {
                 outcome.say(format!("I/O error trying to read log directory {dir}. Ignoring..."));
-                outcome.err.push_str(&format!("{fault}\n"));
+                outcome.err.push_str(&format!("{error}\n"));
             }
         }
     }
-    let fail = |mut outcome: Outcome, message: String| {
+    let fail = |mut outcome: CommandOutput, message: String| {
         outcome.err.push_str(&format!("{message}\n"));
         outcome.code = 1;
         outcome
@@ -122,12 +133,12 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
     }
     let mut is_accepted = args.accept_settings;
     if formatted.is_none() && !args.standalone && !args.accept_settings {
-        match super::joining::check(config, &args.cluster_id) {
+        match super::join_check::check(config, &args.cluster_id) {
             Ok(is_compared) => is_accepted = is_compared,
             Err(message) => return fail(outcome, message),
         }
     }
-    let dynamic = matches!(args.quorum(), Quorum::Standalone | Quorum::InitialControllers(_));
+    let dynamic = matches!(args.quorum(), InitialQuorum::Standalone | InitialQuorum::InitialControllers(_));
     for (dir, _) in dirs.iter().zip(&found).filter(|(_, meta)| meta.is_none()) {
         let is_metadata = *dir == config.dirs.metadata_log_dir;
         let kind = match (is_metadata, dynamic && config.is_controller) {
@@ -147,7 +158,7 @@ fn format(args: &FormatArgs, config: &BrokerConfig, plan: &Plan, rng: &mut dyn R
             return fail(outcome, message);
         }
     }
-    if is_accepted && let Err(message) = super::joining::accept(&config.dirs.metadata_log_dir) {
+    if is_accepted && let Err(message) = super::join_check::accept(&config.dirs.metadata_log_dir) {
         return fail(outcome, message);
     }
     outcome
@@ -186,7 +197,7 @@ fn features(args: &FormatArgs, release: Release) -> Result<Vec<(String, i16)>, S
         if level < range.min.min(0) || level > range.max {
             return Err(format!("No feature:{name} with feature level {level}"));
         }
-        let needed = ELR_NEEDS.level;
+        let needed = MIN_RELEASE_FOR_ELR.level;
         if name == feature::ELIGIBLE_LEADER_REPLICAS_VERSION && level > 0 && release.level < needed {
             return Err(format!(
                 "{name} could not be set to {level} because it depends on metadata.version level {needed}"
@@ -210,7 +221,7 @@ fn kraft_version(args: &FormatArgs) -> Result<(), String> {
     const FLAGS: &str = "--standalone, --initial-controllers, or --no-initial-controllers";
     let mut levels = args.features.iter().filter_map(|asked| parse_feature(asked).ok());
     let level = levels.find(|(name, _)| *name == feature::KRAFT_VERSION).map(|(_, level)| level);
-    match (level, args.quorum() != Quorum::Unspecified) {
+    match (level, args.quorum() != InitialQuorum::Unspecified) {
         (Some(0), true) => Err(format!(
             "Cannot set kraft.version to 0 if controller.quorum.voters is empty and one of the flags {FLAGS} is used. \
              For dynamic controllers support, try removing the --feature flag for kraft.version."
@@ -229,7 +240,7 @@ fn users(
     release: Release,
     rng: &mut dyn RngCore,
 ) -> Result<Vec<UserScramCredentialRecord>, String> {
-    let Release { level, name, .. } = SCRAM_NEEDS;
+    let Release { level, name, .. } = MIN_RELEASE_FOR_SCRAM;
     if !args.scram.is_empty() && release.level < level {
         return Err(format!("SCRAM is only supported in metadata.version {name} or later."));
     }
@@ -238,28 +249,28 @@ fn users(
 
 /// Returns the id of the metadata directory, and the initial voters.
 pub(super) fn quorum(
-    first: &Quorum,
+    first: &InitialQuorum,
     config: &BrokerConfig,
     rng: &mut dyn RngCore,
 ) -> Result<(Uuid, Membership), String> {
     let is_static = !config.quorum.voters.is_empty();
     let dynamic = |voters| Membership::new(1, voters);
     match first {
-        Quorum::Standalone | Quorum::InitialControllers(_) if is_static => {
+        InitialQuorum::Standalone | InitialQuorum::InitialControllers(_) if is_static => {
             Err("You cannot specify controller.quorum.voters and format the node with --initial-controllers or \
                  --standalone. If you want to use dynamic quorum, please remove controller.quorum.voters and specify \
                  controller.quorum.bootstrap.servers instead."
                 .into())
         }
-        Quorum::Standalone if !config.is_controller => {
+        InitialQuorum::Standalone if !config.is_controller => {
             Err("You can only use --standalone on a controller.".into())
         }
-        Quorum::Standalone => {
+        InitialQuorum::Standalone => {
             let directory_id = random_id(rng);
             let alone = Voter { id: config.node_id, directory_id, endpoints: voter_endpoints(config) };
             Ok((directory_id, dynamic(vec![alone])))
         }
-        Quorum::InitialControllers(text) => {
+        InitialQuorum::InitialControllers(text) => {
             let voters = initial_controllers(text, config)?;
             let own = voters.iter().find(|voter| voter.id == config.node_id);
             let own = own.ok_or_else(|| {
@@ -268,12 +279,12 @@ pub(super) fn quorum(
             Ok((own.directory_id, dynamic(voters)))
         }
         // Without bootstrap servers, a process with both roles forms a quorum by itself and needs no option.
-        Quorum::Unspecified if config.is_controller && !is_static && !config.quorum.bootstrap_servers.is_empty() => {
+        InitialQuorum::Unspecified if config.is_controller && !is_static && !config.quorum.bootstrap_servers.is_empty() => {
             Err("Because controller.quorum.voters is not set on this controller, you must specify one of the following: \
                  --standalone, --initial-controllers, or --no-initial-controllers."
                 .into())
         }
-        Quorum::NoInitialControllers if !is_static => Ok((random_id(rng), dynamic(Vec::new()))),
+        InitialQuorum::NoInitialControllers if !is_static => Ok((random_id(rng), dynamic(Vec::new()))),
         _ => Ok((random_id(rng), Membership::default())),
     }
 }

@@ -19,7 +19,7 @@ const FIND_CLUSTER_ID: &str = "It is the cluster.id in meta.properties of the cl
 
 /// Identity of this process according to its log directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct NodeIdentity {
     /// The cluster's id.
     pub cluster_id: String,
     /// Ids of the directories, in the order of `log.dirs`. `None` for an offline directory.
@@ -52,10 +52,10 @@ pub fn ensure_formatted(
     format_all: bool,
     cluster_id: Option<&str>,
     rng: &mut dyn RngCore,
-) -> Result<Identity, String> {
-    let Examined { dirs, mut found, cluster_id } = examine(config, format_all, cluster_id)?;
+) -> Result<NodeIdentity, String> {
+    let ExaminedDirs { dirs, mut found, cluster_id } = examine(config, format_all, cluster_id)?;
     let cluster_id = cluster_id.unwrap_or_else(|| show_id(random_id(rng)));
-    let is_compared = found[0].is_none() && super::joining::check(config, &cluster_id)?;
+    let is_compared = found[0].is_none() && super::join_check::check(config, &cluster_id)?;
     add_missing_ids(&dirs, &mut found, rng)?;
     let mut formatted = Vec::new();
     for (at, dir) in dirs.iter().enumerate() {
@@ -74,13 +74,13 @@ pub fn ensure_formatted(
         }
     }
     if is_compared {
-        super::joining::accept(&dirs[0])?;
+        super::join_check::accept(&dirs[0])?;
     }
     let id = |dir: &String| {
         let at = dirs.iter().position(|known| known == dir)?;
         found[at].as_ref()?.directory_id
     };
-    Ok(Identity {
+    Ok(NodeIdentity {
         cluster_id,
         directory_ids: config.dirs.log_dirs.iter().map(id).collect(),
         metadata_directory_id: id(&dirs[0]),
@@ -96,7 +96,7 @@ pub(crate) fn identity_problems(
     cluster_id: Option<&str>,
 ) -> Vec<String> {
     let of_dir = |dir: &String| {
-        check_format(Path::new(dir)).map_err(|fault| fault.to_string()).and_then(|()| read_one(dir)).err()
+        check_format(Path::new(dir)).map_err(|error| error.to_string()).and_then(|()| read_one(dir)).err()
     };
     let mut problems: Vec<String> = directories(config).iter().filter_map(of_dir).collect();
     let first = examine(config, format_all, cluster_id).err().filter(|problem| !problems.contains(problem));
@@ -105,7 +105,7 @@ pub(crate) fn identity_problems(
 }
 
 /// The readable directories with their identities. The metadata directory comes first.
-struct Examined {
+struct ExaminedDirs {
     dirs: Vec<String>,
     found: Vec<Option<MetaProperties>>,
     /// `None` if this node may choose the id.
@@ -113,11 +113,15 @@ struct Examined {
 }
 
 /// Runs the read-only checks of [`ensure_formatted`].
-fn examine(config: &BrokerConfig, format_all: bool, cluster_id: Option<&str>) -> Result<Examined, String> {
+fn examine(
+    config: &BrokerConfig,
+    format_all: bool,
+    cluster_id: Option<&str>,
+) -> Result<ExaminedDirs, String> {
     let mut dirs = directories(config);
     check_distinct(&dirs)?;
     // All directories are checked before the first one is changed.
-    dirs.iter().try_for_each(|dir| check_format(Path::new(dir))).map_err(|fault| fault.to_string())?;
+    dirs.iter().try_for_each(|dir| check_format(Path::new(dir))).map_err(|error| error.to_string())?;
     super::restore::check_finished(&dirs)?;
     let found = read_all(&mut dirs)?;
     let known = common_cluster_id(&dirs, &found, config.node_id, None)?;
@@ -184,7 +188,7 @@ fn examine(config: &BrokerConfig, format_all: bool, cluster_id: Option<&str>) ->
             ));
         }
     };
-    Ok(Examined { dirs, found, cluster_id })
+    Ok(ExaminedDirs { dirs, found, cluster_id })
 }
 
 /// Gives an id to each formatted directory without one, as Kafka does. Brokers need the ids to register.
@@ -198,7 +202,7 @@ fn add_missing_ids(
         let with_id = MetaProperties { directory_id: Some(random_id(rng)), ..meta.clone() };
         match with_id.write(Path::new(dir)) {
             Ok(()) => *meta = with_id,
-            Err(fault) if at == 0 => return Err(fault.to_string()),
+            Err(error) if at == 0 => return Err(error.to_string()),
             // Only the metadata directory is required. The broker logs later that the other one is offline.
             Err(_) => {}
         }
@@ -226,8 +230,8 @@ pub(super) fn check_distinct(dirs: &[String]) -> Result<(), String> {
 
 /// Returns the real path of a directory, even if it does not exist yet.
 fn canonical(dir: &Path) -> PathBuf {
-    let real = dir.canonicalize().or_else(|fault| {
-        let (parent, name) = dir.parent().zip(dir.file_name()).ok_or(fault)?;
+    let real = dir.canonicalize().or_else(|error| {
+        let (parent, name) = dir.parent().zip(dir.file_name()).ok_or(error)?;
         Ok::<_, std::io::Error>(parent.canonicalize()?.join(name))
     });
     real.or_else(|_| std::path::absolute(dir)).unwrap_or_else(|_| dir.to_owned())
@@ -242,12 +246,12 @@ pub(super) fn format_one(
 ) -> Result<(), String> {
     let meta =
         MetaProperties { cluster_id: cluster_id.to_owned(), node_id, directory_id: Some(directory_id) };
-    meta.format(Path::new(dir)).map_err(|fault| fault.to_string())
+    meta.format(Path::new(dir)).map_err(|error| error.to_string())
 }
 
 /// Reads the identity of a directory. Returns `None` if it has none or does not exist.
 pub(super) fn read_one(dir: &str) -> Result<Option<MetaProperties>, String> {
-    MetaProperties::read(Path::new(dir)).map_err(|fault| fault.to_string())
+    MetaProperties::read(Path::new(dir)).map_err(|error| error.to_string())
 }
 
 /// Returns a formatted directory that contains more than `meta.properties`, if there is one.

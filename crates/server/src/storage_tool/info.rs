@@ -6,12 +6,12 @@ use ottla_config::BrokerConfig;
 use ottla_storage::MetaProperties;
 
 use super::{
-    Outcome, directories,
+    CommandOutput, directories,
     identity::{check_distinct, common_cluster_id, read_one},
     show_id,
 };
 
-pub(super) fn run(config: &BrokerConfig) -> Outcome {
+pub(super) fn run(config: &BrokerConfig) -> CommandOutput {
     let mut dirs = directories(config);
     dirs.sort();
     let mut found: Vec<&str> = Vec::new();
@@ -35,15 +35,15 @@ pub(super) fn run(config: &BrokerConfig) -> Outcome {
 }
 
 /// Prints in the format of kafka-storage.sh.
-fn print(found: &[&str], meta: Option<&MetaProperties>, problems: &[String]) -> Outcome {
-    let list = |outcome: &mut Outcome, title: &str, items: &[&str]| {
+fn print(found: &[&str], meta: Option<&MetaProperties>, problems: &[String]) -> CommandOutput {
+    let list = |outcome: &mut CommandOutput, title: &str, items: &[&str]| {
         if !items.is_empty() {
             outcome.say(title);
             items.iter().for_each(|item| outcome.say(format!("  {item}")));
             outcome.say("");
         }
     };
-    let mut outcome = Outcome::default();
+    let mut outcome = CommandOutput::default();
     let title = if found.len() == 1 { "Found log directory:" } else { "Found log directories:" };
     list(&mut outcome, title, found);
     if let Some(meta) = meta {

@@ -11,21 +11,21 @@ use ottla_bucket::Bucket;
 use ottla_config::BrokerConfig;
 use ottla_raft::Membership;
 use ottla_storage::{DirOptions, LogDir};
-use ottla_tiered_core::owner::drill_id;
+use ottla_tiered_core::owner::restore_test_id;
 use ottla_tools::print;
 use ottla_types::{Clock, Millis, TopicId};
 use rand::RngCore;
 use tokio::runtime::Runtime;
 use uuid::Uuid;
 
-use self::dirs::Claim;
+use self::dirs::LockedDirs;
 pub(super) use self::dirs::check_finished;
 use super::{
     directories, format,
     identity::{check_distinct, format_one},
     random_id,
 };
-use crate::cli::{Quorum, RestoreArgs, load_config};
+use crate::cli::{InitialQuorum, RestoreArgs, load_config};
 
 /// Runs the command. The exit code is 0 after a restore or a dry run that could restore, and 1 otherwise.
 pub fn run(
@@ -65,7 +65,7 @@ fn restore(
         false => ownership::take(&runtime, &bucket, args, incarnation, &read)?,
     };
     if args.test {
-        plan.set_cluster_id(drill_id(random_id(rng)));
+        plan.set_cluster_id(restore_test_id(random_id(rng)));
     }
 
     let others = std::iter::repeat_with(|| random_id(rng));
@@ -90,7 +90,7 @@ fn restore(
         runtime.block_on(plan.store_positions(&bucket, &target))?;
         runtime.block_on(plan.store_ceilings(&bucket))?;
     }
-    let claim = Claim::new(&paths, &ids)?;
+    let claim = LockedDirs::new(&paths, &ids)?;
     let download = |dirs: &[LogDir]| {
         with_bar("Downloading compacted topics", |progress| {
             runtime.block_on(plan.write_compacted(&bucket, &target, dirs, progress))
@@ -109,8 +109,8 @@ fn quorum(config: &BrokerConfig, rng: &mut dyn RngCore) -> Result<(Uuid, Members
         return Err("the first node needs both roles. Set process.roles=broker,controller".into());
     }
     match &config.quorum.voters[..] {
-        [] => format::quorum(&Quorum::Standalone, config, rng),
-        [only] if only.id == config.node_id => format::quorum(&Quorum::Unspecified, config, rng),
+        [] => format::quorum(&InitialQuorum::Standalone, config, rng),
+        [only] if only.id == config.node_id => format::quorum(&InitialQuorum::Unspecified, config, rng),
         _ => Err("the first node must be the only voter, but controller.quorum.voters names others. Set \
                   controller.quorum.bootstrap.servers instead, and add the other controllers afterwards"
             .into()),
@@ -155,13 +155,13 @@ fn read_plan(
             risks.join("\n  ")
         ));
     }
-    if plan.damage().is_empty() || args.accept_corruption {
+    if plan.corruption().is_empty() || args.accept_corruption {
         return Ok(plan);
     }
     Err(format!(
         "the bucket has corrupt or missing objects, so nothing was restored:\n  {}\nPut intact copies of \
          these objects back, or restore the rest with --accept-corruption",
-        plan.damage().join("\n  ")
+        plan.corruption().join("\n  ")
     ))
 }
 
@@ -181,14 +181,14 @@ fn write(
         format_one(path, plan.cluster_id(), target.node, *id)?;
         if target.dirs.contains(id) {
             let opened = LogDir::open(Path::new(path), DirOptions::default(), Arc::clone(clock));
-            log_dirs.push(opened.map_err(|fault| fault.to_string())?);
+            log_dirs.push(opened.map_err(|error| error.to_string())?);
         }
     }
     with_bar("Writing partitions", |progress| plan.write_logs(target, &log_dirs, progress))?;
     download(&log_dirs)?;
-    log_dirs.into_iter().try_for_each(|dir| dir.close(BROKER_EPOCH)).map_err(|fault| fault.to_string())?;
-    super::joining::accept(&paths[0])?;
-    format::write_first_records(&paths[0], quorum, &plan.metadata(target))
+    log_dirs.into_iter().try_for_each(|dir| dir.close(BROKER_EPOCH)).map_err(|error| error.to_string())?;
+    super::join_check::accept(&paths[0])?;
+    format::write_bootstrap_records(&paths[0], quorum, &plan.metadata(target))
 }
 
 /// Shows a progress bar on a terminal while `work` runs. `work` reports the number of finished steps and the

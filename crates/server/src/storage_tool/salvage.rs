@@ -7,8 +7,8 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, ensure};
-use ottla_storage::{Collect, Loader, Log, Salvage};
-use ottla_storage_core::recovery::Loss;
+use ottla_storage::{CollectingLoader, Loader, Log, SalvagePlan};
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Clock, TopicPartition, UNCLEAN_ELECTION_COMMAND};
 
 use super::check::{verify_all, with_logs};
@@ -56,24 +56,24 @@ impl Session<'_> {
     fn salvage(&mut self, log: &mut Log, problems: &mut Vec<String>) -> Result<()> {
         let name = log.partition().clone();
         let is_named = !self.args.partitions.is_empty();
-        let lacks_end = log.loss().is_some_and(Loss::lacks_end);
+        let lacks_end = log.loss().is_some_and(LogLoss::lacks_end);
         if log.is_closed() {
-            let opened = Collect::default();
+            let opened = CollectingLoader::default();
             log.salvage(opened.begin(&name, log.topic_id()), &mut |price| self.agrees(&name, price))?;
             opened.into_logs().into_iter().for_each(|opened| *log = opened);
-        } else if lacks_end && is_named && self.agrees(&name, &Salvage::default()) {
+        } else if lacks_end && is_named && self.agrees(&name, &SalvagePlan::default()) {
             // The replica then no longer marks itself ineligible for leadership, so that Kafka's controllers
             // can elect it.
-            log.set_loss(Some(Loss::salvaged(log.loss(), None, log.log_end())))?;
+            log.set_loss(Some(LogLoss::salvaged(log.loss(), None, log.log_end())))?;
         }
         verify_all(std::slice::from_ref(log), problems)?;
-        for ranges in log.reader().damage().chunk_by(|a, b| a.segment == b.segment) {
-            log.cut_out(ranges, &mut |price| self.agrees(&name, price))?;
+        for ranges in log.reader().corruption().chunk_by(|a, b| a.segment == b.segment) {
+            log.discard_corrupt_ranges(ranges, &mut |price| self.agrees(&name, price))?;
         }
         Ok(())
     }
 
-    fn agrees(&mut self, name: &TopicPartition, price: &Salvage) -> bool {
+    fn agrees(&mut self, name: &TopicPartition, price: &SalvagePlan) -> bool {
         let shown = writeln!(io::stdout(), "{name}: the salvage {price}");
         let agrees = shown.and_then(|()| if self.args.yes { Ok(true) } else { ask() }).unwrap_or(false);
         *(if agrees { &mut self.salvaged } else { &mut self.declined }) += 1;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use ottla_codec::persisted::metadata::UserScramCredentialRecord;
-use ottla_config::{PasswordLogin, SaslMechanism};
+use ottla_config::{PasswordCredentials, SaslMechanism};
 use ottla_security_core::sasl::{
     Random,
     scram::{Credential, Hash, MAX_ITERATIONS, MIN_ITERATIONS, random_text},
@@ -60,7 +60,7 @@ pub(super) fn credential(text: &str, rng: &mut dyn RngCore) -> Result<UserScramC
 
 /// Returns the credential of a user that Bitnami's environment variables define. The user's mechanism must be
 /// a SCRAM mechanism.
-pub(crate) fn credential_of(user: &PasswordLogin, rng: &mut dyn RngCore) -> UserScramCredentialRecord {
+pub(crate) fn credential_of(user: &PasswordCredentials, rng: &mut dyn RngCore) -> UserScramCredentialRecord {
     let hash = if user.mechanism == SaslMechanism::ScramSha256 { Hash::Sha256 } else { Hash::Sha512 };
     let salt = random_salt(rng);
     let salted = hash.salted_password(&user.password.0, &salt, MIN_ITERATIONS);

@@ -30,7 +30,7 @@ impl Node {
         self.path(file)
     }
 
-    fn format(&mut self, config: &str, change: impl FnOnce(&mut FormatArgs)) -> Outcome {
+    fn format(&mut self, config: &str, change: impl FnOnce(&mut FormatArgs)) -> CommandOutput {
         let mut args = FormatArgs {
             config: config.into(),
             cluster_id: "abc".into(),
@@ -45,14 +45,14 @@ impl Node {
     }
 
     /// Runs a command. Its output shows the temporary directory as `@`.
-    fn run(&mut self, command: &StorageCommand) -> Outcome {
+    fn run(&mut self, command: &StorageCommand) -> CommandOutput {
         let outcome = run(command, &[], &mut self.rng);
         let here = self.dir.path().to_string_lossy().into_owned();
         let shorten = |text: &str| text.replace(&here, "@");
-        Outcome { out: shorten(&outcome.out), err: shorten(&outcome.err), code: outcome.code }
+        CommandOutput { out: shorten(&outcome.out), err: shorten(&outcome.err), code: outcome.code }
     }
 
-    fn info(&mut self, config: &str) -> Outcome {
+    fn info(&mut self, config: &str) -> CommandOutput {
         self.run(&StorageCommand::Info { config: config.into() })
     }
 }
@@ -61,8 +61,8 @@ fn load(path: &str) -> BrokerConfig {
     load_config(Some(Path::new(path)), &[], &[]).unwrap().broker
 }
 
-fn printed(out: &str) -> Outcome {
-    Outcome { out: format!("{out}\n"), ..Outcome::default() }
+fn printed(out: &str) -> CommandOutput {
+    CommandOutput { out: format!("{out}\n"), ..CommandOutput::default() }
 }
 
 const VOTERS: &str = "controller.quorum.voters=1@127.0.0.1:9093";
@@ -85,7 +85,7 @@ fn formats_once_and_shows_the_result() {
     let again = node.format(&config, |_| ());
     let words = "Log directory @/a is already formatted. Use --ignore-formatted to ignore this directory and format \
                  the others.";
-    assert_eq!(again, Outcome::failed(words));
+    assert_eq!(again, CommandOutput::failed(words));
     let ignored = node.format(&config, |args| args.ignore_formatted = true);
     assert_eq!(ignored, printed("All of the log directories are already formatted."));
     let other = node.format(&config, |args| {
@@ -94,7 +94,7 @@ fn formats_once_and_shows_the_result() {
     });
     assert_eq!(
         other,
-        Outcome::failed("Invalid cluster.id in: @/a/meta.properties. Expected other, but read abc")
+        CommandOutput::failed("Invalid cluster.id in: @/a/meta.properties. Expected other, but read abc")
     );
 }
 
@@ -150,7 +150,10 @@ fn requires_the_first_controllers_of_a_quorum() {
         let text = text.to_owned();
         move |args: &mut FormatArgs| args.initial_controllers = Some(text)
     };
-    assert_eq!(node.format(&named, initial("bad")), Outcome::failed("No @ found in dynamic voter string."));
+    assert_eq!(
+        node.format(&named, initial("bad")),
+        CommandOutput::failed("No @ found in dynamic voter string.")
+    );
     let formatted = node.format(&named, initial("1@127.0.0.1:9093:3Db5QLSqSZieL3rJBUUegA"));
     assert_eq!(formatted.code, 0, "{}", formatted.err);
     assert!(node.info(&named).out.contains("directory.id=3Db5QLSqSZieL3rJBUUegA"));
@@ -220,7 +223,7 @@ fn checks_features_and_credentials() {
     });
     assert_eq!(fine.code, 0, "{}", fine.err);
     let dir = node.dir.path().join("a/__cluster_metadata-0");
-    let levels = initial_voters::first_records(&dir).unwrap().features;
+    let levels = initial_voters::bootstrap_records(&dir).unwrap().features;
     let expected = [
         ("metadata.version", 33),
         ("eligible.leader.replicas.version", 1),
@@ -274,7 +277,7 @@ fn formats_with_the_features_of_the_given_release() {
             printed(&format!("Formatting metadata directory @/{dir} with metadata.version {name}."))
         );
         let dir = node.dir.path().join(dir).join("__cluster_metadata-0");
-        let levels = initial_voters::first_records(&dir).unwrap().features;
+        let levels = initial_voters::bootstrap_records(&dir).unwrap().features;
         let expected: Vec<_> = expected.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect();
         assert_eq!(levels, expected);
     }

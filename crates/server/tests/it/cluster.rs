@@ -10,13 +10,13 @@ use ottla_records::Producer;
 
 use crate::support::{
     Client, Node, Signal,
-    cluster::{CLUSTER_ID, Place, Three, attempts, ports},
+    cluster::{CLUSTER_ID, NodeSetup, ThreeNodeCluster, attempts, ports},
     requests::{PRODUCE, batch, create_topics_request, produce_request, read_all, topic_name},
 };
 
 const TOPIC: &str = "kept";
 
-impl Three {
+impl ThreeNodeCluster {
     /// Waits until the metadata of every node fulfils the condition.
     fn await_topic(&self, what: &str, enough: impl Fn(&MetadataResponse) -> bool) {
         for node in self.nodes.values() {
@@ -82,7 +82,7 @@ fn create(node: &Node, replicas: i16) {
 }
 
 /// Returns the id of a node's log directory.
-fn directory_id(place: &Place) -> String {
+fn directory_id(place: &NodeSetup) -> String {
     let text = std::fs::read_to_string(place.home.data().join("meta.properties")).expect("it is formatted");
     let id = text.lines().find_map(|line| line.strip_prefix("directory.id="));
     id.expect("every log dir has one").to_owned()
@@ -103,7 +103,7 @@ fn sorted(mut values: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 
 #[test]
 fn keeps_acknowledged_records_when_any_node_is_killed() {
-    let mut cluster = Three::start("");
+    let mut cluster = ThreeNodeCluster::start("");
     create(&cluster.nodes[&2], 3);
     cluster.await_topic("in sync", all_in_sync);
     (0..3).for_each(|partition| cluster.produce(partition, b"before"));
@@ -136,7 +136,7 @@ fn keeps_acknowledged_records_when_any_node_is_killed() {
 
 #[test]
 fn moves_leaders_before_a_controlled_shutdown_ends() {
-    let mut cluster = Three::start("");
+    let mut cluster = ThreeNodeCluster::start("");
     create(&cluster.nodes[&1], 3);
     cluster.await_topic("in sync", all_in_sync);
     let stopping = cluster.nodes.remove(&2).expect("it runs");
@@ -153,7 +153,7 @@ fn moves_leaders_before_a_controlled_shutdown_ends() {
 
 #[test]
 fn replaces_a_node_that_stops_without_moving_leaders() {
-    let mut cluster = Three::start("controlled.shutdown.enable=false");
+    let mut cluster = ThreeNodeCluster::start("controlled.shutdown.enable=false");
     create(&cluster.nodes[&1], 3);
     cluster.await_topic("in sync", all_in_sync);
     let stopping = cluster.nodes.remove(&2).expect("it runs");
@@ -173,9 +173,9 @@ fn separate_controller_and_broker_restart() {
     let voters = format!("controller.quorum.voters=100@127.0.0.1:{controller}");
     let listener =
         format!("process.roles=controller\nlisteners=CONTROLLER://127.0.0.1:{controller}\n{voters}");
-    let controller = Place::new(100, CLUSTER_ID, &listener);
+    let controller = NodeSetup::new(100, CLUSTER_ID, &listener);
     let listener = format!("process.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:{broker}\n{voters}");
-    let broker = Place::new(1, CLUSTER_ID, &listener);
+    let broker = NodeSetup::new(1, CLUSTER_ID, &listener);
     let mut process = controller.home.spawn(&[controller.file()]);
     let node = Node::of(broker.home.spawn(&[broker.file()]));
     process.log.wait_for("Kafka Server started");
@@ -191,14 +191,14 @@ fn separate_controller_and_broker_restart() {
         "process.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:{other}\n{voters}\n\
          initial.broker.registration.timeout.ms=1000"
     );
-    let duplicate = Place::new(1, CLUSTER_ID, &listener);
+    let duplicate = NodeSetup::new(1, CLUSTER_ID, &listener);
     let output = duplicate.home.refused(&[duplicate.file()]);
     assert!(output.contains("another process with this node.id"), "{output}");
-    let stranger = Place::new(2, "c3RyYW5nZXItY2x1c3Rlcg", &listener);
+    let stranger = NodeSetup::new(2, "c3RyYW5nZXItY2x1c3Rlcg", &listener);
     let output = stranger.home.refused(&[stranger.file()]);
     assert!(output.contains("another cluster"), "{output}");
     // A process whose log directory is a copy of the broker's.
-    let copy = Place::new(3, CLUSTER_ID, &listener);
+    let copy = NodeSetup::new(3, CLUSTER_ID, &listener);
     let directory = directory_id(&broker);
     let own = directory_id(&copy);
     let file = copy.home.data().join("meta.properties");
@@ -228,14 +228,14 @@ fn separate_controller_and_broker_restart() {
 
 #[test]
 fn refuses_controllers_of_other_clusters_or_identities() {
-    let mut cluster = Three::start("");
+    let mut cluster = ThreeNodeCluster::start("");
     // A node that was formatted for another cluster, and a node with the id of another one.
     let stranger = cluster.nodes.remove(&3).expect("it runs");
     stranger.kill();
     let text = std::fs::read_to_string(cluster.places[&3].file()).expect("read");
     let lines: Vec<&str> =
         text.lines().filter(|line| !line.starts_with("log.dirs") && !line.starts_with("node.id")).collect();
-    let place = Place::new(3, "c3RyYW5nZXItY2x1c3Rlcg", &lines.join("\n"));
+    let place = NodeSetup::new(3, "c3RyYW5nZXItY2x1c3Rlcg", &lines.join("\n"));
     let process = place.home.spawn(&[place.file()]);
     process.log.wait_for("belongs to another cluster");
     cluster.await_line(|line| line.contains("was refused") && line.contains("c3RyYW5nZXItY2x1c3Rlcg"));
@@ -246,7 +246,7 @@ fn refuses_controllers_of_other_clusters_or_identities() {
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}");
     let lines: Vec<&str> =
         lines.iter().map(|line| if line.starts_with("listeners") { &*listeners } else { line }).collect();
-    let place = Place::new(3, CLUSTER_ID, &lines.join("\n"));
+    let place = NodeSetup::new(3, CLUSTER_ID, &lines.join("\n"));
     let process = place.home.spawn(&[place.file()]);
     process.log.wait_for("another process with this node.id is a member of the quorum");
     drop(process);
@@ -262,7 +262,7 @@ fn refuses_controllers_of_other_clusters_or_identities() {
 fn ends_at_once_with_the_second_signal() {
     let ports: [u16; 2] = ports();
     let voters = format!("1@127.0.0.1:{},2@127.0.0.1:{}", ports[0], ports[1]);
-    let places: Vec<Place> = ports
+    let places: Vec<NodeSetup> = ports
         .iter()
         .zip(1..)
         .map(|(port, id)| {
@@ -270,7 +270,7 @@ fn ends_at_once_with_the_second_signal() {
                 "process.roles=broker,controller\ncontroller.quorum.voters={voters}\n\
                  listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}"
             );
-            Place::new(id, CLUSTER_ID, &lines)
+            NodeSetup::new(id, CLUSTER_ID, &lines)
         })
         .collect();
     let processes: Vec<_> = places.iter().map(|place| place.home.spawn(&[place.file()])).collect();

@@ -2,11 +2,11 @@
 
 use std::{fs::File, process::Stdio};
 
-use crate::support::Home;
+use crate::support::NodeDir;
 
 #[test]
 fn reports_full_but_not_closed_standard_output() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let file = home.properties("");
     let file = file.to_str().expect("text");
     let commands: [&[&str]; 6] = [
@@ -38,7 +38,7 @@ fn reports_full_but_not_closed_standard_output() {
 
 #[test]
 fn ignores_full_standard_error() {
-    let home = Home::new();
+    let home = NodeDir::new();
     for arguments in [&["--nonsense"][..], &["nowhere.properties"], &["storage", "format"]] {
         let full = File::options().write(true).open("/dev/full").expect("Linux has it");
         let refused = home.command(arguments).stdout(Stdio::null()).stderr(full).status().expect("it runs");
@@ -48,7 +48,7 @@ fn ignores_full_standard_error() {
 
 #[test]
 fn refuses_missing_sasl_settings_before_formatting() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let lines = "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT";
     let properties = home.properties(lines);
     for option in ["--check-config", "--auto-format"] {
@@ -60,7 +60,7 @@ fn refuses_missing_sasl_settings_before_formatting() {
 
 #[test]
 fn tries_the_bucket_only_when_asked() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let bucket = scratch.path().join("bucket");
     let file = scratch.path().join("file");

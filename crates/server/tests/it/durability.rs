@@ -9,7 +9,7 @@ use ottla_records::Producer;
 
 use crate::size::sized;
 use crate::support::{
-    self, Client, Home,
+    self, Client, NodeDir,
     requests::{PRODUCE, batch, create_topic, produce_request, producer_id, read_all},
 };
 
@@ -99,7 +99,7 @@ fn value(number: i32) -> Vec<u8> {
 
 #[test]
 fn keeps_each_record_once_and_in_order_over_many_kills() {
-    let home = Home::new();
+    let home = NodeDir::new();
     // With small segments, some kills happen while a new segment is created.
     let overrides = ["log.segment.bytes=1048576"];
     let mut node = home.start(&overrides);

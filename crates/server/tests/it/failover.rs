@@ -17,7 +17,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{
     Client, Node,
-    cluster::{CLUSTER_ID, Three, attempts},
+    cluster::{CLUSTER_ID, ThreeNodeCluster, attempts},
     requests::{PRODUCE, batch, create_topics_request, produce_request, topic_name},
 };
 
@@ -33,8 +33,8 @@ fn partitions(metadata: &MetadataResponse) -> &[MetadataResponsePartition] {
     &metadata.topics[0].partitions
 }
 
-fn start() -> Three {
-    let cluster = Three::start(PATIENT);
+fn start() -> ThreeNodeCluster {
+    let cluster = ThreeNodeCluster::start(PATIENT);
     let mut request = create_topics_request(TOPIC, 3, &[("min.insync.replicas", "2")]);
     request.topics[0].replication_factor = 3;
     let created = cluster.anyone().connect().call(7, &request);
@@ -44,7 +44,7 @@ fn start() -> Three {
 }
 
 /// Waits until all partitions fulfil the condition in the metadata of every node.
-fn until(cluster: &Three, what: &str, enough: impl Fn(&MetadataResponsePartition) -> bool) {
+fn until(cluster: &ThreeNodeCluster, what: &str, enough: impl Fn(&MetadataResponsePartition) -> bool) {
     for node in cluster.nodes.values() {
         let holds = |answer: &MetadataResponse| {
             partitions(answer).len() == 3 && partitions(answer).iter().all(&enough)
@@ -59,13 +59,13 @@ fn until(cluster: &Three, what: &str, enough: impl Fn(&MetadataResponsePartition
 }
 
 /// Produces to every partition with acks=all.
-fn produce(cluster: &Three, value: &'static [u8]) {
+fn produce(cluster: &ThreeNodeCluster, value: &'static [u8]) {
     for partition in 0..3 {
         assert!(attempts().any(|()| try_produce(cluster, partition, value)), "partition {partition}");
     }
 }
 
-fn try_produce(cluster: &Three, partition: i32, value: &'static [u8]) -> bool {
+fn try_produce(cluster: &ThreeNodeCluster, partition: i32, value: &'static [u8]) -> bool {
     let answer = metadata(cluster.anyone());
     let leader =
         partitions(&answer).iter().find(|one| one.partition_index == partition).map(|one| one.leader_id);
@@ -99,7 +99,7 @@ fn replaces_a_killed_broker_before_its_session_ends() {
 
 /// Opens connections like those that a broker abandons during a network partition: they stay open although no
 /// broker uses them. Each of them has also sent a heartbeat with a made-up epoch.
-fn left_behind(cluster: &Three, id: i32) -> Vec<Client> {
+fn left_behind(cluster: &ThreeNodeCluster, id: i32) -> Vec<Client> {
     let meta =
         MetaProperties::read(&cluster.places[&id].home.data()).expect("read").expect("it is formatted");
     let directory_id = meta.directory_id.expect("every log dir has one");

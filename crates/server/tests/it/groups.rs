@@ -10,7 +10,7 @@ use ottla_codec::{
 
 use crate::support::{
     Client, Node,
-    cluster::{Three, attempts},
+    cluster::{ThreeNodeCluster, attempts},
     requests::{
         JOIN_GROUP, commit_request, committed, create_topics_request, group_id, group_state, join_request,
         member_id,
@@ -35,7 +35,7 @@ fn coordinator(node: &Node) -> Option<i32> {
 
 /// Sends a request to the coordinator until it is ready. Returns the coordinator's id, the error code and the
 /// response.
-fn ask<T>(cluster: &Three, ask: impl Fn(&mut Client) -> (i16, T)) -> (i32, i16, T) {
+fn ask<T>(cluster: &ThreeNodeCluster, ask: impl Fn(&mut Client) -> (i16, T)) -> (i32, i16, T) {
     let mut asked = attempts().filter_map(|()| {
         let id = coordinator(cluster.anyone())?;
         // Retry if the queried node does not know yet that the coordinator is gone.
@@ -52,7 +52,7 @@ fn commit(member: &StrBytes, offset: i64) -> OffsetCommitRequest {
         .with_member_id(member.clone())
 }
 
-fn try_commit(cluster: &Three, member: &StrBytes, offset: i64) {
+fn try_commit(cluster: &ThreeNodeCluster, member: &StrBytes, offset: i64) {
     let (_, error, ()) = ask(cluster, |client| {
         (client.call(8, &commit(member, offset)).topics[0].partitions[0].error_code, ())
     });
@@ -60,7 +60,7 @@ fn try_commit(cluster: &Three, member: &StrBytes, offset: i64) {
 }
 
 /// Creates a group with one member, which gets all partitions.
-fn join(cluster: &Three) -> (i32, StrBytes) {
+fn join(cluster: &ThreeNodeCluster) -> (i32, StrBytes) {
     let (_, _, ()) = ask(cluster, |client| (committed(client, GROUP, TOPIC, 0).0, ()));
     let (_, _, member) = ask(cluster, |client| (0, member_id(client, GROUP)));
     let (_, error, generation) = ask(cluster, |client| {
@@ -88,7 +88,7 @@ fn join(cluster: &Three) -> (i32, StrBytes) {
 #[test]
 fn keeps_offsets_and_members_when_the_coordinator_is_lost() {
     let lines = "offsets.topic.replication.factor=3\noffsets.topic.num.partitions=1\ngroup.initial.rebalance.delay.ms=0";
-    let mut cluster = Three::start(lines);
+    let mut cluster = ThreeNodeCluster::start(lines);
     let mut request = create_topics_request(TOPIC, 1, &[]);
     request.topics[0].replication_factor = 3;
     assert_eq!(cluster.anyone().connect().call(7, &request).topics[0].error_code, 0);

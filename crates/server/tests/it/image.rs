@@ -11,7 +11,7 @@ use ottla_records::Producer;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::support::{
-    Home, Node, Process,
+    Node, NodeDir, Process,
     cluster::ports,
     requests::{batch, create_topic, produce},
 };
@@ -20,7 +20,7 @@ use crate::support::{
 const PLACES: [&str; 5] = ["/etc/kafka", "/etc/confluent", "/var/lib/kafka", "/mnt/shared", "/opt/kafka"];
 
 /// The files of the image, as the Dockerfile places them.
-struct Image(Home);
+struct Image(NodeDir);
 
 /// The processes of a container. They end when this is dropped.
 struct Container(Pid);
@@ -34,7 +34,7 @@ impl Drop for Container {
 
 impl Image {
     fn new() -> Self {
-        let image = Self(Home::new());
+        let image = Self(NodeDir::new());
         for directory in ["etc/kafka/docker", "etc/confluent/docker", "mnt/shared/config", "bin"] {
             std::fs::create_dir_all(image.path(directory)).expect("an empty directory");
         }

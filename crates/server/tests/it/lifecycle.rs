@@ -6,7 +6,7 @@ use ottla_codec::messages::{FetchRequest, JoinGroupRequest, MetadataRequest};
 use ottla_records::Producer;
 
 use crate::support::{
-    Home, Node, Signal,
+    Node, NodeDir, Signal,
     requests::{
         JOIN_GROUP, await_coordinator, batch, commit_request, committed, create_topic, create_topics_request,
         fetch_request, group_state, join_request, member_id, produce, producer_id, read_all,
@@ -15,7 +15,7 @@ use crate::support::{
 
 #[test]
 fn exits_with_0_and_a_clean_log_dir_after_sigterm() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let mut client = node.connect();
     create_topic(&mut client, "kept", 1, &[]);
@@ -33,7 +33,7 @@ fn exits_with_0_and_a_clean_log_dir_after_sigterm() {
 /// Starts a node with this option of `env`, sends SIGHUP, and then SIGTERM if the node still runs. Returns
 /// the log.
 fn log_after_hangup(option: &str, ends: bool) -> String {
-    let home = Home::new();
+    let home = NodeDir::new();
     let properties = home.properties("");
     let arguments = [properties.to_str().expect("text"), "--auto-format"];
     let node = Node::of(home.spawn_by(&["/usr/bin/env", option], &arguments));
@@ -64,7 +64,7 @@ fn ignores_hangup_when_it_was_ignored_at_the_start() {
 
 #[test]
 fn does_not_wait_for_long_polls_after_sigterm() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let mut client = node.connect();
     create_topic(&mut client, "quiet", 1, &[]);
@@ -92,7 +92,7 @@ fn does_not_wait_for_long_polls_after_sigterm() {
 
 #[test]
 fn refuses_a_second_process_on_the_same_log_dir() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let output = home.refused(&[home.properties("").to_str().expect("text")]);
     assert!(output.contains(home.data().to_str().expect("text")) && output.contains("lock"), "{output}");
@@ -101,7 +101,7 @@ fn refuses_a_second_process_on_the_same_log_dir() {
 
 #[test]
 fn names_a_used_port_with_its_listener() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let taken = TcpListener::bind("127.0.0.1:0").expect("some port is free");
     let address = taken.local_addr().expect("it is bound");
     let listeners = format!("listeners=CLIENTS://{address},CONTROLLER://localhost:0");
@@ -115,7 +115,7 @@ fn names_a_used_port_with_its_listener() {
 
 #[test]
 fn keeps_log_dirs_clean_when_the_start_is_refused() {
-    let home = Home::new();
+    let home = NodeDir::new();
     assert_eq!(home.start(&[]).terminate().code(), Some(0));
     let taken = TcpListener::bind("127.0.0.1:0").expect("some port is free");
     let address = taken.local_addr().expect("it is bound");
@@ -126,7 +126,7 @@ fn keeps_log_dirs_clean_when_the_start_is_refused() {
 
 #[test]
 fn formats_at_the_start_only_with_auto_format() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let properties = home.properties("");
     let file = properties.to_str().expect("text");
     let output = home.refused(&[file]);
@@ -144,7 +144,7 @@ fn formats_at_the_start_only_with_auto_format() {
 
 #[test]
 fn refuses_and_keeps_the_log_dir_of_another_node() {
-    let home = Home::new();
+    let home = NodeDir::new();
     assert_eq!(home.start(&[]).terminate().code(), Some(0));
     let meta = std::fs::read(home.data().join("meta.properties")).expect("it is formatted");
     let output = home.refused(&[
@@ -161,7 +161,7 @@ fn refuses_and_keeps_the_log_dir_of_another_node() {
 
 #[test]
 fn refuses_and_keeps_a_directory_with_other_files() {
-    let home = Home::new();
+    let home = NodeDir::new();
     std::fs::create_dir(home.data()).expect("a new directory");
     std::fs::write(home.data().join("meta.properties"), b"\x00not ours\xff").expect("a file");
     let output = home.refused(&[home.properties("").to_str().expect("text"), "--auto-format"]);
@@ -172,7 +172,7 @@ fn refuses_and_keeps_a_directory_with_other_files() {
 
 #[test]
 fn names_a_wrong_property_with_value_file_and_line() {
-    let home = Home::new();
+    let home = NodeDir::new();
     for (line, key, value) in [
         ("num.partitions=many", "num.partitions", "many"),
         ("log.segment.bytes = 1k", "log.segment.bytes", "1k"),
@@ -195,7 +195,7 @@ fn names_a_wrong_property_with_value_file_and_line() {
 
 #[test]
 fn keeps_topics_records_offsets_and_sequences_after_a_kill() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let mut client = node.connect();
     let id = create_topic(&mut client, "kept", 3, &[("retention.ms", "123456789")]);
@@ -242,7 +242,7 @@ fn keeps_topics_records_offsets_and_sequences_after_a_kill() {
 
 #[test]
 fn exits_when_all_log_dirs_have_failed() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&["broker.heartbeat.interval.ms=100"]);
     std::fs::rename(home.data(), home.path().join("elsewhere")).expect("it is there");
     let mut client = node.connect();
@@ -258,9 +258,10 @@ fn exits_when_all_log_dirs_have_failed() {
 
 #[test]
 fn keeps_files_for_the_logs_when_too_many_connect() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let properties = home.properties("");
-    let node = Node::of(home.spawn_with_files(256, &[properties.to_str().expect("text"), "--auto-format"]));
+    let node =
+        Node::of(home.spawn_with_file_limit(256, &[properties.to_str().expect("text"), "--auto-format"]));
     let mut client = node.connect();
     create_topic(&mut client, "before", 1, &[]);
     // Most of them wait in the listen queue.

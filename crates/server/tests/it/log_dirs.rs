@@ -17,7 +17,7 @@ use ottla_codec::{
 use ottla_records::Producer;
 
 use crate::support::{
-    Client, Home, Node, TIMEOUT,
+    Client, Node, NodeDir, TIMEOUT,
     requests::{PRODUCE, batch, create_topic, produce, produce_request, read_all, topic_name},
 };
 
@@ -25,11 +25,11 @@ const TOPIC: &str = "spread";
 const STORAGE_ERROR: i16 = 56;
 
 /// A node with the log directories `a`, which holds the metadata, and `b`.
-struct Dirs(Home);
+struct Dirs(NodeDir);
 
 impl Dirs {
     fn new() -> Self {
-        Self(Home::new())
+        Self(NodeDir::new())
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -136,7 +136,7 @@ fn starts_without_an_unreadable_log_dir() {
     drop(client);
     assert!(node.terminate().success());
     let meta = dirs.path("b").join("meta.properties");
-    let sound = fs::read(&meta).expect("reads");
+    let intact = fs::read(&meta).expect("reads");
     fs::write(&meta, "version=1\ncluster.id=\n").expect("writes");
     let node = dirs.start();
     let mut client = node.connect();
@@ -146,7 +146,7 @@ fn starts_without_an_unreadable_log_dir() {
     drop(client);
     assert!(node.terminate().success());
     // The replica was not recreated in another directory.
-    fs::write(&meta, sound).expect("writes");
+    fs::write(&meta, intact).expect("writes");
     let node = dirs.start();
     let mut client = node.connect();
     until("both lead", || leaders(&mut client) == [1, 1]);

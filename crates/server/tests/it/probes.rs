@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use crate::support::{
     Client, Node,
-    cluster::{CLUSTER_ID, Place, attempts, ports},
+    cluster::{CLUSTER_ID, NodeSetup, attempts, ports},
     requests::{create_topics_request, topic_name},
 };
 
@@ -57,7 +57,7 @@ fn answer_probes(listener: TcpListener) -> Arc<AtomicUsize> {
 
 /// Registers broker 2 with its listener at `port`, and waits until it is unfenced. If the returned connection
 /// closes, the controller considers the broker dead.
-fn register(node: &Node, place: &Place, port: u16) -> Client {
+fn register(node: &Node, place: &NodeSetup, port: u16) -> Client {
     let asked = ApiVersionsRequest::default()
         .with_client_software_name("test".into())
         .with_client_software_version("1".into());
@@ -100,7 +100,7 @@ fn probes_the_leader_that_metadata_names() {
          listeners=PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}\n\
          controller.quorum.voters=1@127.0.0.1:{controller}\nbroker.session.timeout.ms=600000"
     );
-    let place = Place::new(1, CLUSTER_ID, &lines);
+    let place = NodeSetup::new(1, CLUSTER_ID, &lines);
     let node = Node::of(place.home.spawn(&[place.file()]));
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("bound").port();

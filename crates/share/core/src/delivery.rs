@@ -34,22 +34,22 @@ use std::{ops::Range, sync::Arc};
 
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-pub use acknowledge::{Acknowledgement, Outcome, WireBatch};
-pub use acquire::{AcquireMode, Acquired, Acquisition, BatchKeys, OfferedBatch, Wanted};
-use entry::{Entry, State, Storage};
-pub use fencing::Confirmed;
+pub use acknowledge::{AcknowledgeType, Acknowledgement, WireBatch};
+pub use acquire::{AcquireMode, AcquiredRecords, Acquisition, BatchKeys, BatchRequest, OfferedBatch};
+use entry::{Entry, State, WriteStatus};
+pub use fencing::ConfirmedState;
 use keys::Keys;
-pub use locks::Expired;
+pub use locks::LockExpiry;
 use records::{ALL, Records};
-pub use window::{BlockingKey, Limit, Obstacles};
-pub use writes::{Cause, DeadLetter};
+pub use window::{BlockingKey, DeliveryDiagnostics, WindowLimit};
+pub use writes::{DeadLetter, DeadLetterCause};
 
 use ottla_share_state::{RecordState, StoredState, UNKNOWN_START};
 
 use crate::DeliverySettings;
 
 /// Maximum number of records that one batch can make active. The remainder of a larger batch is opened later.
-pub const MAX_OPEN: i64 = 20_000;
+pub const MAX_ACTIVE_RECORDS: i64 = 20_000;
 
 /// The delivery state of one topic partition for one share group.
 #[derive(Clone, Debug)]
@@ -71,7 +71,7 @@ pub struct SharePartition {
     has_sent_finished: bool,
     /// The same for the last confirmed write.
     has_stored_finished: bool,
-    /// True if some records have [`Storage::Changed`].
+    /// True if some records have [`WriteStatus::Changed`].
     has_changes: bool,
     /// The start offset of the write in flight.
     writing: Option<Offset>,
@@ -82,14 +82,14 @@ pub struct SharePartition {
     suspected: Range<Offset>,
     /// End of the records that were taken back without an acknowledgement, because a lock expired or a
     /// session closed. All loaded records count as such, because their history is unknown.
-    unanswered_end: Offset,
+    unacknowledged_end: Offset,
     /// False while the broker has no memory for more waiting records.
     has_memory: bool,
 }
 
 /// Offsets and record counts of a share partition, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Numbers {
+pub struct DeliveryStats {
     /// The first record that is not finished.
     pub start: Offset,
     /// No record from this offset on was delivered.
@@ -127,9 +127,11 @@ impl SharePartition {
             let entry = match batch.state {
                 RecordState::Available | RecordState::Acquired => Entry::stored(State::Available, count),
                 RecordState::Archiving if count < settings.delivery_limit => {
-                    Entry::stored(State::Archiving(Cause::Rejected), count)
+                    Entry::stored(State::Archiving(DeadLetterCause::Rejected), count)
                 }
-                RecordState::Archiving => Entry::stored(State::Archiving(Cause::LimitReached), count),
+                RecordState::Archiving => {
+                    Entry::stored(State::Archiving(DeadLetterCause::LimitReached), count)
+                }
                 RecordState::Acknowledged | RecordState::Archived => Entry::FINISHED,
             };
             records.update(batch.offsets.clone(), |_| Some(entry.clone()));
@@ -140,7 +142,7 @@ impl SharePartition {
             settings,
             state_epoch: stored.state_epoch,
             leader_epoch,
-            unanswered_end: records.end(),
+            unacknowledged_end: records.end(),
             records,
             stored_start,
             latest_epoch: leader_epoch,
@@ -188,16 +190,16 @@ impl SharePartition {
     /// or unpersisted change.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        let is_at_rest = |entry: &Entry| matches!(entry.state, State::Available | State::Finished(_));
+        let is_settled = |entry: &Entry| matches!(entry.state, State::Available | State::Finished(_));
         !self.needs_write()
             && self.writing.is_none()
-            && self.numbers().waiting == 0
-            && self.records.active().all(|(_, entry)| is_at_rest(entry))
+            && self.stats().waiting == 0
+            && self.records.active().all(|(_, entry)| is_settled(entry))
     }
 
     /// Returns the offsets and record counts, for metrics.
     #[must_use]
-    pub fn numbers(&self) -> Numbers {
+    pub fn stats(&self) -> DeliveryStats {
         self.records.numbers()
     }
 
@@ -209,7 +211,7 @@ impl SharePartition {
         }
         let is_unheld = |entry: &Entry| matches!(entry.state, State::Available | State::Waiting(_));
         let skipped = self.records.update(offsets, |entry| {
-            (is_unheld(entry) && entry.storage == Storage::Stored).then_some(Entry::FINISHED)
+            (is_unheld(entry) && entry.storage == WriteStatus::Stored).then_some(Entry::FINISHED)
         });
         self.after_finishing(&skipped);
     }

@@ -45,7 +45,7 @@ pub struct SessionFetch<'a> {
 
 /// The partitions of one fetch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selection {
+pub struct SessionPartitions {
     /// All partitions of the session. Each fetch begins with a different partition, so that none starves.
     pub partitions: Vec<TopicPartitionId>,
     /// True if the request has opened the only session of its group.
@@ -94,9 +94,9 @@ impl Sessions {
         fetch: SessionFetch<'_>,
         max_sessions: usize,
         max_bytes: usize,
-    ) -> Result<Selection, ErrorCode> {
+    ) -> Result<SessionPartitions, ErrorCode> {
         if fetch.epoch == CLOSE {
-            return self.acknowledge(member, CLOSE).map(|()| Selection::default());
+            return self.acknowledge(member, CLOSE).map(|()| SessionPartitions::default());
         }
         let none = BTreeSet::new();
         let old = self.sessions.get(member).map_or(&none, |session| &session.partitions);
@@ -123,7 +123,7 @@ impl Sessions {
         partitions.rotate_left(session.fetches.checked_rem(size).unwrap_or(0));
         session.fetches = session.fetches.wrapping_add(1);
         let request = session.request;
-        Ok(Selection {
+        Ok(SessionPartitions {
             partitions,
             is_first: fetch.epoch == OPEN && self.of_group(&member.group).nth(1).is_none(),
             request,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{Bounded, BrokerConfig, reset_duration_ms};
+use ottla_config::{BoundedDefault, BrokerConfig, reset_duration_ms};
 use ottla_metadata::{Image, feature};
 
 /// First level of `share.version` with dead letters (KIP-1191).
@@ -77,14 +77,14 @@ impl DeliverySettings {
     /// Returns the settings of a group. Values outside the broker's limits are clamped to them.
     pub fn of(config: &BrokerConfig, image: &Image, group: &Arc<str>) -> Self {
         let limits = &config.share;
-        let own = OwnValues { image, group };
-        let delivery_limit = limits.delivery_limit.or_own(own.number("share.delivery.count.limit"));
+        let own = GroupOverrides { image, group };
+        let delivery_limit = limits.delivery_limit.with_override(own.number("share.delivery.count.limit"));
         Self {
             offset_reset: own.offset_reset(),
             reads_committed: own.text("share.isolation.level") == "read_committed",
-            lock_ms: limits.lock_ms.or_own(own.number("share.record.lock.duration.ms")),
+            lock_ms: limits.lock_ms.with_override(own.number("share.record.lock.duration.ms")),
             delivery_limit: i16::try_from(delivery_limit).unwrap_or(i16::MAX),
-            max_locks: limits.max_locks.or_own(own.number("share.partition.max.record.locks")).into(),
+            max_locks: limits.max_locks.with_override(own.number("share.partition.max.record.locks")).into(),
             allows_renewal: !own.text("share.renew.acknowledge.enable").eq_ignore_ascii_case("false"),
             dead_letters: own.dead_letters(),
             backoff: own.backoff(limits.max_backoff_ms),
@@ -101,18 +101,18 @@ impl DeliverySettings {
     }
 
     /// True if any number of later records may finish while an earlier one is still open.
-    pub(crate) fn passes_open_records(&self) -> bool {
+    pub(crate) fn has_unbounded_span(&self) -> bool {
         self.counts_open_records || self.lets_records_wait()
     }
 }
 
 /// The configs that are set on one group.
-struct OwnValues<'a> {
+struct GroupOverrides<'a> {
     image: &'a Image,
     group: &'a Arc<str>,
 }
 
-impl OwnValues<'_> {
+impl GroupOverrides<'_> {
     fn number(&self, key: &str) -> Option<i32> {
         self.image.configs.group_value(self.group, key)
     }
@@ -144,8 +144,8 @@ impl OwnValues<'_> {
 
     /// Returns the wait before a retry. No wait is longer than the broker's limit or the group's maximum.
     fn backoff(&self, limit_ms: i32) -> ReleaseDelay {
-        let longest = Bounded { value: limit_ms, min: 0, max: limit_ms };
-        let max_ms = longest.or_own(self.number("share.release.backoff.max.ms"));
+        let longest = BoundedDefault { value: limit_ms, min: 0, max: limit_ms };
+        let max_ms = longest.with_override(self.number("share.release.backoff.max.ms"));
         let first_ms = self.number("share.release.backoff.ms").unwrap_or(DEFAULT_BACKOFF_MS).clamp(0, max_ms);
         match self.text("share.release.backoff.mode").as_str() {
             "fixed" => ReleaseDelay::Fixed(first_ms),
@@ -177,7 +177,7 @@ impl Default for DeliverySettings {
 mod tests {
     use ottla_codec::persisted::metadata::{ConfigRecord, FeatureLevelRecord};
     use ottla_config::{Overrides, validate_group_overrides};
-    use ottla_metadata::{Fact, ResourceType};
+    use ottla_metadata::{MetadataEntry, ResourceType};
 
     use super::*;
 
@@ -188,14 +188,14 @@ mod tests {
         let mut image = Image::new();
         let feature =
             FeatureLevelRecord::default().with_name(feature::SHARE_VERSION.into()).with_feature_level(level);
-        image.apply(&Fact::at_level(feature, 33));
+        image.apply(&MetadataEntry::at_level(feature, 33));
         for &(name, value) in values {
             let record = ConfigRecord::default()
                 .with_resource_type(ResourceType::GROUP.0)
                 .with_resource_name("g".into())
                 .with_name(name.into())
                 .with_value(Some(value.into()));
-            image.apply(&Fact::at_level(record, 33));
+            image.apply(&MetadataEntry::at_level(record, 33));
         }
         DeliverySettings::of(&BrokerConfig::default(), &image, &"g".into())
     }

@@ -6,14 +6,14 @@ use std::{
     vec,
 };
 
-use ottla_net::blocking::{Computations, block_in_place_if};
+use ottla_net::blocking::{ComputationLimiter, block_in_place_if};
 use ottla_records::{Batch, Codec};
-use ottla_replica_manager::{LogBatch, ReadAs, Replica};
+use ottla_replica_manager::{FetchIsolation, LogBatch, Replica};
 use ottla_share_core::{DeliverySettings, delivery::BatchKeys};
 use ottla_types::{ErrorCode, Offset};
 
 /// Sizes in bytes of the smallest and the largest read.
-const PIECES: Range<usize> = 4 << 10..1 << 20;
+const READ_BYTES: Range<usize> = 4 << 10..1 << 20;
 /// Estimated record size in bytes, from which the size of the first read is computed.
 const RECORD_BYTES: usize = 160;
 /// Maximum bytes of one partition that are read without `block_in_place`. A read may have to verify
@@ -23,16 +23,16 @@ const LONG_READ: usize = 4 << 20;
 const LONG_BATCH: usize = 64 << 10;
 
 /// Runs the decompression of batches, for their keys, for excerpts or for dead letters.
-pub(crate) static DECOMPRESSIONS: Computations = Computations::new();
+pub(crate) static DECOMPRESSIONS: ComputationLimiter = ComputationLimiter::new();
 
 /// Returns the isolation level with which a group reads.
-pub(crate) fn reader(settings: &DeliverySettings) -> ReadAs {
-    if settings.reads_committed { ReadAs::Committed } else { ReadAs::Uncommitted }
+pub(crate) fn reader(settings: &DeliverySettings) -> FetchIsolation {
+    if settings.reads_committed { FetchIsolation::Committed } else { FetchIsolation::Uncommitted }
 }
 
-pub(crate) struct Batches<'a> {
+pub(crate) struct BatchReader<'a> {
     replica: &'a Replica,
-    reader: ReadAs,
+    reader: FetchIsolation,
     piece: vec::IntoIter<LogBatch>,
     next_piece_bytes: usize,
     read_bytes: usize,
@@ -40,10 +40,10 @@ pub(crate) struct Batches<'a> {
     covered: Option<Range<Offset>>,
 }
 
-impl<'a> Batches<'a> {
-    pub(crate) fn new(replica: &'a Replica, reader: ReadAs, records: i64) -> Self {
+impl<'a> BatchReader<'a> {
+    pub(crate) fn new(replica: &'a Replica, reader: FetchIsolation, records: i64) -> Self {
         let guess = usize::try_from(records).unwrap_or(0).saturating_mul(RECORD_BYTES);
-        let next_piece_bytes = guess.clamp(PIECES.start, PIECES.end / 8);
+        let next_piece_bytes = guess.clamp(READ_BYTES.start, READ_BYTES.end / 8);
         Self {
             replica,
             reader,
@@ -62,7 +62,7 @@ impl<'a> Batches<'a> {
         }
         // Records to redeliver can be far apart, and growing reads would load all the batches between them.
         let is_far = self.covered.as_ref().is_some_and(|last| from - last.end > last.end - last.start);
-        let bytes = if is_far { PIECES.start } else { self.next_piece_bytes };
+        let bytes = if is_far { READ_BYTES.start } else { self.next_piece_bytes };
         let read = || self.replica.read_batches(from.max(self.replica.view().log_start), bytes, self.reader);
         self.piece = match block_in_place_if(self.read_bytes > LONG_READ, read) {
             // An administrator may set a start offset beyond the log's end.
@@ -73,7 +73,7 @@ impl<'a> Batches<'a> {
         let piece = self.piece.as_slice();
         self.covered = piece.last().map(|last| piece[0].header.base_offset..last.header.next_offset());
         self.read_bytes += piece.first().map_or(0, |first| first.header.size_in_bytes()).max(bytes);
-        self.next_piece_bytes = (bytes * 2).min(PIECES.end);
+        self.next_piece_bytes = (bytes * 2).min(READ_BYTES.end);
         Ok(self.piece.next())
     }
 

@@ -13,14 +13,14 @@ use std::{
 use ottla_client::new_topic;
 use ottla_membership::{controller::ActiveController, producer::BatchWriter};
 use ottla_net::{blocking::block_in_place, peer::PeerOptions};
-use ottla_replica_manager::{LongPoll, ReadAs, Replica, ReplicaManager};
+use ottla_replica_manager::{FetchIsolation, LongPoll, Replica, ReplicaManager};
 use ottla_share_core::{DeadLetterSettings, delivery::DeadLetter};
 use ottla_share_state::ShareKey;
 use ottla_types::{Clock, ErrorCode, Offset};
 use tokio::time::Instant;
 
 use self::{
-    batch::{Built, LetterBatch, Limits, Sender},
+    batch::{EncodedLetters, LetterBatchBuilder, LetterContext, Limits},
     target::Target,
 };
 use crate::batches::DECOMPRESSIONS;
@@ -41,14 +41,14 @@ const REQUEST_OVERHEAD: usize = 1 << 10;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Writes the dead letters of all share partitions that this broker leads.
-pub struct DeadLetters {
+pub struct DeadLetterWriter {
     replicas: Arc<ReplicaManager>,
     controller: OnceLock<ActiveController>,
     producer: BatchWriter,
     clock: Arc<dyn Clock>,
 }
 
-impl DeadLetters {
+impl DeadLetterWriter {
     /// Creates the writer. `peers` are the settings for the inter-broker listener. The first dead letter for
     /// another broker opens a connection.
     #[must_use]
@@ -86,13 +86,15 @@ impl DeadLetters {
         let mut limits = self.limits(&target);
         loop {
             let sender =
-                Sender { source: name, group, copies_record: *copies_record, now: self.clock.wall() };
+                LetterContext { source: name, group, copies_record: *copies_record, now: self.clock.wall() };
             let download = LongPoll::new(usize::MAX);
             let _ = download.watch(source, &source.view(), false);
-            let built = block_in_place(|| fill(LetterBatch::new(sender, letters, limits), source));
+            let built = block_in_place(|| fill(LetterBatchBuilder::new(sender, letters, limits), source));
             let Some(built) = built.map_err(failed)? else {
                 if !download.until(Instant::now() + DOWNLOAD_TIMEOUT).await {
-                    return Err(failed("the download from remote storage timed out. Check the bucket".into()));
+                    return Err(failed(
+                        "the download from remote storage timed out. Check the bucket".into(),
+                    ));
                 }
                 continue;
             };
@@ -144,17 +146,17 @@ impl DeadLetters {
 
 /// Fills a batch with the records of `source`. Blocks on disk I/O. Returns `None` if the first record is
 /// still being downloaded from remote storage.
-fn fill(mut letters: LetterBatch<'_>, source: &Replica) -> Result<Option<Built>, String> {
+fn fill(mut letters: LetterBatchBuilder<'_>, source: &Replica) -> Result<Option<EncodedLetters>, String> {
     let unreadable =
         |error: ErrorCode| format!("the records cannot be read ({error}). See this broker's other errors");
-    let first = letters.wanted();
+    let first = letters.next_offset();
     // The first batch of the log can still hold deleted records. They must not be copied.
     letters.add_missing(source.view().log_start);
     let mut searched = 0;
-    while let Some(from) = letters.wanted()
+    while let Some(from) = letters.next_offset()
         && searched < MAX_SEARCHED_BYTES
     {
-        let batches = match source.read_batches(from, READ_BYTES, ReadAs::Uncommitted) {
+        let batches = match source.read_batches(from, READ_BYTES, FetchIsolation::Uncommitted) {
             Err(ErrorCode::OFFSET_OUT_OF_RANGE) if from > source.view().log_end => Vec::new(),
             read => read.map_err(unreadable)?,
         };
@@ -171,7 +173,7 @@ fn fill(mut letters: LetterBatch<'_>, source: &Replica) -> Result<Option<Built>,
         }
         for batch in &batches {
             searched += batch.header.size_in_bytes();
-            if letters.wanted().is_some_and(|wanted| wanted < batch.header.next_offset()) {
+            if letters.next_offset().is_some_and(|wanted| wanted < batch.header.next_offset()) {
                 let batch = source.load_batch(batch).map_err(unreadable)?;
                 DECOMPRESSIONS.run(|| letters.add_batch(&batch));
             }

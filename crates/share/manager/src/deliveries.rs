@@ -8,8 +8,8 @@ use std::{
     },
 };
 
-use ottla_config::MemoryPart;
-use ottla_coordinator_manager::{Coordinators, StateStore};
+use ottla_config::MemoryPool;
+use ottla_coordinator_manager::{Coordinators, ShareStateClient};
 use ottla_net::{
     blocking::{TimeSlice, block_in_place_if, lock},
     peer::PeerOptions,
@@ -18,7 +18,7 @@ use ottla_replica_manager::{Replica, ReplicaManager};
 use ottla_share_core::{
     DeliverySettings,
     delivery::Acknowledgement,
-    sessions::{Member, PARTITION_BYTES, Selection, SessionCounts, SessionFetch, Sessions},
+    sessions::{Member, PARTITION_BYTES, SessionCounts, SessionFetch, SessionPartitions, Sessions},
 };
 use ottla_share_state::ShareKey;
 use ottla_state_machine::Ctx;
@@ -27,24 +27,24 @@ use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 
 use crate::{
-    DeadLetters, DeliveryCounts, Stored,
+    DeadLetterWriter, DeliveryCounts, PendingStateWrite,
     excerpts::Cache,
-    load::{Slot, Turns},
+    load::{LoadScheduler, Slot},
+    monitor::UnloadedMonitor,
     queue::Queue,
-    survey::Survey,
     timer::Timer,
 };
 
 /// The broker components that [`Deliveries`] depends on.
-pub struct DeliveryParts {
+pub struct DeliveryDependencies {
     /// This broker's replica manager, which also has the newest image and configuration.
     pub replicas: Arc<ReplicaManager>,
     /// The client for the share coordinators.
-    pub state_store: Arc<StateStore>,
+    pub state_store: Arc<ShareStateClient>,
     /// The group coordinators, which know the members.
     pub groups: Arc<Coordinators>,
     /// The writer of dead letters.
-    pub dead_letters: Arc<DeadLetters>,
+    pub dead_letters: Arc<DeadLetterWriter>,
     /// The settings for connections to other brokers.
     pub peers: PeerOptions,
     /// The clock.
@@ -60,12 +60,12 @@ pub(crate) type Slots = HashMap<Arc<str>, HashMap<TopicPartitionId, Slot>>;
 
 /// Serves the share groups that fetch from this broker.
 pub struct Deliveries {
-    pub(crate) parts: DeliveryParts,
+    pub(crate) parts: DeliveryDependencies,
     pub(crate) sessions: Mutex<Sessions>,
     /// Never lock this while holding the lock of a queue.
     pub(crate) slots: RwLock<Slots>,
-    pub(crate) turns: Arc<Turns>,
-    pub(crate) survey: Survey,
+    pub(crate) turns: Arc<LoadScheduler>,
+    pub(crate) monitor: UnloadedMonitor,
     /// Half of the memory pool for queues, in bytes. `unpacked` and `waiting_bytes` each have this limit.
     pub(crate) half_of_memory: usize,
     pub(crate) unpacked: Mutex<Cache>,
@@ -86,14 +86,14 @@ pub struct Deliveries {
 impl Deliveries {
     /// Starts without sessions. The first fetch of a group loads its share partition.
     #[must_use]
-    pub fn new(parts: DeliveryParts) -> Arc<Self> {
+    pub fn new(parts: DeliveryDependencies) -> Arc<Self> {
         Arc::new(Self {
-            half_of_memory: parts.replicas.config().memory.of(MemoryPart::Queues) / 2,
+            half_of_memory: parts.replicas.config().memory.of(MemoryPool::Queues) / 2,
             parts,
             sessions: Mutex::default(),
             slots: RwLock::default(),
-            turns: Turns::new(),
-            survey: Survey::default(),
+            turns: LoadScheduler::new(),
+            monitor: UnloadedMonitor::default(),
             unpacked: Mutex::default(),
             waiting_bytes: AtomicUsize::new(0),
             excess_bytes: AtomicUsize::new(0),
@@ -114,9 +114,13 @@ impl Deliveries {
     ///
     /// # Errors
     /// Those of [`Sessions::fetch`].
-    pub fn begin_fetch(&self, member: &Member, fetch: SessionFetch<'_>) -> Result<Selection, ErrorCode> {
+    pub fn begin_fetch(
+        &self,
+        member: &Member,
+        fetch: SessionFetch<'_>,
+    ) -> Result<SessionPartitions, ErrorCode> {
         let max_sessions = self.parts.replicas.config().share.max_sessions;
-        let max_bytes = self.parts.replicas.config().memory.of(MemoryPart::ShareSessions);
+        let max_bytes = self.parts.replicas.config().memory.of(MemoryPool::ShareSessions);
         let selection = lock(&self.sessions).fetch(member, fetch, max_sessions, max_bytes)?;
         // An administrator may have changed the offsets while the group was empty.
         if selection.is_first {
@@ -144,7 +148,7 @@ impl Deliveries {
         member: &Member,
         partition: TopicPartitionId,
         acknowledgements: &[Acknowledgement],
-    ) -> Result<Option<Stored>, ApiError> {
+    ) -> Result<Option<PendingStateWrite>, ApiError> {
         match self.queue(&member.group, partition) {
             Some(queue) => queue.acknowledge(&member.id, acknowledgements),
             None => Err(self.leader(partition).err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).into()),
@@ -167,7 +171,7 @@ impl Deliveries {
     /// Applies leadership changes and new group configs. Call this after the replicas have applied a new
     /// image.
     pub fn follow_metadata(self: &Arc<Self>) {
-        self.wake_survey();
+        self.wake_monitor();
         let groups: Vec<Arc<str>> = self.slots.read().keys().cloned().collect();
         for group in groups {
             let settings = Arc::new(self.settings(&group));
@@ -178,7 +182,7 @@ impl Deliveries {
     /// Drops all share partitions, and fails the pending acknowledgements.
     pub fn close(&self) {
         self.turns.close();
-        self.survey.stop();
+        self.monitor.stop();
         self.all_queues().iter().for_each(|queue| queue.close(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
 

@@ -42,7 +42,7 @@ pub(crate) fn is_tiny(header: &BatchHeader) -> bool {
 /// A range of a batch's records, split into small uncompressed batches (*pages*), so that one record can be
 /// found without decoding the whole batch.
 #[derive(Debug)]
-pub(crate) struct Unpacked {
+pub(crate) struct UnpackedBatch {
     /// The pages have all records with these offsets.
     offsets: Range<Offset>,
     pages: Vec<Batch>,
@@ -50,7 +50,7 @@ pub(crate) struct Unpacked {
     pub(crate) bytes: usize,
 }
 
-impl Unpacked {
+impl UnpackedBatch {
     /// Unpacks the records from `from` on, as far as they fit into `max_bytes`. `None` if one is malformed.
     pub(crate) fn of(batch: &Batch, from: Offset, max_bytes: usize) -> Option<Self> {
         let mut unpacked = Self { offsets: from..batch.header.next_offset(), pages: Vec::new(), bytes: 0 };

@@ -3,13 +3,13 @@
 use std::{pin::pin, sync::Arc};
 
 use ottla_net::{
-    Part,
+    FramePart,
     blocking::{block_in_place_if, lock},
 };
 use ottla_records::Batch;
-use ottla_replica_manager::{LogBatch, LongPoll, ReadAs};
+use ottla_replica_manager::{FetchIsolation, LogBatch, LongPoll};
 use ottla_share_core::{
-    delivery::{AcquireMode, Acquired, Acquisition, OfferedBatch, SharePartition},
+    delivery::{AcquireMode, AcquiredRecords, Acquisition, OfferedBatch, SharePartition},
     sessions::Member,
 };
 use ottla_types::{ErrorCode, TopicPartitionId};
@@ -17,21 +17,21 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     Deliveries,
-    batches::{Batches, reader},
+    batches::{BatchReader, reader},
     load::Slot,
     queue::Queue,
-    sending::Outgoing,
+    sending::ResponseRecords,
 };
 
 /// Work budget of one attempt, as a number of batches. The following constants convert other work into
 /// batches.
-const BATCHES: usize = 4096;
+const WORK_BUDGET: usize = 4096;
 /// Bytes that count as one batch when they are read but not sent.
 const UNSENT_BYTES: usize = 2 << 10;
 /// Bytes of excerpts that count as one batch, which limits a response to 1 MiB of copied records.
 const COPIED_BYTES: usize = 256;
 /// Number of keys that count as one batch.
-const KEYS: usize = 8;
+const KEYS_PER_WORK_UNIT: usize = 8;
 /// Maximum number of partitions that are processed without `block_in_place`.
 const FEW_PARTITIONS: usize = 512;
 
@@ -58,13 +58,13 @@ pub struct Fetch {
 
 /// The records or the error of one partition.
 #[derive(Clone, Debug, Default)]
-pub struct Delivered {
+pub struct PartitionDelivery {
     /// [`ErrorCode::NONE`] if there are records.
     pub error: ErrorCode,
     /// Batches that contain the acquired records.
-    pub records: Vec<Part>,
+    pub records: Vec<FramePart>,
     /// The records that the member now holds.
-    pub acquired: Vec<Acquired>,
+    pub acquired: Vec<AcquiredRecords>,
 }
 
 /// The remaining budgets and the results of one attempt to acquire records.
@@ -73,7 +73,7 @@ struct Attempt {
     bytes: usize,
     batches: usize,
     has_records: bool,
-    found: Vec<(TopicPartitionId, Delivered)>,
+    found: Vec<(TopicPartitionId, PartitionDelivery)>,
 }
 
 impl Attempt {
@@ -83,7 +83,7 @@ impl Attempt {
     }
 
     /// Adds a batch to the response, or its excerpt if there is one.
-    fn send(&mut self, outgoing: &mut Outgoing, batch: LogBatch, excerpt: Option<Batch>) {
+    fn send(&mut self, outgoing: &mut ResponseRecords, batch: LogBatch, excerpt: Option<Batch>) {
         let bytes = excerpt.as_ref().map_or(batch.header, |excerpt| excerpt.header).size_in_bytes();
         self.has_records = true;
         self.bytes = self.bytes.saturating_sub(bytes);
@@ -107,7 +107,7 @@ impl Deliveries {
     pub async fn fetch(
         self: &Arc<Self>,
         fetch: &Fetch,
-    ) -> Result<Vec<(TopicPartitionId, Delivered)>, ErrorCode> {
+    ) -> Result<Vec<(TopicPartitionId, PartitionDelivery)>, ErrorCode> {
         let is_long = fetch.partitions.len() > FEW_PARTITIONS;
         // The first attempt does not register for wakeups, so a fetch that finds records immediately avoids
         // that cost.
@@ -170,7 +170,7 @@ impl Deliveries {
         let mut attempt = Attempt {
             records,
             bytes: fetch.max_bytes,
-            batches: BATCHES,
+            batches: WORK_BUDGET,
             has_records: false,
             found: Vec::new(),
         };
@@ -179,7 +179,7 @@ impl Deliveries {
                 Slot::Loaded(queue) if attempt.records > 0 && attempt.batches > 0 => {
                     self.acquire(&queue, fetch, &mut attempt)
                 }
-                Slot::Failed(error) => Delivered { error, ..Delivered::default() },
+                Slot::Failed(error) => PartitionDelivery { error, ..PartitionDelivery::default() },
                 Slot::Loading | Slot::Loaded(_) => continue,
             };
             if !delivered.error.is_ok() || !delivered.acquired.is_empty() {
@@ -200,11 +200,11 @@ impl Deliveries {
         Ok(attempt)
     }
 
-    fn acquire(&self, queue: &Arc<Queue>, fetch: &Fetch, attempt: &mut Attempt) -> Delivered {
+    fn acquire(&self, queue: &Arc<Queue>, fetch: &Fetch, attempt: &mut Attempt) -> PartitionDelivery {
         let now = self.parts.clock.ticks();
         let mut acquisition = Acquisition::new(fetch.member.id.clone(), attempt.records, fetch.mode, now)
-            .following(attempt.has_records);
-        let mut outgoing = Outgoing::default();
+            .after_other_records(attempt.has_records);
+        let mut outgoing = ResponseRecords::default();
         let result = self.offer_batches(queue, &mut acquisition, attempt, &mut outgoing);
         let records = outgoing.finish();
         if acquisition.is_last_attempt() {
@@ -214,14 +214,14 @@ impl Deliveries {
         let count: i64 = acquired.iter().map(|acquired| acquired.offsets.end - acquired.offsets.start).sum();
         attempt.records -= count;
         self.counts.acquired.add(count.unsigned_abs());
-        queue.replica.count_sent(ReadAs::Uncommitted, records.iter().map(Part::len).sum());
+        queue.replica.count_sent(FetchIsolation::Uncommitted, records.iter().map(FramePart::len).sum());
         // Acquired records must reach the member, so the error is left for the next fetch, which will hit it
         // again.
         let error = match result {
             Err(error) if acquired.is_empty() => error,
             _ => ErrorCode::NONE,
         };
-        Delivered { error, records, acquired }
+        PartitionDelivery { error, records, acquired }
     }
 
     /// Offers batches to the core as long as it wants them, and collects those with acquired records.
@@ -230,14 +230,18 @@ impl Deliveries {
         queue: &Arc<Queue>,
         acquisition: &mut Acquisition,
         attempt: &mut Attempt,
-        outgoing: &mut Outgoing,
+        outgoing: &mut ResponseRecords,
     ) -> Result<(), ErrorCode> {
         let begin = |core: &mut SharePartition| {
             core.follow_log_start(queue.replica.view().log_start);
-            (reader(core.settings()), core.settings().lets_records_wait(), core.wanted(acquisition))
+            (
+                reader(core.settings()),
+                core.settings().lets_records_wait(),
+                core.next_batch_request(acquisition),
+            )
         };
         let Some((reader, sends_excerpts, mut next)) = queue.deliver(begin) else { return Ok(()) };
-        let mut batches = Batches::new(&queue.replica, reader, attempt.records);
+        let mut batches = BatchReader::new(&queue.replica, reader, attempt.records);
         while let Some(wanted) = next
             && attempt.batches > 0
             && let Some(batch) = batches.next_from(wanted.from)?
@@ -252,8 +256,9 @@ impl Deliveries {
             let keys = if is_hidden { None } else { wanted.keys_of(&offsets) };
             let keys = keys.map(|offsets| batches.keys(&batch, offsets)).transpose()?;
             let offered = OfferedBatch { offsets, is_hidden, keys };
-            let step =
-                queue.deliver(|core| (core.offer(acquisition, wanted, &offered), core.wanted(acquisition)));
+            let step = queue.deliver(|core| {
+                (core.offer(acquisition, wanted, &offered), core.next_batch_request(acquisition))
+            });
             let is_needed;
             (is_needed, next) = step.unwrap_or_default();
             let mut unsent = if is_needed { 0 } else { bytes };
@@ -267,7 +272,7 @@ impl Deliveries {
                 // If a huge batch has more keys, use up the budget, so that the next attempt reads them
                 // without waiting.
                 let has_more = keys.offsets.end < offered.offsets.end;
-                attempt.spend(if has_more { BATCHES } else { keys.hashes.len() / KEYS });
+                attempt.spend(if has_more { WORK_BUDGET } else { keys.hashes.len() / KEYS_PER_WORK_UNIT });
             }
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Loads a share partition from its share coordinator.
 
-mod turns;
+mod scheduler;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -12,7 +12,7 @@ use ottla_replica_manager::{Isolation, OffsetQuery, Replica};
 use ottla_service::spawn_job_on;
 use ottla_share_core::{DeliverySettings, OffsetReset, delivery::SharePartition};
 use ottla_share_state::{
-    LogHistory, ShareKey, StoredState, UNKNOWN_START,
+    LeaderEpochHistory, ShareKey, StoredState, UNKNOWN_START,
     errors::{error_for_client, is_missing, is_retriable},
     state::Initialize,
 };
@@ -20,8 +20,8 @@ use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use tokio::time::{Instant, sleep};
 
 use crate::{Deliveries, queue::Queue};
-use turns::Place;
-pub(crate) use turns::Turns;
+use scheduler::LoadPermit;
+pub(crate) use scheduler::LoadScheduler;
 
 /// Delay before a failed load may be retried.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -78,7 +78,7 @@ impl Deliveries {
         self.slots.write().entry(key.group.clone()).or_default().insert(key.partition, slot);
     }
 
-    async fn fill_slot(self: Arc<Self>, key: ShareKey, replica: Arc<Replica>, place: Place) {
+    async fn fill_slot(self: Arc<Self>, key: ShareKey, replica: Arc<Replica>, place: LoadPermit) {
         let began = Instant::now();
         let Some((loaded, place)) = place.run(self.load(&key, &replica)).await else { return };
         match loaded {
@@ -101,7 +101,7 @@ impl Deliveries {
                 self.counts.load_times.add(began.elapsed());
                 let queue = Queue::new(self.clone(), key.clone(), replica, core);
                 self.set_slot(&key, Slot::Loaded(queue.clone()));
-                self.survey.forget(&key);
+                self.monitor.forget(&key);
                 // The metadata may have changed during the load.
                 queue.follow_metadata(|| Arc::new(self.settings(&key.group)));
             }
@@ -133,7 +133,7 @@ impl Deliveries {
         tracing::debug!("Cannot load the share partition {key}: {code}");
         self.counts.failed_loads.add(1);
         if !is_missing(code) {
-            self.survey.note_failure(key, code);
+            self.monitor.note_failure(key, code);
         } else if self.warned.warns(self.parts.clock.ticks()) {
             let group = &key.group;
             let partition = replica.name();
@@ -150,7 +150,7 @@ impl Deliveries {
         key: &ShareKey,
         replica: &Replica,
         epoch: LeaderEpoch,
-        history: LogHistory,
+        history: LeaderEpochHistory,
     ) -> Result<StoredState, ErrorCode> {
         let store = &self.parts.state_store;
         let read = store.read(key, epoch, history.clone()).await.map_err(|error| error.code);
@@ -170,13 +170,13 @@ impl Deliveries {
     }
 
     async fn load(&self, key: &ShareKey, replica: &Replica) -> Result<SharePartition, ErrorCode> {
-        let (epoch, history) = replica.leader_epochs(LogHistory::of)?;
+        let (epoch, history) = replica.leader_epochs(LeaderEpochHistory::of)?;
         let stored = self.read_state(key, replica, epoch, history).await?;
         let settings = self.settings(&key.group);
         let reset =
             if stored.start > UNKNOWN_START { stored.start } else { self.first_offset(replica, &settings)? };
         let core = SharePartition::load(&stored, reset, epoch, Arc::new(settings));
-        let end = core.numbers().end;
+        let end = core.stats().end;
         let log_end = replica.view().log_end;
         if end > log_end {
             let group = &key.group;

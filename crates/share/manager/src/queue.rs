@@ -10,23 +10,23 @@ use ottla_replica_manager::Replica;
 use ottla_service::spawn_job_on;
 use ottla_share_core::{
     DeliverySettings,
-    delivery::{Acknowledgement, Outcome, SharePartition},
+    delivery::{AcknowledgeType, Acknowledgement, SharePartition},
 };
-use ottla_share_state::{LogHistory, ShareKey};
+use ottla_share_state::{LeaderEpochHistory, ShareKey};
 use ottla_types::{ApiError, ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::{Backlog, Deliveries, Progress};
+use crate::{Backlog, Deliveries, QueueProgress};
 
 /// Time in milliseconds between two checks whether the stored state was replaced or deleted.
 const CHECK_INTERVAL_MS: i64 = 60_000;
 
 /// A pending result that tells whether acknowledgements were persisted.
 #[derive(Debug)]
-pub struct Stored(oneshot::Receiver<Result<(), ErrorCode>>);
+pub struct PendingStateWrite(oneshot::Receiver<Result<(), ErrorCode>>);
 
-impl Stored {
+impl PendingStateWrite {
     /// Waits until the share coordinator has persisted the acknowledgements.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ pub(crate) struct Queue {
 struct State {
     core: SharePartition,
     /// The log's leader epoch history, cached for the leader epoch of the last write.
-    history: Option<(LeaderEpoch, LogHistory)>,
+    history: Option<(LeaderEpoch, LeaderEpochHistory)>,
     /// Acknowledgements that wait for the next write.
     unwritten: Vec<Confirmation>,
     /// Fetches that wait until [`State::next_offset`] differs from `awaited`.
@@ -157,16 +157,16 @@ impl Queue {
         self: &Arc<Self>,
         member: &str,
         acknowledgements: &[Acknowledgement],
-    ) -> Result<Option<Stored>, ApiError> {
+    ) -> Result<Option<PendingStateWrite>, ApiError> {
         let result = self.change(|state| {
-            let start = state.core.numbers().start;
+            let start = state.core.stats().start;
             let is_changed =
                 self.deliveries.with_ctx(|ctx| state.core.acknowledge(ctx, member, acknowledgements))?;
             acknowledgements.iter().for_each(|acknowledgement| self.count(acknowledgement, start));
             Ok(is_changed.then(|| {
                 let (confirmation, stored) = oneshot::channel();
                 state.unwritten.push(confirmation);
-                Stored(stored)
+                PendingStateWrite(stored)
             }))
         });
         result.unwrap_or_else(|| Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into()))
@@ -175,11 +175,11 @@ impl Queue {
     fn count(&self, Acknowledgement { offsets, outcome }: &Acknowledgement, start: Offset) {
         let counts = &self.deliveries.counts;
         let counter = match outcome {
-            Outcome::Gap => return,
-            Outcome::Accept => &counts.accepted,
-            Outcome::Release => &counts.released,
-            Outcome::Reject => &counts.rejected,
-            Outcome::Renew => &counts.renewed,
+            AcknowledgeType::Gap => return,
+            AcknowledgeType::Accept => &counts.accepted,
+            AcknowledgeType::Release => &counts.released,
+            AcknowledgeType::Reject => &counts.rejected,
+            AcknowledgeType::Renew => &counts.renewed,
         };
         counter.add(offsets.end.saturating_sub(offsets.start.max(start)).max(0).unsigned_abs());
     }
@@ -249,18 +249,18 @@ impl Queue {
         let Some(state) = state else { return };
         self.deliveries.waiting_bytes.fetch_sub(state.bytes, Relaxed);
         self.deliveries.excess_bytes.fetch_sub(state.excess.unwrap_or(0), Relaxed);
-        self.deliveries.survey.take_over(&self.key);
+        self.deliveries.monitor.take_over(&self.key);
         self.deliveries.clear_slot(&self.key);
         confirm(state.unwritten, Err(error));
         wake(state.fetches);
     }
 
     pub(crate) fn backlog(&self) -> Option<Backlog> {
-        let progress = lock(&self.state).as_ref().map(|state| Progress {
+        let progress = lock(&self.state).as_ref().map(|state| QueueProgress {
             dead_letter_error: state.dead_letter_error.clone(),
             write_error: state.write_error,
             oldest: state.oldest,
-            ..Progress::of(&state.core)
+            ..QueueProgress::of(&state.core)
         })?;
         let backlog = self.deliveries.backlog(&self.replica, progress);
         lock(&self.state).as_mut()?.oldest = backlog.progress.oldest;
@@ -284,7 +284,7 @@ impl Queue {
                     .fetch_add(state.excess.unwrap_or(0).wrapping_sub(counted), Relaxed);
             }
             if self.deliveries.is_short_of_memory() {
-                self.deliveries.survey.changed.notify_one();
+                self.deliveries.monitor.changed.notify_one();
             }
         }
     }

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-use ottla_net::{Part, blocking::lock};
+use ottla_net::{FramePart, blocking::lock};
 use ottla_records::{Batch, BatchHeader, Codec};
 use ottla_replica_manager::{LogBatch, Replica};
 use ottla_types::Offset;
@@ -14,7 +14,7 @@ use ottla_types::Offset;
 use crate::{
     Deliveries,
     batches::with_records,
-    excerpts::{BatchId, Unpacked, excerpt, is_tiny, join},
+    excerpts::{BatchId, UnpackedBatch, excerpt, is_tiny, join},
 };
 
 /// Maximum bytes of one batch that are unpacked at a time. The remainder is unpacked when the group reaches
@@ -26,13 +26,13 @@ const CODEC_BYTES: usize = 64 << 10;
 
 /// The records of one partition in a response.
 #[derive(Default)]
-pub(crate) struct Outgoing {
-    parts: Vec<Part>,
+pub(crate) struct ResponseRecords {
+    parts: Vec<FramePart>,
     /// Excerpts that follow the parts.
     excerpts: Vec<Batch>,
 }
 
-impl Outgoing {
+impl ResponseRecords {
     pub(crate) fn add_excerpt(&mut self, excerpt: Batch) {
         self.excerpts.push(excerpt);
     }
@@ -42,19 +42,21 @@ impl Outgoing {
         batch.parts.into_iter().for_each(|part| self.push(part));
     }
 
-    pub(crate) fn finish(mut self) -> Vec<Part> {
+    pub(crate) fn finish(mut self) -> Vec<FramePart> {
         self.join_excerpts();
         self.parts
     }
 
     fn join_excerpts(&mut self) {
-        self.parts.extend(join(&std::mem::take(&mut self.excerpts)).into_iter().map(Part::Bytes));
+        self.parts.extend(join(&std::mem::take(&mut self.excerpts)).into_iter().map(FramePart::Bytes));
     }
 
     /// Adds a part. Adjacent ranges of a file become one, so that one `sendfile` call sends them.
-    fn push(&mut self, part: Part) {
-        if let (Some(Part::File { file, offset, len }), Part::File { file: next, offset: at, len: more }) =
-            (self.parts.last_mut(), &part)
+    fn push(&mut self, part: FramePart) {
+        if let (
+            Some(FramePart::File { file, offset, len }),
+            FramePart::File { file: next, offset: at, len: more },
+        ) = (self.parts.last_mut(), &part)
             && Arc::ptr_eq(file, next)
             && *offset + *len as u64 == *at
         {
@@ -105,7 +107,8 @@ impl Deliveries {
         let unpack = |batch: &Batch| {
             // The excerpt gets a new checksum, which must not hide corruption of the stored batch.
             batch.verify_crc().ok()?;
-            let unpacked = Unpacked::of(batch, acquired.first()?.start, MAX_UNPACKED.min(max_bytes / 2))?;
+            let unpacked =
+                UnpackedBatch::of(batch, acquired.first()?.start, MAX_UNPACKED.min(max_bytes / 2))?;
             let sources = unpacked.pages_with(acquired).unwrap_or(slice::from_ref(batch));
             Some((excerpt(header, sources, acquired), unpacked))
         };

@@ -6,7 +6,7 @@ use ottla_net::blocking::lock;
 use ottla_replica_manager::Replica;
 use ottla_share_core::{
     DeliverySettings,
-    delivery::{Numbers, Obstacles, SharePartition},
+    delivery::{DeliveryDiagnostics, DeliveryStats, SharePartition},
 };
 use ottla_share_state::ShareKey;
 use ottla_types::{ErrorCode, Offset};
@@ -34,7 +34,7 @@ pub struct QueueStatus {
 #[derive(Clone, Debug, Default)]
 pub struct Backlog {
     /// The information that is available without reading the log.
-    pub progress: Progress,
+    pub progress: QueueProgress,
     /// Offset of the first such record.
     pub start: Offset,
     /// Number of such records, including those that were never delivered.
@@ -42,18 +42,18 @@ pub struct Backlog {
     /// Age of the first such record, in milliseconds. 0 if there is none.
     pub oldest_ms: i64,
     /// First offset of the open transaction that blocks the group, if there is one.
-    pub undecided_from: Option<Offset>,
+    pub open_transaction_offset: Option<Offset>,
 }
 
 /// The progress of a group in a partition.
 #[derive(Clone, Debug, Default)]
-pub struct Progress {
+pub struct QueueProgress {
     /// The group's settings.
     pub settings: Arc<DeliverySettings>,
     /// The offsets and record counts.
-    pub numbers: Numbers,
+    pub numbers: DeliveryStats,
     /// The reasons for slow progress.
-    pub obstacles: Obstacles,
+    pub obstacles: DeliveryDiagnostics,
     /// The reason why dead letters cannot be written, with the remedy.
     pub dead_letter_error: Option<String>,
     /// The reason why acknowledgements cannot be stored.
@@ -62,10 +62,10 @@ pub struct Progress {
     pub(crate) oldest: Option<(Offset, i64)>,
 }
 
-impl Progress {
+impl QueueProgress {
     pub(crate) fn of(core: &SharePartition) -> Self {
         let settings = core.settings().clone();
-        Self { settings, numbers: core.numbers(), obstacles: core.obstacles(), ..Self::default() }
+        Self { settings, numbers: core.stats(), obstacles: core.obstacles(), ..Self::default() }
     }
 }
 
@@ -74,11 +74,11 @@ impl Deliveries {
     #[must_use]
     pub fn statuses(&self) -> Vec<QueueStatus> {
         let mut all = BTreeMap::new();
-        let surveyed = lock(&self.survey.found).clone();
-        for (key, found) in surveyed {
+        let monitored = lock(&self.monitor.statuses).clone();
+        for (key, found) in monitored {
             let Ok(replica) = self.leader(key.partition) else { continue };
             let backlog = found.map(|progress| self.backlog(&replica, progress));
-            if let (Ok(backlog), Some(Ok(kept))) = (&backlog, lock(&self.survey.found).get_mut(&key)) {
+            if let (Ok(backlog), Some(Ok(kept))) = (&backlog, lock(&self.monitor.statuses).get_mut(&key)) {
                 kept.oldest = backlog.progress.oldest;
             }
             all.insert(key, (replica, backlog));
@@ -106,7 +106,7 @@ impl Deliveries {
     }
 
     /// Compares a group's progress with the log.
-    pub(crate) fn backlog(&self, replica: &Replica, mut progress: Progress) -> Backlog {
+    pub(crate) fn backlog(&self, replica: &Replica, mut progress: QueueProgress) -> Backlog {
         let view = replica.view();
         let start = progress.numbers.start.max(view.log_start);
         let end = progress.numbers.end.max(start);
@@ -124,7 +124,7 @@ impl Deliveries {
             start,
             lag: progress.numbers.open + unread,
             oldest_ms: progress.oldest.map_or(0, |(_, timestamp)| now.saturating_sub(timestamp).max(0)),
-            undecided_from: is_undecided.then_some(view.last_stable_offset),
+            open_transaction_offset: is_undecided.then_some(view.last_stable_offset),
             progress,
         }
     }

@@ -13,5 +13,5 @@ mod rewrite;
 mod transactions;
 
 pub use offset_map::{KeyHash, KeyHasher, OffsetMap};
-pub use plan::{CleaningLimits, Dirtiness, LogFacts, SegmentFacts, assess, groups};
-pub use rewrite::{BatchOutcome, Cleaning, CleaningFacts, CleaningStats, LastRecord};
+pub use plan::{CleaningLimits, DirtyRange, LogSummary, SegmentSummary, assess, groups};
+pub use rewrite::{BatchOutcome, Cleaning, CleaningParams, CleaningStats, LastRecord};

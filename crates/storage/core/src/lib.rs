@@ -14,9 +14,9 @@ mod tiers;
 
 pub use epochs::{EpochEnd, LeaderEpochs};
 pub use producers::{
-    AbortedBatches, AbortedTransaction, BatchInfo, Marker, Origin, PRODUCER_BYTES, ProducerRefusal,
-    ProducerState, ProducerTable, SnapshotError, TransactionEnd, Verdict, marker, next_sequence, reset_limit,
-    resetting,
+    AbortedBatches, AbortedTransaction, AppendDecision, BatchInfo, Origin, PRODUCER_BYTES, ProducerRefusal,
+    ProducerState, ProducerTable, SnapshotError, TransactionEnd, TransactionOutcome, marker, next_sequence,
+    reset_limit, reset_marker_producer,
 };
-pub use repair::Copied;
-pub use tiers::{Lineage, RemoteHead, SegmentEnd};
+pub use repair::RepairResult;
+pub use tiers::{Lineage, RemotePrefix, SegmentEndState};

@@ -29,10 +29,10 @@ use map::ProducerMap;
 pub use memory::PRODUCER_BYTES;
 use memory::is_idle;
 pub use refusal::ProducerRefusal;
-pub use reset::{reset_limit, resetting};
+pub use reset::{reset_limit, reset_marker_producer};
 pub use snapshot::SnapshotError;
 use transactions::Transactions;
-pub use transactions::{AbortedTransaction, Marker, TransactionEnd};
+pub use transactions::{AbortedTransaction, TransactionEnd, TransactionOutcome};
 
 /// Source of a batch. It decides which checks apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,14 +107,14 @@ impl BatchInfo {
     /// Returns the append time to assume for a batch that was first appended to another log, at an unknown
     /// time. As in Kafka, this is the batch's timestamp (capped at `wall`). With the current time,
     /// replicating a log would revive all of its expired producers.
-    pub fn first_appended(&self, wall: Millis) -> Millis {
+    pub fn assumed_append_time(&self, wall: Millis) -> Millis {
         self.max_timestamp.min(wall)
     }
 }
 
 /// The result of validating a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AppendDecision {
     /// The batch is new: append it.
     Append,
     /// The batch is a retry of one of the producer's last five batches. Respond with the offsets of the
@@ -140,7 +140,7 @@ pub struct ProducerTable {
 
 impl ProducerTable {
     /// Returns the producers with open transactions, each with the epoch to use for a synthetic abort marker.
-    pub fn to_abort(&self) -> impl Iterator<Item = (ProducerId, ProducerEpoch)> {
+    pub fn open_transaction_producers(&self) -> impl Iterator<Item = (ProducerId, ProducerEpoch)> {
         let open = self.iter().filter(|(_, one)| one.transaction_start().is_some());
         open.map(|(id, one)| (id, one.epoch().max(0)))
     }
@@ -194,9 +194,9 @@ impl ProducerTable {
     /// - 48: the data does not belong to the open transaction.
     /// - 52: another transaction coordinator has taken over.
     /// - 59: the producer is unknown and must begin with sequence 0.
-    pub fn check(&self, batch: &BatchInfo, origin: Origin) -> Result<Verdict, ProducerRefusal> {
+    pub fn check(&self, batch: &BatchInfo, origin: Origin) -> Result<AppendDecision, ProducerRefusal> {
         if batch.producer_id == NO_PRODUCER_ID || origin == Origin::Replication {
-            return Ok(Verdict::Append);
+            return Ok(AppendDecision::Append);
         }
         let producer_id = batch.producer_id;
         let Some(known) = self.get(producer_id) else {
@@ -206,7 +206,7 @@ impl ProducerTable {
             }
             // The producer is new or expired, or its records were deleted. Any first sequence is valid
             // (KIP-360).
-            return Ok(Verdict::Append);
+            return Ok(AppendDecision::Append);
         };
         if origin.is_client()
             && let Some(duplicate) = known.find(batch)
@@ -224,12 +224,16 @@ impl ProducerTable {
                 return Err(ProducerRefusal::OutsideTransaction { producer_id });
             }
         }
-        Ok(Verdict::Append)
+        Ok(AppendDecision::Append)
     }
 
     /// Looks for a duplicate of `batch` in this table, which is an older version of the one that rejected the
     /// batch with `refusal`. Applies only if the batch's sequence is behind the producer's last one.
-    pub fn find_behind(&self, batch: &BatchInfo, refusal: ProducerRefusal) -> Option<Verdict> {
+    pub fn find_older_duplicate(
+        &self,
+        batch: &BatchInfo,
+        refusal: ProducerRefusal,
+    ) -> Option<AppendDecision> {
         let ProducerRefusal::Gap { sequence, last, .. } = refusal else { return None };
         // Sequences wrap around, so a batch after a real gap can have the same sequences as a very old batch.
         let is_behind = last.wrapping_sub(sequence) & Sequence::MAX < Sequence::MAX / 2;

@@ -1,7 +1,7 @@
 //! Decides where a log ends after a restart, and whether it has lost records (docs/adr/0081).
 //!
 //! A crash may lose records that were never synced. That is expected, and the log simply ends earlier.
-//! Missing records that had been synced are a [`Loss`]. The recovery point separates the two cases.
+//! Missing records that had been synced are a [`LogLoss`]. The recovery point separates the two cases.
 
 mod loss;
 mod markers;
@@ -10,8 +10,8 @@ use std::ops::Range;
 
 use ottla_types::Offset;
 
-pub use loss::Loss;
-pub use markers::{LostMarkers, Outcomes, Substitute, Substitutes, filler};
+pub use loss::LogLoss;
+pub use markers::{KnownOutcomes, LostMarkers, SyntheticMarker, SyntheticMarkers, placeholder_batches};
 
 /// Gaps between segments of at least this many offsets are always legitimate. A segment can only hold offsets
 /// up to `i32::MAX` beyond its base offset, so a batch that is too far ahead starts a new segment.
@@ -19,29 +19,29 @@ const FAR: Offset = i32::MAX as Offset / 2;
 
 /// What was known about a log before the restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Expected {
+pub struct ExpectedLog {
     /// Records before this offset were deleted on purpose.
     pub start: Offset,
     /// Recovery point: records before this offset were on disk.
     pub synced: Offset,
     /// How to interpret gaps between segments.
-    pub gaps: Gaps,
+    pub gaps: GapPolicy,
 }
 
 /// What is known about the gaps that compaction has left between segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gaps {
+pub enum GapPolicy {
     /// A checkpoint lists all of them. Any other gap at or after the recovery point is an effect of the
     /// crash, and the log ends there.
     Known,
     /// There is no checkpoint. Gaps up to this offset count as legitimate. A later gap might be legitimate
-    /// too, so the log is not truncated there, but left unchanged and [closed](Loss::Closed).
+    /// too, so the log is not truncated there, but left unchanged and [closed](LogLoss::Closed).
     NormalUpTo(Offset),
 }
 
 /// The result of verifying a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Segment {
+pub struct VerifiedSegment {
     /// Base offset.
     pub base: Offset,
     /// Offset after its last valid batch. If the checkpoint lists a gap at that point, the offset after the
@@ -53,9 +53,9 @@ pub struct Segment {
     pub torn: bool,
 }
 
-/// Result of [`judge`].
+/// Result of [`plan_recovery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Judgement {
+pub struct RecoveryPlan {
     /// Number of segments to keep, starting with the oldest. The others are leftovers of a crash.
     pub keep: usize,
     /// The missing offsets before the first segment.
@@ -65,10 +65,10 @@ pub struct Judgement {
     /// The missing offsets after the last segment.
     pub lost_end: Option<Range<Offset>>,
     /// The loss, if records are missing that a crash cannot explain.
-    pub loss: Option<Loss>,
+    pub loss: Option<LogLoss>,
 }
 
-impl Judgement {
+impl RecoveryPlan {
     /// Returns all missing offsets, in ascending order.
     pub fn missing(&self) -> impl Iterator<Item = &Range<Offset>> {
         self.lost_start.iter().chain(&self.gaps).chain(&self.lost_end)
@@ -76,14 +76,14 @@ impl Judgement {
 
     /// Returns the loss that remains after a salvage has filled the gaps. `log_end` is the end of the
     /// salvaged log.
-    pub fn salvaged(&self, earlier: Option<Loss>, log_end: Offset) -> Loss {
+    pub fn salvaged(&self, earlier: Option<LogLoss>, log_end: Offset) -> LogLoss {
         let gap = self.gaps.first().map_or(log_end, |gap| gap.start);
-        Loss::salvaged(earlier, self.lost_start.as_ref().map(|lost| lost.start), gap)
+        LogLoss::salvaged(earlier, self.lost_start.as_ref().map(|lost| lost.start), gap)
     }
 }
 
 /// Decides where a log ends, and whether it can be opened. `segments` are in the order of their base offsets.
-pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
+pub fn plan_recovery(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> RecoveryPlan {
     debug_assert!(segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let (mut keep, mut gaps) = usable(expected, segments);
     let has_lost_start = gaps.first().zip(segments.first()).is_some_and(|(gap, first)| gap.end == first.base);
@@ -97,19 +97,19 @@ pub fn judge(expected: &Expected, segments: &[Segment]) -> Judgement {
     debug_assert!(gaps.is_sorted_by_key(|gap| gap.start), "the gaps ascend");
     let lost_end = (end < expected.synced).then_some(end..expected.synced);
     let loss = if gaps.is_empty() && lost_end.is_none() {
-        lost_start.as_ref().map(|lost| Loss::Start { former_start: lost.start })
+        lost_start.as_ref().map(|lost| LogLoss::Start { former_start: lost.start })
     } else if segments.iter().all(|segment| segment.empty && !segment.torn) {
         keep = 0;
-        Some(Loss::End)
+        Some(LogLoss::End)
     } else {
-        Some(Loss::Closed { end, missing: gaps.iter().map(|gap| gap.end - gap.start).sum() })
+        Some(LogLoss::Closed { end, missing: gaps.iter().map(|gap| gap.end - gap.start).sum() })
     };
-    Judgement { keep, lost_start, gaps, lost_end, loss }
+    RecoveryPlan { keep, lost_start, gaps, lost_end, loss }
 }
 
 /// Returns the number of leading segments that belong to the log, and the ranges of missing offsets among
 /// them.
-fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Vec<Range<Offset>>) {
+fn usable(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usize, Vec<Range<Offset>>) {
     let mut end = Offset::MIN;
     let mut after_torn = false;
     let mut gaps = Vec::new();
@@ -119,8 +119,8 @@ fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Vec<Range<Offset
         let missing = end.max(expected.start);
         let is_gap = segment.base > missing && (after_torn || !is_normal(expected, missing, segment.base));
         let is_torn = after_torn && segment.base > expected.start;
-        let may_cut = missing >= expected.synced;
-        if overlaps || may_cut && (is_torn || is_gap && expected.gaps == Gaps::Known) {
+        let may_truncate = missing >= expected.synced;
+        if overlaps || may_truncate && (is_torn || is_gap && expected.gaps == GapPolicy::Known) {
             return (place, gaps);
         }
         if is_gap {
@@ -132,8 +132,8 @@ fn usable(expected: &Expected, segments: &[Segment]) -> (usize, Vec<Range<Offset
     (segments.len(), gaps)
 }
 
-fn is_normal(expected: &Expected, from: Offset, to: Offset) -> bool {
-    to.saturating_sub(from) >= FAR || matches!(expected.gaps, Gaps::NormalUpTo(normal) if to <= normal)
+fn is_normal(expected: &ExpectedLog, from: Offset, to: Offset) -> bool {
+    to.saturating_sub(from) >= FAR || matches!(expected.gaps, GapPolicy::NormalUpTo(normal) if to <= normal)
 }
 
 #[cfg(test)]

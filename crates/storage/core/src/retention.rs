@@ -10,7 +10,7 @@ const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// State of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StoredSegment {
+pub struct RetentionSegment {
     /// Base offset.
     pub base: Offset,
     /// Size in bytes.
@@ -21,9 +21,9 @@ pub struct StoredSegment {
 
 /// State of a log.
 #[derive(Clone, Copy, Debug)]
-pub struct StoredLog<'a> {
+pub struct RetentionLog<'a> {
     /// Segments in ascending order. The last one is active.
-    pub segments: &'a [StoredSegment],
+    pub segments: &'a [RetentionSegment],
     /// First readable offset.
     pub log_start: Offset,
     /// Offset of the next record.
@@ -49,18 +49,18 @@ impl RetentionLimits {
 
 /// Old segments that must be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Expired {
+pub struct ExpiredSegments {
     /// The log start after the deletion. All segments before it are deleted.
     pub log_start: Offset,
     /// True if the active segment is deleted, too. The log must be rolled first.
     pub roll: bool,
 }
 
-impl StoredLog<'_> {
+impl RetentionLog<'_> {
     /// Decides which segments to delete at time `now`. Returns `None` if there are none.
     ///
     /// A timestamp in the future has not expired, so its segment and all later ones are retained.
-    pub fn expired(&self, limits: RetentionLimits, now: Millis) -> Option<Expired> {
+    pub fn expired(&self, limits: RetentionLimits, now: Millis) -> Option<ExpiredSegments> {
         let mut gone = self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
         if self.log_start == self.log_end && self.deletable(gone).is_some() {
             // All records are deleted. Kafka keeps the active segment, but a full disk needs its space.
@@ -79,7 +79,7 @@ impl StoredLog<'_> {
             gone == 0 || self.end_of(gone - 1) <= self.high_watermark.max(self.log_start),
             "records at or after the high watermark are never deleted"
         );
-        (gone > 0).then(|| Expired {
+        (gone > 0).then(|| ExpiredSegments {
             log_start: self.end_of(gone - 1).max(self.log_start),
             roll: gone == self.segments.len(),
         })
@@ -91,18 +91,27 @@ impl StoredLog<'_> {
     ///
     /// An expired active segment is rolled once all other segments can be deleted, so that it can be
     /// uploaded.
-    pub fn offloaded(&self, limits: RetentionLimits, now: Millis, copied_end: Offset) -> Option<Expired> {
+    pub fn offloaded(
+        &self,
+        limits: RetentionLimits,
+        now: Millis,
+        copied_end: Offset,
+    ) -> Option<ExpiredSegments> {
         let high_watermark = self.high_watermark.min(copied_end.max(self.log_start));
         let copied = Self { high_watermark, ..*self }.expired(limits, now);
         let log_start = copied.map_or(self.log_start, |expired| expired.log_start);
         let is_last = self.segments.last().is_some_and(|active| active.base <= log_start);
         let roll = is_last && self.expired(limits, now).is_some_and(|expired| expired.roll);
-        (roll || copied.is_some()).then_some(Expired { log_start, roll })
+        (roll || copied.is_some()).then_some(ExpiredSegments { log_start, roll })
     }
 
     /// Returns the oldest non-empty segment at or after the log start, if a timestamp in the future prevents
     /// its time-based deletion.
-    pub fn waits_for_future(&self, limits: RetentionLimits, now: Millis) -> Option<&StoredSegment> {
+    pub fn blocked_by_future_timestamp(
+        &self,
+        limits: RetentionLimits,
+        now: Millis,
+    ) -> Option<&RetentionSegment> {
         let first = self.segments.partition_point(|segment| segment.base <= self.log_start).max(1) - 1;
         let oldest = self.segments[first..].iter().find(|segment| segment.size > 0)?;
         // Clocks of producers are often a little ahead.
@@ -114,7 +123,7 @@ impl StoredLog<'_> {
     /// Compaction can leave empty segments, whose age is that of their files. Here, a recent empty segment
     /// does not prevent the deletion of expired segments after it. In Kafka it does, so Kafka's result
     /// depends on whether compaction or retention runs first.
-    fn end_of_old(&self, first: usize, is_old: impl Fn(&StoredSegment) -> bool) -> usize {
+    fn end_of_old(&self, first: usize, is_old: impl Fn(&RetentionSegment) -> bool) -> usize {
         let segments = (first..).map_while(|number| Some((number, self.deletable(number)?)));
         let without_new_records = segments.take_while(|(_, segment)| is_old(segment) || segment.size == 0);
         without_new_records.filter(|(_, segment)| is_old(segment)).last().map_or(first, |(last, _)| last + 1)
@@ -122,7 +131,7 @@ impl StoredLog<'_> {
 
     /// Returns a segment if it may be deleted: all its offsets must be below the high watermark. An empty
     /// active segment stays.
-    fn deletable(&self, number: usize) -> Option<&StoredSegment> {
+    fn deletable(&self, number: usize) -> Option<&RetentionSegment> {
         let segment = self.segments.get(number)?;
         let is_active = number + 1 == self.segments.len();
         (self.end_of(number) <= self.high_watermark && !(is_active && segment.size == 0)).then_some(segment)

@@ -31,7 +31,7 @@ impl Lineage {
 /// Describes the remote prefix of a log, that is, the records before the local log. A replica needs this
 /// state, but not the records themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RemoteHead {
+pub struct RemotePrefix {
     /// First readable offset.
     pub log_start: Offset,
     /// First offset of the local log.
@@ -42,7 +42,7 @@ pub struct RemoteHead {
     pub producers: ProducerTable,
 }
 
-impl RemoteHead {
+impl RemotePrefix {
     /// Returns the empty remote prefix of a log whose records before `start` have all been deleted.
     pub fn empty_at(start: Offset) -> Self {
         Self { log_start: start, local_start: start, ..Self::default() }
@@ -56,7 +56,7 @@ impl RemoteHead {
 
 /// The state of a log at the end of a segment. It is uploaded with the segment, in its index files.
 #[derive(Clone, Debug)]
-pub struct SegmentEnd {
+pub struct SegmentEndState {
     /// Leader epochs from the log start to the segment's end.
     pub epochs: LeaderEpochs,
     /// Producers at the segment's end.
@@ -65,7 +65,7 @@ pub struct SegmentEnd {
     pub aborted: Vec<AbortedTransaction>,
 }
 
-impl SegmentEnd {
+impl SegmentEndState {
     /// Returns the state at the offset `end` of a log that now has these epochs and producers. `aborted` has
     /// the transactions that overlap the segment.
     pub fn of(
@@ -91,7 +91,7 @@ impl SegmentEnd {
 
 impl ProducerTable {
     /// Adds missing entries to the `aborted` transactions of a read that ends at `read_end`, in a remote
-    /// segment that ends at `copy_end`. This table must be that segment's [`SegmentEnd::producers`].
+    /// segment that ends at `copy_end`. This table must be that segment's [`SegmentEndState::producers`].
     ///
     /// Only stable segments are uploaded, so every transaction that is open in this table was aborted. The
     /// remote segment with the marker may not list it, if it was uploaded by a replica that resynced after a
@@ -122,9 +122,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cuts_epochs_when_they_reach_beyond_the_segment() {
+    fn truncates_epochs_when_they_reach_beyond_the_segment() {
         let epochs = LeaderEpochs::new([(1, 5), (3, 10), (4, 20), (6, 30)]);
-        let end = SegmentEnd::of(&epochs, &ProducerTable::default(), 30, Vec::new());
+        let end = SegmentEndState::of(&epochs, &ProducerTable::default(), 30, Vec::new());
         assert_eq!(end.epochs_from(15), [(3, 15), (4, 20)]);
         assert_eq!(end.epochs_from(20), [(4, 20)]);
         assert_eq!(end.epochs_from(0), [(1, 5), (3, 10), (4, 20)]);

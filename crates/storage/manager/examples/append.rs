@@ -9,7 +9,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_records::{Batch, BatchBuilder, Stamped};
+use ottla_records::{Batch, BatchBuilder, StampedBatch};
 use ottla_storage::{DirOptions, Log, LogConfig, LogDir, MetaProperties};
 use ottla_types::{Clock, SystemClock, TopicId, TopicPartition};
 
@@ -51,7 +51,7 @@ fn open(path: &Path, clock: &Arc<SystemClock>, config: LogConfig) -> (LogDir, Lo
     (dir, log)
 }
 
-fn stamp(batch: &Batch, log: &Log) -> Stamped {
+fn stamp(batch: &Batch, log: &Log) -> StampedBatch {
     batch.stamp(log.log_end(), 0)
 }
 

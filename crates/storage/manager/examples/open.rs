@@ -6,7 +6,7 @@
 use std::{path::Path, process::Command, sync::Arc};
 
 use ottla_records::{Batch, BatchBuilder};
-use ottla_storage::{Collect, DirOptions, LogConfig, LogDir, MetaProperties};
+use ottla_storage::{CollectingLoader, DirOptions, LogConfig, LogDir, MetaProperties};
 use ottla_types::{Clock, SystemClock, TopicId, TopicPartition};
 
 fn resident_kib() -> u64 {
@@ -82,7 +82,7 @@ fn measure(path: &Path, step: &str, clock: &Arc<SystemClock>) {
     let begun = clock.monotonic();
     let dir = LogDir::open(path, DirOptions::default(), Arc::clone(clock) as Arc<dyn Clock>).expect("opens");
     let opened = clock.monotonic() - begun;
-    let collect = Collect::new(LogConfig::default());
+    let collect = CollectingLoader::new(LogConfig::default());
     let report = dir.load(&collect).expect("loads");
     let loaded = clock.monotonic() - begun;
     println!(

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_metrics::Timings;
 
-use crate::ReadAhead;
+use crate::ReadAheadBudget;
 
 /// The settings of one log, named after Kafka's topic configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct DirOptions {
     /// Size of the tail cache in bytes, shared by all logs in the directory. 0 disables the cache.
     pub tail_bytes: usize,
     /// The memory budget for backlog reads, shared by all log directories of the process.
-    pub read_ahead: Arc<ReadAhead>,
+    pub read_ahead: Arc<ReadAheadBudget>,
     /// Maximum number of open segment files. Beyond it, the least recently used files are closed. The broker
     /// derives this number from the process's limit on open files.
     pub max_open_files: usize,
@@ -62,7 +62,7 @@ impl Default for DirOptions {
     fn default() -> Self {
         Self {
             tail_bytes: 32 << 20,
-            read_ahead: ReadAhead::new(512 << 20),
+            read_ahead: ReadAheadBudget::new(512 << 20),
             max_open_files: 900,
             recovery_threads: 0,
             flushes: Arc::default(),

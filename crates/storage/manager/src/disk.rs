@@ -13,7 +13,7 @@
 //! - `shared_sync` lets many logs share one `fsync`.
 //! - `sync_failure` records for the next startup whether an `fsync` may have failed.
 //! - `background` throttles the scrub, compaction and backlog reads while they delay current traffic.
-//! - `power_cuts` simulates power failures in unit tests.
+//! - `power_failures` simulates power failures in unit tests.
 
 pub(crate) mod background;
 pub(crate) mod deleter;
@@ -21,7 +21,7 @@ pub(crate) mod gradual_delete;
 pub(crate) mod meta_properties;
 pub(crate) mod parallel;
 #[cfg(test)]
-pub(crate) mod power_cuts;
+pub(crate) mod power_failures;
 pub(crate) mod shared_sync;
 pub(crate) mod space;
 pub(crate) mod sync_failure;

@@ -14,7 +14,7 @@ const OTHER_VERSION: &str = "start the version that last used the directory, or 
 /// A storage error in a log directory or a log. The message names the path and the remedy. The owner of the
 /// log must handle it, usually by taking the log directory offline.
 #[derive(Debug, thiserror::Error)]
-pub enum Fault {
+pub enum StorageError {
     /// A system call failed.
     #[error("cannot {op} {}: {source}", path.display())]
     Io {
@@ -63,7 +63,7 @@ pub enum Fault {
     },
     /// A metadata file in the log directory has invalid content.
     #[error("{} is corrupt: {what}", path.display())]
-    Damaged {
+    Corrupt {
         /// The file.
         path: PathBuf,
         /// Description of the corruption, and the remedy.
@@ -107,7 +107,7 @@ pub enum Fault {
     },
     /// An earlier write or sync of this log failed, so the content on disk is unknown.
     #[error("log {} accepts no writes because an earlier write failed: restart the broker to recover it", path.display())]
-    Broken {
+    EarlierWriteFailed {
         /// The partition's directory.
         path: PathBuf,
     },
@@ -119,18 +119,20 @@ pub enum Fault {
     },
 }
 
-impl Fault {
+impl StorageError {
     /// True if the error indicates localized corruption, so that other logs in the log directory may be
     /// intact.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
-        const DAMAGED: [rustix::io::Errno; 3] =
+    pub fn is_corruption(&self) -> bool {
+        const CORRUPTION_ERRNOS: [rustix::io::Errno; 3] =
             [rustix::io::Errno::IO, rustix::io::Errno::BADMSG, rustix::io::Errno::UCLEAN];
         match self {
-            Self::Damaged { .. } | Self::Segment { .. } | Self::Overlap { .. } => true,
+            Self::Corrupt { .. } | Self::Segment { .. } | Self::Overlap { .. } => true,
             Self::Io { source, .. } => {
                 source.kind() == io::ErrorKind::UnexpectedEof
-                    || DAMAGED.iter().any(|errno| source.raw_os_error() == Some(errno.raw_os_error()))
+                    || CORRUPTION_ERRNOS
+                        .iter()
+                        .any(|errno| source.raw_os_error() == Some(errno.raw_os_error()))
             }
             _ => false,
         }
@@ -141,7 +143,7 @@ impl Fault {
     pub fn unreadable_segment(&self) -> Option<Offset> {
         let path = match self {
             Self::Segment { path, .. } => path,
-            Self::Io { op: "open" | "read", path, .. } if self.is_damage() || self.is_not_found() => path,
+            Self::Io { op: "open" | "read", path, .. } if self.is_corruption() || self.is_not_found() => path,
             _ => return None,
         };
         crate::names::parse_segment(path.file_name()?.to_str()?).map(|(base, _)| base)
@@ -186,7 +188,7 @@ impl Fault {
         move |source| Self::Io { op, path: path.as_ref().to_path_buf(), source }
     }
 
-    /// Same as [`Fault::io`], for error numbers.
+    /// Same as [`StorageError::io`], for error numbers.
     pub(crate) fn os(op: &'static str, path: impl AsRef<Path>) -> impl FnOnce(rustix::io::Errno) -> Self {
         move |errno| Self::Io { op, path: path.as_ref().to_path_buf(), source: errno.into() }
     }
@@ -207,5 +209,5 @@ pub enum ReadError {
     },
     /// The disk failed, or the log is corrupt.
     #[error(transparent)]
-    Fault(#[from] Fault),
+    StorageError(#[from] StorageError),
 }

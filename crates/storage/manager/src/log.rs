@@ -22,16 +22,16 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::RwLock;
 
 use self::{
     log_start::LogStart,
     reader::{LogReader, SharedDir},
-    state::State,
+    state::LogState,
 };
-use crate::{config::LogConfig, disk::text, error::Fault, names};
+use crate::{config::LogConfig, disk::text, error::StorageError, names};
 
 mod aborted_transactions;
 pub(crate) mod append;
@@ -55,7 +55,7 @@ mod truncate;
 pub struct Log {
     pub(crate) reader: Arc<LogReader>,
     pub(crate) config: Arc<LogConfig>,
-    pub(crate) loss: Option<Box<Loss>>,
+    pub(crate) loss: Option<Box<LogLoss>>,
 }
 
 impl Log {
@@ -63,13 +63,13 @@ impl Log {
         shared: &Arc<SharedDir>,
         partition: &TopicPartition,
         topic_id: TopicId,
-        state: State,
+        state: LogState,
         future: Option<String>,
         config: Arc<LogConfig>,
     ) -> Self {
         let reader = Arc::new(LogReader::new(shared, partition, topic_id, RwLock::new(state), future));
         shared.register(&reader);
-        shared.log_names.changed();
+        shared.dir_sync.changed();
         Self { reader, config, loss: None }
     }
 
@@ -90,8 +90,8 @@ impl Log {
     /// Does nothing if the topic id is known.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails.
-    pub fn adopt(&mut self, topic_id: TopicId) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk or the store fails.
+    pub fn adopt(&mut self, topic_id: TopicId) -> Result<(), StorageError> {
         if self.topic_id() != TopicId::ZERO {
             return Ok(());
         }
@@ -139,16 +139,16 @@ impl Log {
     }
 
     /// Stops further writes after a failure that left the files in an unknown state.
-    pub(crate) fn broken(&self, op: &'static str, source: std::io::Error) -> Fault {
+    pub(crate) fn broken(&self, op: &'static str, source: std::io::Error) -> StorageError {
         self.reader.state.write().broken = true;
-        Fault::io(op, self.reader.path())(source)
+        StorageError::io(op, self.reader.path())(source)
     }
 
     /// Syncs all unsynced data. Returns the recovery point, which is the log end.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails. The log then accepts no more writes.
-    pub fn flush(&mut self) -> Result<Offset, Fault> {
+    /// [`StorageError`] if the disk fails. The log then accepts no more writes.
+    pub fn flush(&mut self) -> Result<Offset, StorageError> {
         self.reader.sync_up_to(self.log_end())
     }
 
@@ -213,8 +213,8 @@ impl Log {
     /// Syncs, checkpoints and closes the log.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails.
-    pub fn close(mut self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk or the store fails.
+    pub fn close(mut self) -> Result<(), StorageError> {
         let shared = Arc::clone(&self.reader.shared);
         if self.is_closed() {
             shared.unregister(&self.reader);

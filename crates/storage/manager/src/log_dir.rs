@@ -21,28 +21,28 @@ use ottla_types::{Clock, METADATA_TOPIC, TopicId};
 use parking_lot::Mutex;
 
 use crate::{
-    cache::{pin::Pin, tail::TailCache},
+    cache::{pin::BufferPin, tail::TailCache},
     config::DirOptions,
     disk::{
-        background::Background, deleter::Deleter, meta_properties::MetaProperties, parallel::in_parallel,
-        shared_sync::SharedSync, space::space, sync_failure::Witness,
+        background::BackgroundThrottle, deleter::Deleter, meta_properties::MetaProperties,
+        parallel::in_parallel, shared_sync::SharedSync, space::space, sync_failure::SyncFailureFlag,
     },
-    error::Fault,
+    error::StorageError,
     log::{
         dir_state::{self, CleanedFile},
         reader::{LogReader, SharedDir},
     },
-    names::{self, Aside},
+    names::{self, RetiredDirKind},
     recovery::{
-        examine::Place,
+        examine::LogLocation,
         load,
         loader::{LoadReport, Loader},
         loss,
     },
-    segment::{file_cache::Files, write_behind::WriteBehind},
+    segment::{file_cache::FileCache, write_behind::WriteBehind},
     store::{
         Store,
-        clean_shutdown::{self, Beginning, Start},
+        clean_shutdown::{self, LastShutdown, StartupState},
         corruption, format,
     },
 };
@@ -65,41 +65,46 @@ impl LogDir {
     /// Opens a formatted directory and locks it against other processes of Ottla and Kafka.
     ///
     /// # Errors
-    /// [`Fault::NotFormatted`], [`Fault::Locked`], an error of [`check_format`](crate::check_format), or
-    /// another [`Fault`] if the disk fails.
-    pub fn open(path: impl Into<PathBuf>, options: DirOptions, clock: Arc<dyn Clock>) -> Result<Self, Fault> {
+    /// [`StorageError::NotFormatted`], [`StorageError::Locked`], an error of [`check_format`](crate::check_format), or
+    /// another [`StorageError`] if the disk fails.
+    pub fn open(
+        path: impl Into<PathBuf>,
+        options: DirOptions,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, StorageError> {
         let path = path.into();
-        let meta = MetaProperties::read(&path)?.ok_or_else(|| Fault::NotFormatted { path: path.clone() })?;
+        let meta =
+            MetaProperties::read(&path)?.ok_or_else(|| StorageError::NotFormatted { path: path.clone() })?;
         let lock = clean_shutdown::lock(&path)?;
         format::check_format(&path)?;
         reserve::free(&path)?;
         let store = corruption::open_or_replace(&path, clock.wall().0)?;
-        let Beginning { start, broker_epoch } = clean_shutdown::begin(&path, &store)?;
+        let StartupState { start, broker_epoch } = clean_shutdown::begin(&path, &store)?;
         format::record(&path);
         let losses = loss::read_all(&store)?;
-        let texts = dir_state::read_texts(&path)?;
+        let texts = dir_state::read_kafka_checkpoints(&path)?;
         let shared = SharedDir {
             cleaned_file: Mutex::new(CleanedFile {
                 names: texts.cleaned.keys().cloned().collect(),
                 outdated: false,
             }),
-            texts,
+            kafka_checkpoints: texts,
             path,
             meta,
             store,
-            background: Background::new(Arc::clone(&clock)),
+            background: BackgroundThrottle::new(Arc::clone(&clock)),
             clock,
             flushes: options.flushes,
             verify_interval: options.verify_interval,
-            files: Files::new(options.max_open_files),
+            files: FileCache::new(options.max_open_files),
             tail: TailCache::new(options.tail_bytes),
             read_ahead: options.read_ahead,
             write_behind: WriteBehind::default(),
-            reads_once: AtomicBool::new(true),
+            use_dontcache: AtomicBool::new(true),
             direct: AtomicBool::new(true),
             dirty: Mutex::default(),
             checkpointing: Mutex::default(),
-            start,
+            last_shutdown: start,
             losses,
             recovery_threads: AtomicUsize::new(options.recovery_threads),
             previous_broker_epoch: broker_epoch,
@@ -107,14 +112,14 @@ impl LogDir {
             sealed: Mutex::default(),
             unsynced: Mutex::new(true),
             deleter: Deleter::default(),
-            names: AtomicU32::new(0),
-            log_names: SharedSync::default(),
-            stored_cuts: SharedSync::default(),
+            name_counter: AtomicU32::new(0),
+            dir_sync: SharedSync::default(),
+            truncation_sync: SharedSync::default(),
             high_watermarks_file: dir_state::HighWatermarksFile::default(),
-            witness: Witness::new(lock, start == Start::ForeignUnclean),
+            witness: SyncFailureFlag::new(lock, start == LastShutdown::KafkaUncleanOrUnknown),
         };
         let dir = Self { shared: Arc::new(shared) };
-        dir.reserve_for_stop();
+        dir.reserve_for_shutdown();
         Ok(dir)
     }
 
@@ -132,15 +137,15 @@ impl LogDir {
 
     /// Returns the throttle for background I/O on the directory's disk.
     #[must_use]
-    pub fn background(&self) -> &Background {
+    pub fn background(&self) -> &BackgroundThrottle {
         &self.shared.background
     }
 
     /// Returns the size of the directory's volume and its free space, both in bytes.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn space(&self) -> Result<(u64, u64), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn space(&self) -> Result<(u64, u64), StorageError> {
         space(self.path())
     }
 
@@ -166,7 +171,7 @@ impl LogDir {
     /// True if the last broker that used the directory, Ottla or Kafka, shut down cleanly.
     #[must_use]
     pub fn was_clean(&self) -> bool {
-        matches!(self.shared.start, Start::Clean | Start::ForeignClean)
+        matches!(self.shared.last_shutdown, LastShutdown::Clean | LastShutdown::KafkaClean)
     }
 
     /// Returns the broker epoch from the last clean shutdown (KIP-966), or `None` if the last run did not end
@@ -199,12 +204,12 @@ impl LogDir {
     /// creation, are removed. Files and other directories are ignored, such as those that end in `-stray`.
     ///
     /// # Errors
-    /// The first [`Fault`]. The log directory cannot be used afterwards.
-    pub fn load(&self, loader: &dyn Loader) -> Result<LoadReport, Fault> {
+    /// The first [`StorageError`]. The log directory cannot be used afterwards.
+    pub fn load(&self, loader: &dyn Loader) -> Result<LoadReport, StorageError> {
         let mut places = Vec::new();
         let path = &self.shared.path;
-        for entry in fs::read_dir(path).map_err(Fault::io("list", path))? {
-            let entry = entry.map_err(Fault::io("list", path))?;
+        for entry in fs::read_dir(path).map_err(StorageError::io("list", path))? {
+            let entry = entry.map_err(StorageError::io("list", path))?;
             let name = entry.file_name();
             let Some(name) = name.to_str() else { continue };
             if !is_dir(&entry) {
@@ -216,8 +221,8 @@ impl LogDir {
             }
             let partition = names::parse_partition(name).filter(|partition| partition.to_string() == name);
             let place = match (partition, names::parse_future(name)) {
-                (Some(partition), _) => Place { partition, future: None },
-                (None, Some(partition)) => Place { partition, future: Some(name.to_owned()) },
+                (Some(partition), _) => LogLocation { partition, future: None },
+                (None, Some(partition)) => LogLocation { partition, future: Some(name.to_owned()) },
                 (None, None) if name.ends_with(names::DELETED) => {
                     let path = path.join(name);
                     tracing::warn!(path = %path.display(), "ignoring a directory that is not a removed log");
@@ -235,13 +240,14 @@ impl LogDir {
         self.shared.witness.verified();
         // A directory whose files were deleted looks like an interrupted creation and has been removed, so
         // its log counts as missing.
-        let is_loaded =
-            |place: &&Place| self.shared.is_known(&place.partition) || place.path(&self.shared).exists();
+        let is_loaded = |place: &&LogLocation| {
+            self.shared.is_known(&place.partition) || place.path(&self.shared).exists()
+        };
         let present = places.iter().filter(is_loaded).map(|place| &place.partition).collect();
         loss::missing(&self.shared, &present)?.into_iter().for_each(|log| loader.missing(log));
-        if !self.shared.start.ours() {
+        if !self.shared.last_shutdown.ours() {
             // Without checkpoints, the next startup could not tell gaps left by compaction from lost records.
-            self.checkpoint().map(drop).or_else(Fault::unless_temporary)?;
+            self.checkpoint().map(drop).or_else(StorageError::unless_temporary)?;
         }
         self.write_cleaned_offsets()?;
         self.shared.correct_loaded_high_watermarks()?;
@@ -249,17 +255,21 @@ impl LogDir {
     }
 
     /// Removes additional copies of a partition, because the store has only one set of entries per partition.
-    fn drop_second_copies(&self, places: &mut Vec<Place>) -> Result<(), Fault> {
+    fn drop_second_copies(&self, places: &mut Vec<LogLocation>) -> Result<(), StorageError> {
         places.sort_by(|a, b| (&a.partition, &a.future).cmp(&(&b.partition, &b.future)));
-        let mut kept: Vec<Place> = Vec::with_capacity(places.len());
+        let mut kept: Vec<LogLocation> = Vec::with_capacity(places.len());
         for place in places.drain(..) {
             match (kept.last(), &place.future) {
                 (Some(first), Some(future)) if first.partition == place.partition => {
                     let from = self.shared.path.join(future);
                     tracing::warn!(path = %from.display(), "removing a second copy of the partition in this log dir");
                     let unique = self.shared.unique(TopicId::ZERO);
-                    let to = self.shared.path.join(names::aside(&place.partition, unique, Aside::Delete));
-                    fs::rename(&from, &to).map_err(Fault::io("rename", &from))?;
+                    let to = self.shared.path.join(names::retired_dir(
+                        &place.partition,
+                        unique,
+                        RetiredDirKind::Delete,
+                    ));
+                    fs::rename(&from, &to).map_err(StorageError::io("rename", &from))?;
                     self.shared.deleter.delete(to, Vec::new());
                 }
                 _ => kept.push(place),
@@ -273,7 +283,7 @@ impl LogDir {
     /// [`Log::append_pinned`](crate::Log::append_pinned) with the batches that are slices of the buffer. The
     /// tail cache then counts the buffer once for all its slices.
     #[must_use]
-    pub fn pin(&self, bytes: usize) -> Pin {
+    pub fn pin(&self, bytes: usize) -> BufferPin {
         self.shared.tail.pin(bytes)
     }
 
@@ -287,14 +297,14 @@ impl LogDir {
     /// is loaded, because the next startup would otherwise run a recovery.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails.
-    pub fn restore_marker(&self) -> Result<(), Fault> {
-        let SharedDir { path, store, start, previous_broker_epoch, .. } = &*self.shared;
+    /// [`StorageError`] if the disk or the store fails.
+    pub fn restore_marker(&self) -> Result<(), StorageError> {
+        let SharedDir { path, store, last_shutdown: start, previous_broker_epoch, .. } = &*self.shared;
         let epoch = previous_broker_epoch.unwrap_or(-1);
         match start {
-            Start::Clean => clean_shutdown::end(path, store, epoch),
-            Start::ForeignClean => clean_shutdown::mark(path, epoch).map(drop),
-            Start::Killed | Start::ForeignUnclean => Ok(()),
+            LastShutdown::Clean => clean_shutdown::end(path, store, epoch),
+            LastShutdown::KafkaClean => clean_shutdown::mark(path, epoch).map(drop),
+            LastShutdown::Unclean | LastShutdown::KafkaUncleanOrUnknown => Ok(()),
         }
     }
 
@@ -302,8 +312,8 @@ impl LogDir {
     /// [`Log::close`](crate::Log::close) would sync them one at a time.
     ///
     /// # Errors
-    /// The first [`Fault`]. The other logs are still synced.
-    pub fn sync_logs(&self) -> Result<(), Fault> {
+    /// The first [`StorageError`]. The other logs are still synced.
+    pub fn sync_logs(&self) -> Result<(), StorageError> {
         let mut logs = self.open_logs();
         logs.retain(|log| log.recovery_point() < log.log_end());
         in_parallel(logs, self.max_threads(), |log| log.sync_up_to(log.log_end()).map(drop))
@@ -319,9 +329,9 @@ impl LogDir {
     /// every log; open logs are synced here. The directory stays locked until the last clone is dropped.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails. The next startup then runs a recovery.
-    pub fn close(self, broker_epoch: i64) -> Result<(), Fault> {
-        self.make_room_for_stop()?;
+    /// [`StorageError`] if the disk or the store fails. The next startup then runs a recovery.
+    pub fn close(self, broker_epoch: i64) -> Result<(), StorageError> {
+        self.free_reserves_for_shutdown()?;
         self.sync_logs()?;
         self.open_logs().iter().for_each(LogReader::mark_dirty);
         self.checkpoint()?;

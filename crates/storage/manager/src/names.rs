@@ -9,7 +9,7 @@ pub(crate) const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// opens all partitions except those of the metadata topic.
 pub(crate) const STORE: &str = "__cluster_metadata-2147483647";
 /// New name for a corrupt store. Kafka does not load directories that end in `-stray`.
-pub(crate) fn damaged_store(wall: i64) -> String {
+pub(crate) fn corrupt_store(wall: i64) -> String {
     format!("{STORE}.damaged-{wall}-stray")
 }
 
@@ -46,7 +46,7 @@ pub(crate) const DELETED: &str = "-delete";
 
 /// Reason to rename the directory of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Aside {
+pub(crate) enum RetiredDirKind {
     /// The log will be deleted.
     Delete,
     /// The files may be the only copy of their records, and are kept for the operator.
@@ -74,8 +74,9 @@ pub(crate) fn parse_deleted(name: &str) -> Option<TopicPartition> {
 pub(crate) fn is_stray_of(name: &str, partition: &TopicPartition, topic_id: u128) -> bool {
     let digits = name.strip_suffix("-stray").and_then(|rest| rest.rsplit('.').next());
     let unique = digits.and_then(|digits| u128::from_str_radix(digits, 16).ok());
-    unique
-        .is_some_and(|it| (it ^ topic_id).leading_zeros() >= 48 && aside(partition, it, Aside::Stray) == name)
+    unique.is_some_and(|it| {
+        (it ^ topic_id).leading_zeros() >= 48 && retired_dir(partition, it, RetiredDirKind::Stray) == name
+    })
 }
 
 /// Parses names such as `orders-3.<32 hexadecimal digits>-future`.
@@ -87,10 +88,10 @@ fn parse_renamed(name: &str, ending: &str) -> Option<TopicPartition> {
 
 /// Returns the new name of a directory that is no longer a log, with one of Kafka's suffixes. A long topic
 /// name is shortened, because file names have at most 255 bytes.
-pub(crate) fn aside(partition: &TopicPartition, unique: u128, why: Aside) -> String {
+pub(crate) fn retired_dir(partition: &TopicPartition, unique: u128, why: RetiredDirKind) -> String {
     let ending = match why {
-        Aside::Delete => DELETED,
-        Aside::Stray => "-stray",
+        RetiredDirKind::Delete => DELETED,
+        RetiredDirKind::Stray => "-stray",
     };
     let suffix = format!("-{}.{unique:032x}{ending}", partition.partition);
     let mut name = partition.topic.to_string();
@@ -192,13 +193,13 @@ mod tests {
             assert_eq!(parse_partition(bad), None, "{bad}");
         }
         let long = TopicPartition::new("x".repeat(249), 0);
-        for why in [Aside::Delete, Aside::Stray] {
-            let name = aside(&long, 1, why);
+        for why in [RetiredDirKind::Delete, RetiredDirKind::Stray] {
+            let name = retired_dir(&long, 1, why);
             assert_eq!(name.len(), 255);
             assert_eq!(parse_partition(&name), None, "must not parse as a partition");
-            assert_eq!(parse_deleted(&name).is_some(), why == Aside::Delete);
+            assert_eq!(parse_deleted(&name).is_some(), why == RetiredDirKind::Delete);
         }
-        let name = aside(&TopicPartition::new("a-b", 3), 1, Aside::Stray);
+        let name = retired_dir(&TopicPartition::new("a-b", 3), 1, RetiredDirKind::Stray);
         let future = future(&TopicPartition::new("a.b-c", 3), 1);
         assert_eq!(future, "a.b-c-3.00000000000000000000000000000001-future");
         assert_eq!(

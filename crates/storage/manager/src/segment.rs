@@ -11,15 +11,15 @@
 //! - `checksums` finds corrupt batches between two index entries.
 //! - `recently_verified` tracks the byte ranges that reads need not verify again.
 //! - `file_cache` limits the number of open files.
-//! - `leftovers` lists a partition's directory, and cleans up after interrupted compactions and deletions.
-//! - `survey` reads files without locking or changing them, for offline checks.
+//! - `partition_files` lists a partition's directory, and cleans up after interrupted compactions and deletions.
+//! - `inspect` reads files without locking or changing them, for offline checks.
 
 pub(crate) mod checksums;
 pub(crate) mod file_cache;
 pub(crate) mod index;
-pub(crate) mod leftovers;
+pub mod inspect;
+pub(crate) mod partition_files;
 pub(crate) mod recently_verified;
 pub(crate) mod scan;
-pub mod survey;
 pub(crate) mod write;
 pub(crate) mod write_behind;

@@ -38,10 +38,10 @@ use rocksdb::{
 use self::failure::StoreFailure;
 use crate::{
     disk::{
-        space::{is_cramped, space},
+        space::{is_low_on_space, space},
         text::{sync_data_if_there, sync_path},
     },
-    error::Fault,
+    error::StorageError,
 };
 
 pub(crate) mod clean_shutdown;
@@ -83,11 +83,11 @@ pub enum Family {
 }
 
 /// A key and its value.
-pub type Pair = (Vec<u8>, Vec<u8>);
+pub type KeyValue = (Vec<u8>, Vec<u8>);
 
 /// An open RocksDB database. Clones share it.
 ///
-/// All methods that can fail return [`Fault::Store`]. If the error indicates corruption, the store is
+/// All methods that can fail return [`StorageError::Store`]. If the error indicates corruption, the store is
 /// replaced at the next startup.
 #[derive(Clone)]
 pub struct Store {
@@ -104,7 +104,7 @@ struct Inner {
     synced_logs: Mutex<Option<Vec<PathBuf>>>,
     /// True if the store was opened on a full disk. RocksDB's compactions are then disabled, because they
     /// would fail and stop all writes.
-    is_cramped: AtomicBool,
+    compactions_disabled: AtomicBool,
     path: PathBuf,
     syncs: AtomicUsize,
 }
@@ -117,20 +117,20 @@ impl std::fmt::Debug for Store {
 
 impl Store {
     /// Opens the store in the directory `path`, or creates it.
-    pub fn open(path: &Path) -> Result<Self, Fault> {
-        let fault = |source| Fault::Store { path: path.to_path_buf(), source };
-        Self::open_with(path, &db_options().map_err(fault)?)
+    pub fn open(path: &Path) -> Result<Self, StorageError> {
+        let error = |source| StorageError::Store { path: path.to_path_buf(), source };
+        Self::open_with(path, &db_options().map_err(error)?)
     }
 
-    fn open_with(path: &Path, options: &Options) -> Result<Self, Fault> {
-        let is_cramped = is_cramped(path);
+    fn open_with(path: &Path, options: &Options) -> Result<Self, StorageError> {
+        let is_cramped = is_low_on_space(path);
         let db = open_database(path, options, is_cramped)
-            .map_err(|source| Fault::Store { path: path.to_path_buf(), source })?;
+            .map_err(|source| StorageError::Store { path: path.to_path_buf(), source })?;
         let inner = Inner {
             db: RwLock::new(Some(db)),
             refuses_writes: AtomicBool::new(false),
             synced_logs: Mutex::new(Some(Vec::new())),
-            is_cramped: AtomicBool::new(is_cramped),
+            compactions_disabled: AtomicBool::new(is_cramped),
             path: path.to_path_buf(),
             syncs: AtomicUsize::new(0),
         };
@@ -144,7 +144,7 @@ impl Store {
     }
 
     /// Returns the value of `key`.
-    pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, Fault> {
+    pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.with(|db| db.get_cf(column(db, family), key))
     }
 
@@ -155,7 +155,7 @@ impl Store {
         from: &[u8],
         to: &[u8],
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), StorageError> {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(to);
         options.set_auto_readahead_size(false);
@@ -172,7 +172,7 @@ impl Store {
     }
 
     /// Returns the pair with the greatest key in `from <= key < to`.
-    pub fn last(&self, family: Family, from: &[u8], to: &[u8]) -> Result<Option<Pair>, Fault> {
+    pub fn last(&self, family: Family, from: &[u8], to: &[u8]) -> Result<Option<KeyValue>, StorageError> {
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
@@ -187,13 +187,15 @@ impl Store {
     /// This syncs the write-ahead log files directly. RocksDB has its own call for that, but Debian's build
     /// aborts the process if a concurrent write fails. A synced write is safe but blocks all other writes, so
     /// it is only the fallback.
-    pub fn sync(&self) -> Result<(), Fault> {
+    pub fn sync(&self) -> Result<(), StorageError> {
         let Inner { path, synced_logs, refuses_writes, syncs, .. } = &*self.inner;
         let mut synced_logs = synced_logs.lock();
         // Linux reports a failed write-back only once, so a second attempt would succeed without the data.
-        let known = synced_logs.take().ok_or_else(|| Fault::Broken { path: path.clone() })?;
+        let known =
+            synced_logs.take().ok_or_else(|| StorageError::EarlierWriteFailed { path: path.clone() })?;
         let synced = (!refuses_writes.load(Ordering::Acquire)).then(|| sync_write_ahead_logs(path, &known));
-        let Some(logs) = synced.filter(|it| !it.as_ref().is_err_and(Fault::is_out_of_descriptors)) else {
+        let Some(logs) = synced.filter(|it| !it.as_ref().is_err_and(StorageError::is_out_of_descriptors))
+        else {
             *synced_logs = Some(known);
             return self.changes().commit_synced();
         };
@@ -211,7 +213,7 @@ impl Store {
     }
 
     /// Returns a table that belongs to the store but is missing or incomplete.
-    pub(crate) fn lost_table(&self) -> Result<Option<PathBuf>, Fault> {
+    pub(crate) fn lost_table(&self) -> Result<Option<PathBuf>, StorageError> {
         let path = |name: &str| self.inner.path.join(name.trim_start_matches('/'));
         let mut lost = self.with(DB::live_files)?;
         lost.retain(|table| {
@@ -223,7 +225,7 @@ impl Store {
     }
 
     /// Reads raft's keys and the first indexes, so that RocksDB verifies their checksums.
-    pub(crate) fn verify(&self) -> Result<(), Fault> {
+    pub(crate) fn verify(&self) -> Result<(), StorageError> {
         for (family, mut budget) in [(Family::Raft, usize::MAX), (Family::Index, VERIFIED_INDEX_BYTES)] {
             let end = if family == Family::Index { crate::names::ABORTED } else { &[u8::MAX] };
             self.scan(family, &[], end, |key, value| {
@@ -235,8 +237,8 @@ impl Store {
     }
 
     /// Re-enables RocksDB's compactions once the disk has free space again.
-    pub(crate) fn resume_compactions(&self) -> Result<(), Fault> {
-        if !self.inner.is_cramped.swap(false, Ordering::Relaxed) {
+    pub(crate) fn resume_compactions(&self) -> Result<(), StorageError> {
+        if !self.inner.compactions_disabled.swap(false, Ordering::Relaxed) {
             return Ok(());
         }
         let resume =
@@ -257,21 +259,21 @@ impl Store {
         self.inner.syncs.load(Ordering::Relaxed)
     }
 
-    fn with<T>(&self, f: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> Result<T, Fault> {
+    fn with<T>(&self, f: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> Result<T, StorageError> {
         // The lock is recursive because the visitor of `scan` may read the store, too.
         match &*self.inner.db.read_recursive() {
-            Some(db) => f(db).map_err(|e| self.fault(e)),
+            Some(db) => f(db).map_err(|e| self.error(e)),
             None => Err(self.disk_full()),
         }
     }
 
     /// Opens the store again if it refuses writes and at least `room` bytes are free.
-    pub(crate) fn reopen_if_needed(&self, room: u64) -> Result<(), Fault> {
+    pub(crate) fn reopen_if_needed(&self, room: u64) -> Result<(), StorageError> {
         let Inner { db, refuses_writes, path, .. } = &*self.inner;
         if !refuses_writes.load(Ordering::Acquire) {
             return Ok(());
         }
-        let space = rustix::fs::statvfs(path).map_err(Fault::os("read the free space of", path))?;
+        let space = rustix::fs::statvfs(path).map_err(StorageError::os("read the free space of", path))?;
         if space.f_bavail.saturating_mul(space.f_frsize) < room {
             return Err(self.disk_full());
         }
@@ -279,20 +281,20 @@ impl Store {
         if refuses_writes.load(Ordering::Acquire) {
             // The old database must release its lock first.
             *db = None;
-            let is_cramped = is_cramped(path);
-            self.inner.is_cramped.store(is_cramped, Ordering::Relaxed);
+            let is_cramped = is_low_on_space(path);
+            self.inner.compactions_disabled.store(is_cramped, Ordering::Relaxed);
             let opened = db_options().and_then(|options| open_database(path, &options, is_cramped));
-            *db = Some(opened.map_err(|e| self.fault(e))?);
+            *db = Some(opened.map_err(|e| self.error(e))?);
             refuses_writes.store(false, Ordering::Release);
         }
         Ok(())
     }
 
-    fn disk_full(&self) -> Fault {
-        Fault::io("write to", &self.inner.path)(io::ErrorKind::StorageFull.into())
+    fn disk_full(&self) -> StorageError {
+        StorageError::io("write to", &self.inner.path)(io::ErrorKind::StorageFull.into())
     }
 
-    fn fault(&self, source: rocksdb::Error) -> Fault {
+    fn error(&self, source: rocksdb::Error) -> StorageError {
         match StoreFailure::of(&source) {
             StoreFailure::DiskFull => {
                 self.inner.refuses_writes.store(true, Ordering::Release);
@@ -304,7 +306,7 @@ impl Store {
             }
             StoreFailure::Temporary => {}
         }
-        Fault::Store { path: self.inner.path.clone(), source }
+        StorageError::Store { path: self.inner.path.clone(), source }
     }
 }
 
@@ -351,8 +353,8 @@ fn write_ahead_logs(path: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Syncs the write-ahead logs, and also the directory unless all of them are `known`. Returns their paths.
-fn sync_write_ahead_logs(path: &Path, known: &[PathBuf]) -> Result<Vec<PathBuf>, Fault> {
-    let logs = write_ahead_logs(path).map_err(Fault::io("list", path))?;
+fn sync_write_ahead_logs(path: &Path, known: &[PathBuf]) -> Result<Vec<PathBuf>, StorageError> {
+    let logs = write_ahead_logs(path).map_err(StorageError::io("list", path))?;
     // RocksDB deletes a log only after it has synced the tables with its contents.
     logs.iter().try_for_each(|log| sync_data_if_there(log))?;
     if logs.iter().any(|log| !known.contains(log)) {
@@ -424,16 +426,16 @@ impl Changes<'_> {
     }
 
     /// Writes the changes. They survive a process crash.
-    pub fn commit(self) -> Result<(), Fault> {
+    pub fn commit(self) -> Result<(), StorageError> {
         self.commit_with(false)
     }
 
     /// Writes and syncs the changes. They survive a power failure.
-    pub fn commit_synced(self) -> Result<(), Fault> {
+    pub fn commit_synced(self) -> Result<(), StorageError> {
         self.commit_with(true)
     }
 
-    fn commit_with(self, sync: bool) -> Result<(), Fault> {
+    fn commit_with(self, sync: bool) -> Result<(), StorageError> {
         let mut options = WriteOptions::default();
         options.set_sync(sync);
         let store = self.store;
@@ -534,9 +536,9 @@ mod tests {
         // A device cannot be synced.
         let broken = dir.path().join("999999.log");
         std::os::unix::fs::symlink("/dev/null", &broken).expect("links");
-        assert!(matches!(store.sync(), Err(Fault::Io { op: "sync", .. })));
+        assert!(matches!(store.sync(), Err(StorageError::Io { op: "sync", .. })));
         std::fs::remove_file(broken).expect("removes");
-        assert!(matches!(store.sync(), Err(Fault::Broken { .. })));
+        assert!(matches!(store.sync(), Err(StorageError::EarlierWriteFailed { .. })));
     }
 
     /// After the store is opened, a write that the last run did not sync must no longer depend on that run's

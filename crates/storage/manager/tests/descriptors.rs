@@ -9,8 +9,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{Codec, Producer, Stamped};
-use ottla_storage::{DirOptions, Fault, Log, LogConfig, LogDir, Slice};
+use ottla_records::{Codec, Producer, StampedBatch};
+use ottla_storage::{DirOptions, Log, LogConfig, LogDir, LogSlice, StorageError};
 use ottla_types::Offset;
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -53,7 +53,7 @@ fn options() -> DirOptions {
     DirOptions { tail_bytes: 0, recovery_threads: 1, ..DirOptions::default() }
 }
 
-fn of_epoch(epoch: i32, base: Offset) -> Stamped {
+fn of_epoch(epoch: i32, base: Offset) -> StampedBatch {
     batch(base, epoch, &[0], b"value", Producer::NONE, Codec::None).stamped()
 }
 
@@ -64,12 +64,12 @@ fn create(files: &TestDir) -> (LogDir, Log) {
 }
 
 /// Keeps the log's file open, so that it cannot be closed to free a descriptor.
-fn pinned(log: &Log) -> Slice {
+fn pinned(log: &Log) -> LogSlice {
     log.reader().read(log.log_start(), 1, Offset::MAX, true).expect("reads")
 }
 
-fn is_refused<T>(done: Result<T, Fault>) -> bool {
-    done.is_err_and(|fault| fault.is_out_of_descriptors())
+fn is_refused<T>(done: Result<T, StorageError>) -> bool {
+    done.is_err_and(|error| error.is_out_of_descriptors())
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn truncates_completely_or_not_at_all() {
     let _alone = ALONE.lock();
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
-    let old: Vec<Stamped> = (0..9).map(|base| of_epoch(i32::from(base >= 3), base)).collect();
+    let old: Vec<StampedBatch> = (0..9).map(|base| of_epoch(i32::from(base >= 3), base)).collect();
     log.append(&old).expect("appends");
     dir.checkpoint().expect("checkpoints");
     let size =
@@ -110,7 +110,7 @@ fn truncates_completely_or_not_at_all() {
     assert_eq!((log.log_end(), log.epochs(), size()), (3, vec![(0, 0)], 3 * each));
     full.give_back();
 
-    let new: Vec<Stamped> = (3..6).map(|base| of_epoch(2, base)).collect();
+    let new: Vec<StampedBatch> = (3..6).map(|base| of_epoch(2, base)).collect();
     log.append(&new).expect("appends");
     dir.checkpoint().expect("checkpoints");
     let epochs = fs::read_to_string(files.path().join("topic-0/leader-epoch-checkpoint")).expect("is there");
@@ -141,7 +141,10 @@ fn repeats_a_sync_that_lacked_descriptors() {
     let refused = log.flush().expect_err("cannot be synced");
     assert!(refused.to_string().contains("sync"), "{refused}");
     fs::rename(&away, &path).expect("renames");
-    assert!(matches!(log.flush(), Err(Fault::Broken { .. })), "a missing directory is a failure of the disk");
+    assert!(
+        matches!(log.flush(), Err(StorageError::EarlierWriteFailed { .. })),
+        "a missing directory is a failure of the disk"
+    );
 }
 
 #[test]

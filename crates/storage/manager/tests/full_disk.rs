@@ -5,9 +5,11 @@ mod support;
 
 use std::{fs, os::unix::fs::FileExt, path::Path, process::Command, sync::Arc};
 
-use ottla_records::{Codec, Producer, Stamped};
-use ottla_storage::{Collect, DirOptions, Family, Fault, Log, LogConfig, LogDir, SegmentRewrite, Transfers};
-use ottla_storage_core::recovery::Loss;
+use ottla_records::{Codec, Producer, StampedBatch};
+use ottla_storage::{
+    CollectingLoader, DirOptions, Family, IoThrottle, Log, LogConfig, LogDir, SegmentRewrite, StorageError,
+};
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{SystemClock, TopicPartition};
 use support::{TestDir, batch, meta, partition, read_all, simple, topic_id};
 
@@ -40,8 +42,8 @@ fn open(path: &Path) -> LogDir {
     LogDir::open(path, DirOptions::default(), Arc::new(SystemClock::new())).expect("opens")
 }
 
-fn full(done: Result<impl std::fmt::Debug, Fault>) -> bool {
-    done.is_err_and(|fault| fault.is_disk_full() && fault.is_temporary())
+fn full(done: Result<impl std::fmt::Debug, StorageError>) -> bool {
+    done.is_err_and(|error| error.is_disk_full() && error.is_temporary())
 }
 
 /// Appends until the disk is full.
@@ -86,7 +88,7 @@ fn child_fills_the_disk() {
     let end = log.log_end();
     drop((log, dir));
     fill_with_zeros(path);
-    let collect = Collect::new(config);
+    let collect = CollectingLoader::new(config);
     open(path).load(&collect).expect("loads");
     assert_eq!(collect.into_logs()[0].log_end(), end);
 }
@@ -126,14 +128,14 @@ fn compaction_leaves_room_on_a_small_disk() {
 #[test]
 fn child_compacts_until_the_disk_is_nearly_full() {
     struct NoPauses;
-    impl Transfers for NoPauses {
-        type End = Fault;
+    impl IoThrottle for NoPauses {
+        type End = StorageError;
 
         fn next_bytes(&self) -> usize {
             1 << 20
         }
 
-        fn transferred(&self, _: usize) -> Result<(), Fault> {
+        fn transferred(&self, _: usize) -> Result<(), StorageError> {
             Ok(())
         }
     }
@@ -142,7 +144,7 @@ fn child_compacts_until_the_disk_is_nearly_full() {
     meta().format(path).expect("formats");
     let dir = open(path);
     let mut log = dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates");
-    let batches: Vec<Stamped> = (0..400).map(|offset| simple(offset, 100_000)).collect();
+    let batches: Vec<StampedBatch> = (0..400).map(|offset| simple(offset, 100_000)).collect();
     log.append(&batches).expect("appends");
     log.roll().expect("rolls");
     let mut new = SegmentRewrite::begin(&log.reader().sealed_segments(1), 4096).expect("most batches may go");
@@ -237,7 +239,7 @@ fn child_truncates_on_a_full_disk() {
     let dir = open(path);
     let mut log = dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates");
     let of_epoch = |epoch: i32| batch(epoch.into(), epoch, &[0], b"value", Producer::NONE, Codec::None);
-    let batches: Vec<Stamped> = (0..20).map(|epoch| of_epoch(epoch).stamped()).collect();
+    let batches: Vec<StampedBatch> = (0..20).map(|epoch| of_epoch(epoch).stamped()).collect();
     log.append(&batches).expect("appends");
     dir.checkpoint().expect("checkpoints");
     let bytes = read_all(&log.reader(), 0, 1 << 20);
@@ -267,7 +269,7 @@ fn child_truncates_on_a_full_disk() {
     let bytes = read_all(&log.reader(), 0, 1 << 20);
     let epochs = log.epochs();
     drop((log, dir));
-    let collect = Collect::new(LogConfig::default());
+    let collect = CollectingLoader::new(LogConfig::default());
     open(path).load(&collect).expect("loads");
     let log = &collect.into_logs()[0];
     assert_eq!((log.log_end(), log.epochs()), (16, epochs));
@@ -304,12 +306,12 @@ fn child_finds_a_loss_on_a_full_disk() {
         changes.commit_synced()
     };
     while !full(write()) {}
-    let collect = Collect::new(LogConfig::default());
+    let collect = CollectingLoader::new(LogConfig::default());
     assert!(full(dir.load(&collect).map(drop)));
     drop(dir);
     fs::remove_file(path.join("other")).expect("removes");
     open(path).load(&collect).expect("loads");
-    assert_eq!(collect.into_logs()[0].loss(), Some(Loss::Start { former_start: 0 }));
+    assert_eq!(collect.into_logs()[0].loss(), Some(LogLoss::Start { former_start: 0 }));
 }
 
 #[test]
@@ -325,7 +327,7 @@ fn child_lowers_the_high_watermark() {
     meta().format(path).expect("formats");
     let dir = open(path);
     let mut log = dir.create_log(&partition(), topic_id(), Arc::default()).expect("creates");
-    let batches: Vec<Stamped> = (0..5).map(|offset| simple(offset, 20)).collect();
+    let batches: Vec<StampedBatch> = (0..5).map(|offset| simple(offset, 20)).collect();
     log.append(&batches).expect("appends");
     log.set_high_watermark(5);
     dir.checkpoint().expect("checkpoints");
@@ -337,7 +339,7 @@ fn child_lowers_the_high_watermark() {
     // No other replica has the new records when the broker is killed.
     log.append(&batches[2..]).expect("appends");
     drop((log, dir));
-    let collect = Collect::new(LogConfig::default());
+    let collect = CollectingLoader::new(LogConfig::default());
     open(path).load(&collect).expect("loads");
     let log = &collect.into_logs()[0];
     assert_eq!((log.log_end(), log.checkpointed_high_watermark()), (5, Some(2)));

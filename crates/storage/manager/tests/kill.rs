@@ -11,8 +11,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::Stamped;
-use ottla_storage::{Collect, DirOptions, LogConfig, LogDir};
+use ottla_records::StampedBatch;
+use ottla_storage::{CollectingLoader, DirOptions, LogConfig, LogDir};
 use ottla_types::{Offset, SystemClock};
 use support::{TestDir, partition, read_all, simple, topic_id};
 
@@ -24,7 +24,7 @@ fn config() -> LogConfig {
     LogConfig { segment_bytes: 100_000, ..LogConfig::default() }
 }
 
-fn nth(offset: Offset) -> Stamped {
+fn nth(offset: Offset) -> StampedBatch {
     simple(offset, usize::try_from(offset % 700).expect("small") + 1)
 }
 
@@ -34,7 +34,7 @@ fn child_appends() {
     let Some(path) = std::env::var_os(CHILD) else { return };
     let options = DirOptions::default();
     let dir = LogDir::open(Path::new(&path), options, Arc::new(SystemClock::new())).expect("opens");
-    let collect = Collect::new(config());
+    let collect = CollectingLoader::new(config());
     dir.load(&collect).expect("loads");
     let mut log = collect
         .into_logs()
@@ -43,7 +43,7 @@ fn child_appends() {
     let mut out = std::io::stderr();
     loop {
         let from = log.log_end();
-        let batches: Vec<Stamped> = (from..from + 1 + from % 5).map(nth).collect();
+        let batches: Vec<StampedBatch> = (from..from + 1 + from % 5).map(nth).collect();
         log.append(&batches).expect("appends");
         writeln!(out, "end {}", log.log_end()).expect("reports");
         if from % 37 == 0 {

@@ -19,8 +19,8 @@ use ottla_membership::controller::ActiveController;
 use ottla_metadata::{Image, ImageCell, Security};
 use ottla_net::blocking::block_in_place;
 use ottla_tiered_core::{
-    backup::object::{MAX_OBJECT_BYTES, Name, Part, one_backup},
-    owner::is_drill,
+    backup::object::{BackupObjectName, BackupSection, MAX_OBJECT_BYTES, one_backup},
+    owner::is_restore_test,
 };
 use ottla_types::{Offset, REMOTE_METADATA_TOPIC, TopicId};
 use tokio::{
@@ -31,17 +31,17 @@ use tokio::{
 use crate::contents;
 
 /// Timeout for the backup, chosen so that the client gets an error before its usual request timeout of 30 s.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay after the first poll of the bucket. Each further delay is longer by this amount.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The ACLs and users at one metadata offset.
-struct Access {
+struct AccessSnapshot {
     offset: Offset,
     security: Arc<Security>,
 }
 
-impl Access {
+impl AccessSnapshot {
     fn of(image: &Image) -> Self {
         Self { offset: image.position.offset, security: Arc::clone(&image.security) }
     }
@@ -53,12 +53,12 @@ impl Access {
     /// may have been rolled back.
     fn includes(&self, wanted: &Self, changed_after: Offset, newest: Offset) -> bool {
         (wanted.offset..=newest).contains(&self.offset)
-            || (self.offset > changed_after && admits_the_same(&self.security, &wanted.security))
+            || (self.offset > changed_after && same_acls_and_users(&self.security, &wanted.security))
     }
 }
 
 /// True if both have the same ACLs and users.
-pub(crate) fn admits_the_same(one: &Security, other: &Security) -> bool {
+pub(crate) fn same_acls_and_users(one: &Security, other: &Security) -> bool {
     std::ptr::eq(one, other) || (one.acls == other.acls && one.scram == other.scram)
 }
 
@@ -86,12 +86,14 @@ impl AccessBackup {
         controller: Option<ActiveController>,
     ) -> Option<Self> {
         let may_have_store = config.remote.store.is_some() || !config.is_broker;
-        (may_have_store && config.remote.backup_interval_ms >= 0 && !is_drill(cluster_id)).then(|| Self {
-            config: Arc::clone(config),
-            image: Arc::clone(image),
-            controller,
-            changed_after: AtomicI64::new(-1),
-            reader: Mutex::default(),
+        (may_have_store && config.remote.backup_interval_ms >= 0 && !is_restore_test(cluster_id)).then(|| {
+            Self {
+                config: Arc::clone(config),
+                image: Arc::clone(image),
+                controller,
+                changed_after: AtomicI64::new(-1),
+                reader: Mutex::default(),
+            }
         })
     }
 
@@ -104,7 +106,7 @@ impl AccessBackup {
         Box::pin(async move {
             let Some(incarnation) = written_backup(&self.image.get()) else { return Ok(()) };
             let mut why = "object storage or the controller is not responding".to_owned();
-            let waited = timeout(PATIENCE, self.wait(incarnation, &before, &mut why)).await;
+            let waited = timeout(TIMEOUT, self.wait(incarnation, &before, &mut why)).await;
             waited.unwrap_or(Err(why))
         })
     }
@@ -116,13 +118,14 @@ impl AccessBackup {
         {
             return Err("the brokers' principal needs Describe on the cluster".to_owned());
         }
-        let wanted = Access::of(&self.image.get());
-        if !admits_the_same(&before.security, &wanted.security) {
+        let wanted = AccessSnapshot::of(&self.image.get());
+        if !same_acls_and_users(&before.security, &wanted.security) {
             self.changed_after.fetch_max(before.position.offset, Ordering::Relaxed);
         }
         let changed_after = self.changed_after.load(Ordering::Relaxed);
-        let is_enough =
-            |stored: &Access| stored.includes(&wanted, changed_after, self.image.get().position.offset);
+        let is_enough = |stored: &AccessSnapshot| {
+            stored.includes(&wanted, changed_after, self.image.get().position.offset)
+        };
         let mut reader = self.reader.lock().await;
         let reader = Reader::opened(&mut reader, &self.config)?;
         if reader.last.as_ref().is_some_and(|(_, stored)| stored.offset >= wanted.offset && is_enough(stored))
@@ -145,7 +148,7 @@ fn written_backup(image: &Image) -> Option<TopicId> {
 /// The bucket, with the path and the contents of the last download.
 struct Reader {
     bucket: Bucket,
-    last: Option<(String, Access)>,
+    last: Option<(String, AccessSnapshot)>,
 }
 
 impl Reader {
@@ -164,12 +167,12 @@ impl Reader {
         Ok(Self { bucket: bucket.read_only(), last: None })
     }
 
-    /// Polls the bucket until its state satisfies `is_enough`, and keeps the latest reason for the delay in
+    /// Polls the bucket until its state satisfies `can_complete`, and keeps the latest reason for the delay in
     /// `why`.
     async fn until(
         &mut self,
         incarnation: TopicId,
-        is_enough: &(dyn Fn(&Access) -> bool + Sync),
+        is_enough: &(dyn Fn(&AccessSnapshot) -> bool + Sync),
         why: &mut String,
     ) {
         let mut pause = PAUSE;
@@ -186,18 +189,21 @@ impl Reader {
 
     /// Returns the newest backed-up state. The second copy of the metadata need not be checked, because it is
     /// written first.
-    async fn newest(&mut self, incarnation: TopicId) -> Result<Option<&Access>, String> {
+    async fn newest(&mut self, incarnation: TopicId) -> Result<Option<&AccessSnapshot>, String> {
         let dir = one_backup(self.bucket.prefix(), incarnation);
         let objects = self.bucket.list(&dir).await.map_err(|error| error.to_string())?;
-        let names = objects.iter().filter_map(|it| Name::parse(it.name.strip_prefix(dir.as_str())?));
-        let Some(name) = names.filter(|name| name.part == Part::Metadata).max() else { return Ok(None) };
+        let names =
+            objects.iter().filter_map(|it| BackupObjectName::parse(it.name.strip_prefix(dir.as_str())?));
+        let Some(name) = names.filter(|name| name.part == BackupSection::Metadata).max() else {
+            return Ok(None);
+        };
         let path = format!("{dir}{name}");
         if self.last.as_ref().is_none_or(|(known, _)| *known != path) {
             let object = self.bucket.get(&path, MAX_OBJECT_BYTES).await.map_err(|error| error.to_string())?;
             name.check_format(&path, &object)?;
             let decoded = block_in_place(|| contents::decode_metadata(&name.decode(object)?));
             let (_, image, _) = decoded.map_err(|why| format!("{path} is corrupt: {why}"))?;
-            self.last = Some((path, Access::of(&image)));
+            self.last = Some((path, AccessSnapshot::of(&image)));
         }
         Ok(self.last.as_ref().map(|(_, stored)| stored))
     }
@@ -207,10 +213,10 @@ impl Reader {
 mod tests {
     use super::*;
 
-    fn access(offset: Offset, user: &str) -> Access {
+    fn access(offset: Offset, user: &str) -> AccessSnapshot {
         let scram = [((user.to_owned(), 1), Default::default())].into();
         let security = Arc::new(Security { scram, ..Security::default() });
-        Access { offset, security }
+        AccessSnapshot { offset, security }
     }
 
     #[test]

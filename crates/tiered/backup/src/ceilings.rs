@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
-use ottla_config::{BrokerConfig, Overrides, state::Write};
+use ottla_config::{BrokerConfig, Overrides, state::StateWrite};
 use ottla_metadata::{Image, ImageCell};
 use ottla_service::Task;
 use ottla_tiered_manager::Tiering;
@@ -47,7 +47,7 @@ impl IdCeilings {
     #[must_use]
     pub fn new(config: &BrokerConfig, tiering: Option<Arc<Tiering>>, image: Arc<ImageCell>) -> Option<Self> {
         let is_needed = match &tiering {
-            Some(tiering) => !tiering.owner().is_drill(),
+            Some(tiering) => !tiering.owner().is_restore_test(),
             None => config.remote.backup_interval_ms >= 0,
         };
         is_needed.then(|| Self { tiering, image, stored: Mutex::default() })
@@ -59,7 +59,7 @@ impl IdCeilings {
     /// # Errors
     /// A message with the remedy, if object storage fails, this cluster does not own the bucket, or this
     /// broker has no bucket configured.
-    pub fn store_for(self: Arc<Self>, notes: &[Write]) -> BoxFuture<'static, Result<(), String>> {
+    pub fn store_for(self: Arc<Self>, notes: &[StateWrite]) -> BoxFuture<'static, Result<(), String>> {
         let present = self.image.get().configs.broker_default().clone();
         let mut changed = Overrides::clone(&present);
         notes.iter().for_each(|write| write.apply(&mut changed));

@@ -5,28 +5,28 @@ use std::{collections::BTreeMap, ops::Range};
 
 use bytes::{Buf as _, Bytes};
 use ottla_codec::persisted::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord};
-use ottla_config::{BrokerConfig, kept, state, table};
-use ottla_metadata::{Fact, Image, ResourceType, feature};
+use ottla_config::{BrokerConfig, preserved_topic_configs, state, table};
+use ottla_metadata::{Image, MetadataEntry, ResourceType, feature};
 use ottla_tiered_manager::guards;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartitionId, is_topic_name};
 use uuid::Uuid;
 
 /// For each tiered partition, the offsets from the log start offset to the local log start offset, which must
 /// be in remote storage.
-pub(crate) type Starts = BTreeMap<TopicPartitionId, Range<Offset>>;
+pub(crate) type LogStarts = BTreeMap<TopicPartitionId, Range<Offset>>;
 
 /// The broker settings that restored data depends on. They may come from `server.properties`, and are then
 /// not in the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
     /// The broker defaults that topics inherit, by topic config name.
-    pub(crate) inherited: kept::Values,
-    pub(crate) guards: kept::Values,
+    pub(crate) inherited: preserved_topic_configs::Values,
+    pub(crate) guards: preserved_topic_configs::Values,
 }
 
 impl Settings {
     pub(crate) fn of(config: &BrokerConfig) -> Self {
-        Self { inherited: kept::inherited(&config.layers), guards: guards::of(config) }
+        Self { inherited: preserved_topic_configs::inherited(&config.layers), guards: guards::of(config) }
     }
 
     pub(crate) fn encode(&self) -> Bytes {
@@ -34,22 +34,22 @@ impl Settings {
     }
 
     pub(crate) fn decode(json: &[u8]) -> Option<Self> {
-        let [inherited, guards]: [kept::Values; 2] = serde_json::from_slice(json).ok()?;
+        let [inherited, guards]: [preserved_topic_configs::Values; 2] = serde_json::from_slice(json).ok()?;
         Some(Self { inherited, guards })
     }
 }
 
 /// Returns the metadata records of an image that a restored cluster needs. State that changes often, such as
 /// the ISR, is left out.
-pub(crate) fn lasting_records(image: &Image) -> impl Iterator<Item = MetadataRecord> + use<> {
-    image.snapshot().into_iter().filter_map(|fact| {
-        let Fact::Record(record, _) = fact else { return None };
+pub(crate) fn backed_up_records(image: &Image) -> impl Iterator<Item = MetadataRecord> + use<> {
+    image.snapshot().into_iter().filter_map(|entry| {
+        let MetadataEntry::Record(record, _) = entry else { return None };
         match record {
             MetadataRecord::RegisterBroker(_)
             | MetadataRecord::RegisterController(_)
             | MetadataRecord::NoOp(_)
             | MetadataRecord::DelegationToken(_) => None,
-            MetadataRecord::Config(config) => is_lasting(&config).then(|| config.into()),
+            MetadataRecord::Config(config) => is_backed_up_config(&config).then(|| config.into()),
             MetadataRecord::Partition(old) => Some(MetadataRecord::from(PartitionRecord {
                 topic_id: old.topic_id,
                 partition_id: old.partition_id,
@@ -74,7 +74,7 @@ pub(crate) fn producer_ids(next_producer_id: i64) -> MetadataRecord {
 }
 
 /// False for per-broker configs, for configs that may be secret, and for state that is local to this cluster.
-fn is_lasting(config: &ConfigRecord) -> bool {
+fn is_backed_up_config(config: &ConfigRecord) -> bool {
     let is_public = || {
         state::is_backed_up(&config.name)
             || table::find_broker(&config.name).is_some_and(|key| !key.kind.is_sensitive())
@@ -92,7 +92,7 @@ pub(crate) fn encode_metadata(
     let level = image.feature_level(feature::METADATA_VERSION);
     let mut entries =
         vec![Bytes::from(format!("{cluster_id}\n{}", image.position.offset)), settings.encode()];
-    for record in lasting_records(image) {
+    for record in backed_up_records(image) {
         let encoded = record.encode(record.version_at(level));
         entries.push(encoded.map_err(|error| format!("cannot encode a {}: {error}", record.name()))?);
     }
@@ -125,14 +125,14 @@ pub(crate) fn decode_metadata(entries: &[Bytes]) -> Result<(String, Image, Setti
             }
             _ => {}
         }
-        image.apply(&Fact::Record(record, 0));
+        image.apply(&MetadataEntry::Record(record, 0));
     }
     image.position = position;
     Ok((cluster_id.to_owned(), image, settings))
 }
 
 /// Returns one entry for each partition: topic id, partition, log start and local start, all big-endian.
-pub(crate) fn encode_starts(starts: &Starts) -> Vec<Bytes> {
+pub(crate) fn encode_starts(starts: &LogStarts) -> Vec<Bytes> {
     let encode = |(id, remote): (&TopicPartitionId, &Range<Offset>)| {
         let topic = &id.topic.0.as_bytes()[..];
         let start = remote.start.to_be_bytes();
@@ -143,7 +143,7 @@ pub(crate) fn encode_starts(starts: &Starts) -> Vec<Bytes> {
 }
 
 /// Returns log starts and local starts.
-pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<Starts, String> {
+pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<LogStarts, String> {
     let decode = |mut entry: &[u8]| {
         let topic = TopicId(Uuid::from_u128(entry.try_get_u128().ok()?));
         let partition = entry.try_get_i32().ok()?;
@@ -151,12 +151,12 @@ pub(crate) fn decode_starts(entries: &[Bytes]) -> Result<Starts, String> {
         let remote = start..entry.try_get_i64().ok()?;
         (entry.is_empty() && start >= 0).then_some((TopicPartitionId { topic, partition }, remote))
     };
-    let starts: Option<Starts> = entries.iter().map(|entry| decode(&entry[..])).collect();
+    let starts: Option<LogStarts> = entries.iter().map(|entry| decode(&entry[..])).collect();
     starts.ok_or_else(|| "a log start is malformed".into())
 }
 
 /// Raises the log start offset and the local log start offset of a partition. Neither ever decreases.
-pub(crate) fn raise(starts: &mut Starts, id: TopicPartitionId, remote: Range<Offset>) {
+pub(crate) fn raise(starts: &mut LogStarts, id: TopicPartitionId, remote: Range<Offset>) {
     let known = starts.entry(id).or_default();
     *known = remote.start.max(known.start)..remote.end.max(known.end);
 }
@@ -172,7 +172,7 @@ pub(crate) mod tests {
         let level =
             MetadataRecord::from(FeatureLevelRecord { name, feature_level: 30, ..Default::default() });
         let mut image = Image::new();
-        [level].into_iter().chain(records).for_each(|record| image.apply(&Fact::Record(record, 0)));
+        [level].into_iter().chain(records).for_each(|record| image.apply(&MetadataEntry::Record(record, 0)));
         image
     }
 
@@ -242,10 +242,10 @@ pub(crate) mod tests {
     #[test]
     fn reads_starts_back() {
         let id = TopicPartitionId { topic: TopicId(Uuid::from_u128(9)), partition: 2 };
-        let mut starts = Starts::new();
+        let mut starts = LogStarts::new();
         [7..8, 3..9].into_iter().for_each(|remote| raise(&mut starts, id, remote));
         let entries = encode_starts(&starts);
-        assert_eq!(decode_starts(&entries), Ok(Starts::from([(id, 7..9)])));
+        assert_eq!(decode_starts(&entries), Ok(LogStarts::from([(id, 7..9)])));
         assert!(decode_starts(&[entries[0].slice(1..)]).is_err());
     }
 }

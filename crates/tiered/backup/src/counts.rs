@@ -1,6 +1,6 @@
 //! The metrics of the backups.
 
-use ottla_metrics::{Counter, Gauge, Source, Text};
+use ottla_metrics::{Counter, Gauge, MetricsSource, MetricsWriter};
 
 /// State of this broker's backups.
 #[derive(Debug, Default)]
@@ -10,15 +10,15 @@ pub struct BackupCounts {
     /// Rounds that have failed.
     pub errors: Counter,
     /// Objects that were corrupt when they were read back.
-    pub damaged: Counter,
+    pub corrupt: Counter,
 }
 
-impl Source for BackupCounts {
-    fn write(&self, text: &mut Text) {
+impl MetricsSource for BackupCounts {
+    fn write(&self, text: &mut MetricsWriter) {
         let help = "Time up to which the bucket has this broker's part of the backup, or 0";
         text.gauge("ottla_backup_timestamp_seconds", help).value(self.complete_at.get() as f64 / 1000.0);
         text.counter("ottla_backup_errors_total", "Backups that have failed").value(self.errors.get());
         let help = "Backup objects that were corrupt when they were read back";
-        text.counter("ottla_backup_corrupt_objects_total", help).value(self.damaged.get());
+        text.counter("ottla_backup_corrupt_objects_total", help).value(self.corrupt.get());
     }
 }

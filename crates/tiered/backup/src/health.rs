@@ -5,7 +5,7 @@ use tracing::{info, warn};
 
 /// Time in ms for which incomplete rounds are tolerated, because elections and the loading of groups take a
 /// while.
-const PATIENCE_MS: i64 = 30_000;
+const GRACE_MS: i64 = 30_000;
 
 /// The result of a round.
 pub(crate) enum Outcome {
@@ -26,16 +26,16 @@ pub(crate) struct Health {
 
 impl Health {
     /// Records the outcome of a round, and returns true if it counts as a failure. `now` is monotonic.
-    pub(crate) fn note(&mut self, outcome: Outcome, now: Millis) -> bool {
+    pub(crate) fn record(&mut self, outcome: Outcome, now: Millis) -> bool {
         let why = match outcome {
             Outcome::Complete => {
-                if std::mem::take(self).warning.ends() {
+                if std::mem::take(self).warning.resolve() {
                     info!("Backups of the cluster's state work again");
                 }
                 return false;
             }
             Outcome::Incomplete(why) => {
-                if now.since(*self.incomplete_since.get_or_insert(now)) < PATIENCE_MS {
+                if now.since(*self.incomplete_since.get_or_insert(now)) < GRACE_MS {
                     return false;
                 }
                 why
@@ -57,10 +57,10 @@ mod tests {
     fn counts_failure_when_rounds_stay_incomplete() {
         let mut health = Health::default();
         let incomplete = || Outcome::Incomplete(String::new());
-        let failed = [0, PATIENCE_MS - 1, PATIENCE_MS].map(|at| health.note(incomplete(), Millis(at)));
+        let failed = [0, GRACE_MS - 1, GRACE_MS].map(|at| health.record(incomplete(), Millis(at)));
         assert_eq!(failed, [false, false, true]);
-        let later = Millis(2 * PATIENCE_MS);
-        assert!(!health.note(Outcome::Complete, later) && !health.note(incomplete(), later));
-        assert!(health.note(Outcome::Failed(String::new()), later));
+        let later = Millis(2 * GRACE_MS);
+        assert!(!health.record(Outcome::Complete, later) && !health.record(incomplete(), later));
+        assert!(health.record(Outcome::Failed(String::new()), later));
     }
 }

@@ -10,16 +10,16 @@
 
 mod access;
 mod ceilings;
+mod compacted;
 mod contents;
 mod counts;
 mod health;
-mod logs;
 mod positions;
 pub mod restore;
 mod writer;
 
 pub use access::AccessBackup;
 pub use ceilings::IdCeilings;
+pub use compacted::{CompactedCounts, CompactedDependencies, LeaderRestorer, start_compacted};
 pub use counts::BackupCounts;
-pub use logs::{CompactedCounts, CompactedParts, Refills, start_compacted};
-pub use writer::{BackupParts, start};
+pub use writer::{BackupDependencies, start};

@@ -31,7 +31,7 @@ use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 use self::snapshot::Snapshot;
 pub(crate) use self::{
     collect::{collect_ends, collect_groups, collect_sources},
-    read::Stored,
+    read::BackupObjects,
 };
 
 /// The positions that a restore gives to consumers.
@@ -84,18 +84,18 @@ impl FromStr for UnknownGroups {
 
 /// The restored log of a partition. The default is a log that starts empty.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Restored {
+pub(crate) struct RestoredLog {
     pub(crate) start: Offset,
     pub(crate) end: Offset,
     /// The offset up to which the log is complete: its end, the start of a gap, or the start of a transaction
     /// that the restore aborts.
-    pub(crate) whole_until: Offset,
+    pub(crate) complete_until: Offset,
     /// True if the log has Connect's source offsets.
     pub(crate) has_source_offsets: bool,
 }
 
 /// The logs of all tiered and compacted partitions.
-pub(crate) type RestoredLogs = BTreeMap<TopicPartitionId, Restored>;
+pub(crate) type RestoredLogs = BTreeMap<TopicPartitionId, RestoredLog>;
 
 /// The positions of a restored cluster.
 #[derive(Debug, Default)]
@@ -113,7 +113,7 @@ pub(crate) struct Positions {
     /// positions.
     limited_by: Option<String>,
     /// Names of the topics that had records but are not in the bucket.
-    outside: BTreeSet<String>,
+    topics_without_backup: BTreeSet<String>,
     /// Lines for the summary about positions that are left out.
     pub(crate) losses: Vec<String>,
 }

@@ -8,10 +8,10 @@ mod backup;
 mod compacted;
 mod joining;
 mod node;
-mod notes;
 mod positions;
 mod segments;
 mod settings;
+mod state;
 mod summary;
 mod topics;
 
@@ -25,16 +25,16 @@ use ottla_bucket::Bucket;
 use ottla_config::{BrokerConfig, Overrides, TopicConfig};
 use ottla_metadata::{Image, Topic};
 use ottla_storage_core::retention::RetentionLimits;
-use ottla_tiered_core::{RemoteSegment, scan::Chain};
+use ottla_tiered_core::{RemoteSegment, scan::RecoveredLog};
 use ottla_types::{LeaderEpoch, Millis, TRANSACTIONS_TOPIC, TopicId, TopicPartitionId};
 
-use self::{backup::Backup, topics::Described};
+use self::{backup::Backup, topics::TopicDescriptions};
 pub use self::{
     joining::{risks_of_joining, risks_of_starting},
     node::{BROKER_EPOCH, Target},
 };
 pub use crate::positions::{OffsetChoice, UnknownGroups};
-use crate::{logs::Logs, positions::Positions};
+use crate::{compacted::CompactedLogs, positions::Positions};
 
 /// Number of objects that are read at a time. Further reads wait.
 const PARALLEL_READS: usize = 32;
@@ -65,15 +65,15 @@ pub struct Plan {
     /// The configuration of this node, with the restored dynamic defaults.
     config: BrokerConfig,
     /// The partitions of tiered topics.
-    chains: BTreeMap<TopicPartitionId, Chain>,
+    chains: BTreeMap<TopicPartitionId, RecoveredLog>,
     /// Deleted segments whose objects still exist.
     deleted: BTreeMap<TopicPartitionId, Vec<RemoteSegment>>,
     /// The partitions of compacted topics.
-    logs: Logs,
+    logs: CompactedLogs,
     positions: Positions,
     unknown_groups: UnknownGroups,
     /// Corrupt segments beyond the restored ends of their partitions, which are discarded.
-    given_up: Vec<RemoteSegment>,
+    discarded: Vec<RemoteSegment>,
     last_unowned_copy: Option<Millis>,
     /// Names of the topics that are missing from the metadata backup, and were restored from their
     /// descriptions.
@@ -82,7 +82,7 @@ pub struct Plan {
     kept: BTreeSet<String>,
     /// Summary lines about data that is not restored for reasons other than corruption.
     left_out: Vec<String>,
-    damage: Vec<String>,
+    corruption: Vec<String>,
 }
 
 impl Plan {
@@ -91,7 +91,7 @@ impl Plan {
     ///
     /// # Errors
     /// A message with the remedy, if the bucket fails, has no usable backup, or has backups of several
-    /// clusters. Other corruption is not an error, and is reported by [`damage`](Self::damage).
+    /// clusters. Other corruption is not an error, and is reported by [`corruption`](Self::corruption).
     pub fn read<'a>(
         bucket: &'a Bucket,
         config: &'a BrokerConfig,
@@ -99,7 +99,7 @@ impl Plan {
         progress: Progress<'a>,
     ) -> LocalBoxFuture<'a, Result<Self, String>> {
         Box::pin(async move {
-            let described = Described::read(bucket).await?;
+            let described = TopicDescriptions::read(bucket).await?;
             let backup =
                 Backup::read(bucket, options.from, &described.intact, config.remote.metadata_partitions)
                     .await?;
@@ -117,15 +117,15 @@ impl Plan {
 
     fn new(mut backup: Backup, config: &BrokerConfig) -> Self {
         Self {
-            config: config.start_with(backup.image.configs.broker_default(), &Overrides::new()),
-            damage: std::mem::take(&mut backup.damage),
+            config: config.with_dynamic_configs(backup.image.configs.broker_default(), &Overrides::new()),
+            corruption: std::mem::take(&mut backup.corruption),
             backup,
             chains: BTreeMap::new(),
             deleted: BTreeMap::new(),
-            logs: Logs::default(),
+            logs: CompactedLogs::default(),
             positions: Positions::default(),
             unknown_groups: UnknownGroups::default(),
-            given_up: Vec::new(),
+            discarded: Vec::new(),
             last_unowned_copy: None,
             added: Vec::new(),
             kept: BTreeSet::new(),
@@ -153,8 +153,8 @@ impl Plan {
 
     /// Returns one line for each corrupt object and for each gap between segments. The plan leaves them out.
     #[must_use]
-    pub fn damage(&self) -> &[String] {
-        &self.damage
+    pub fn corruption(&self) -> &[String] {
+        &self.corruption
     }
 
     /// Reports records that are missing at the start of partitions. They count as data loss unless retention
@@ -170,7 +170,7 @@ impl Plan {
             if ms >= 0 || bytes >= 0 {
                 self.left_out.push(format!("{offsets} of {name}, which may have expired since the backup"));
             } else {
-                self.damage.push(format!(
+                self.corruption.push(format!(
                     "{name} has no segment for {offsets}, and its records never expire. They are lost, \
                      unless a client has deleted them since the backup"
                 ));

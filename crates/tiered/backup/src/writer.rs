@@ -12,7 +12,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::future::join_all;
 use ottla_bucket::Bucket;
-use ottla_coordinator_manager::{Coordinators, StateStore};
+use ottla_coordinator_manager::{Coordinators, ShareStateClient};
 use ottla_membership::controller::ActiveController;
 use ottla_metadata::{Image, ImageCell, Security};
 use ottla_net::blocking::block_in_place;
@@ -20,14 +20,14 @@ use ottla_replica_manager::ReplicaManager;
 use ottla_service::{Task, run_while};
 use ottla_tiered_core::backup::{
     generations::Generations,
-    object::{Name, Part, one_backup},
+    object::{BackupObjectName, BackupSection, one_backup},
 };
 use ottla_tiered_manager::owner::Owner;
 use ottla_types::{Clock, LeaderEpoch, Millis, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, TopicId};
 
 use crate::{
     BackupCounts,
-    contents::{self, Starts},
+    contents::{self, LogStarts},
     health::{Health, Outcome},
     positions,
 };
@@ -41,7 +41,7 @@ const MANY_ENTRIES: usize = 500;
 const RETRY: Duration = Duration::from_secs(5);
 
 /// The broker components that backups depend on.
-pub struct BackupParts {
+pub struct BackupDependencies {
     /// The bucket of tiered storage.
     pub bucket: Arc<Bucket>,
     /// Confirms that this cluster may write to the bucket.
@@ -55,7 +55,7 @@ pub struct BackupParts {
     /// This broker's group coordinators.
     pub groups: Arc<Coordinators>,
     /// The client of the share coordinators.
-    pub share_states: Arc<StateStore>,
+    pub share_states: Arc<ShareStateClient>,
     /// Confirms that this broker's metadata is current.
     pub controller: ActiveController,
     /// Counters for the metrics endpoint.
@@ -66,24 +66,24 @@ pub struct BackupParts {
 
 /// Starts the task that runs a round every `ottla.remote.backup.interval.ms`. Shutdown does not wait for the
 /// bucket.
-pub fn start(parts: BackupParts) -> Task {
+pub fn start(parts: BackupDependencies) -> Task {
     Task::start("backups", run(parts))
 }
 
-async fn run(parts: BackupParts) {
+async fn run(parts: BackupDependencies) {
     let Ok(interval_ms) = u64::try_from(parts.replicas.config().remote.backup_interval_ms) else { return };
     let interval = Duration::from_millis(interval_ms);
     let counts = &parts.counts;
-    let mut memory = Memory::default();
+    let mut memory = WriterState::default();
     let mut health = Health::default();
     loop {
         let mut pause = interval.min(RETRY);
         let at = parts.clock.wall();
-        let seen = early::Urgent::of(&parts.image.get());
+        let seen = early::UrgentMetadata::of(&parts.image.get());
         let incarnation = parts.replicas.image().topic(REMOTE_METADATA_TOPIC).map(|topic| topic.id);
         if let Some(incarnation) = incarnation {
             if memory.incarnation != incarnation {
-                memory = Memory { incarnation, since: at, ..Memory::default() };
+                memory = WriterState { incarnation, since: at, ..WriterState::default() };
             }
             let waiting = parts.groups.first_commits().take();
             let round = Box::pin(round(&parts, &mut memory, at));
@@ -93,13 +93,13 @@ async fn run(parts: BackupParts) {
                     "this broker has no controller session. Check its connection to the controllers".into(),
                 ),
             };
-            parts.groups.first_commits().set_prompt(!matches!(outcome, Outcome::Failed(_)));
+            parts.groups.first_commits().set_backup_healthy(!matches!(outcome, Outcome::Failed(_)));
             drop(waiting);
             if matches!(outcome, Outcome::Complete) {
                 pause = interval;
                 counts.complete_at.set(at.0);
             }
-            if health.note(outcome, parts.clock.ticks()) {
+            if health.record(outcome, parts.clock.ticks()) {
                 counts.errors.add(1);
             }
         }
@@ -109,17 +109,17 @@ async fn run(parts: BackupParts) {
 
 /// The state that is kept between rounds.
 #[derive(Default)]
-struct Memory {
+struct WriterState {
     incarnation: TopicId,
     /// Wall-clock time of the first round. Later objects with this broker's epochs were written by this
     /// process.
     since: Millis,
     /// The newest object of each part, with the hash of its entries.
-    written: HashMap<Part, (Name, u64)>,
+    written: HashMap<BackupSection, (BackupObjectName, u64)>,
     /// Log start offsets, including those of partitions that this broker no longer leads, because their new
     /// leaders may not have written them yet. `None` until the offsets from before the last restart have been
     /// read.
-    starts: Option<Starts>,
+    starts: Option<LogStarts>,
     /// True if the backup has metadata, from any broker. A restore needs it.
     has_metadata: bool,
     /// The ACLs and users in the metadata that this broker has stored last.
@@ -129,13 +129,13 @@ struct Memory {
 }
 
 /// Writes the parts that have changed, and deletes their oldest generations.
-async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<Outcome, String> {
+async fn round(parts: &BackupDependencies, memory: &mut WriterState, at: Millis) -> Result<Outcome, String> {
     memory.rounds += 1;
     let round = Round::begin(parts, memory, at).await?;
     memory.written.clear();
     let outcome = round.write_all(memory).await;
-    memory.has_metadata =
-        round.listed.newest(Part::Metadata).is_some() || memory.written.contains_key(&Part::Metadata);
+    memory.has_metadata = round.listed.newest(BackupSection::Metadata).is_some()
+        || memory.written.contains_key(&BackupSection::Metadata);
     // Old objects are deleted after a failure too. Otherwise one failing part would let them pile up.
     let deleted = round.delete_replaced(memory).await;
     let outcome = outcome?;
@@ -148,43 +148,49 @@ async fn round(parts: &BackupParts, memory: &mut Memory, at: Millis) -> Result<O
 }
 
 /// Returns the partitions of a topic that this broker leads, in order, with their leader epochs.
-fn led(parts: &BackupParts, image: &Image, topic: &str) -> Vec<(i32, LeaderEpoch)> {
+fn led(parts: &BackupDependencies, image: &Image, topic: &str) -> Vec<(i32, LeaderEpoch)> {
     let partitions = image.topic(topic).into_iter().flat_map(|topic| topic.iter());
     let led = partitions.filter(|(_, partition)| partition.leader == parts.replicas.node());
     led.map(|(index, partition)| (index, partition.leader_epoch)).collect()
 }
 
 struct Round<'a> {
-    parts: &'a BackupParts,
+    parts: &'a BackupDependencies,
     dir: String,
     /// The objects of the backup before this round.
     listed: Generations,
     at: Millis,
     number: u64,
     /// The objects that were up to date in the previous round.
-    before: HashMap<Part, (Name, u64)>,
+    before: HashMap<BackupSection, (BackupObjectName, u64)>,
 }
 
 impl<'a> Round<'a> {
     /// Confirms the bucket's owner, and lists the backup.
-    async fn begin(parts: &'a BackupParts, memory: &Memory, at: Millis) -> Result<Self, String> {
+    async fn begin(parts: &'a BackupDependencies, memory: &WriterState, at: Millis) -> Result<Self, String> {
         parts.owner.confirm().await?;
         let dir = one_backup(parts.bucket.prefix(), memory.incarnation);
         let objects = parts.bucket.list(&dir).await.map_err(|error| error.to_string())?;
-        let names = objects.iter().filter_map(|it| Name::parse(it.name.strip_prefix(dir.as_str())?));
+        let names =
+            objects.iter().filter_map(|it| BackupObjectName::parse(it.name.strip_prefix(dir.as_str())?));
         let listed = Generations(names.collect());
         Ok(Self { parts, dir, listed, at, number: memory.rounds, before: memory.written.clone() })
     }
 
     /// Writes the metadata after the other parts, because it makes a new backup visible to a restore.
-    async fn write_all(&self, memory: &mut Memory) -> Result<Outcome, String> {
+    async fn write_all(&self, memory: &mut WriterState) -> Result<Outcome, String> {
         let image = self.parts.replicas.image();
         let node = self.parts.replicas.node();
         let settings =
             vec![block_in_place(|| contents::Settings::of(&self.parts.replicas.config())).encode()];
-        memory.written.insert(Part::Settings(node), self.store(Part::Settings(node), 0, settings).await?);
+        memory.written.insert(
+            BackupSection::Settings(node),
+            self.store(BackupSection::Settings(node), 0, settings).await?,
+        );
         let starts = self.starts(&image, &mut memory.starts).await?;
-        memory.written.insert(Part::Starts(node), self.store(Part::Starts(node), 0, starts).await?);
+        memory
+            .written
+            .insert(BackupSection::Starts(node), self.store(BackupSection::Starts(node), 0, starts).await?);
 
         let outcome = self.write_positions(&image, memory).await?;
 
@@ -194,12 +200,14 @@ impl<'a> Round<'a> {
         }
 
         let names: Vec<Bytes> = memory.written.values().map(|(name, _)| name.to_string().into()).collect();
-        memory.written.insert(Part::Valid(node), (self.put(Part::Valid(node), 0, &names).await?, 0));
+        memory
+            .written
+            .insert(BackupSection::Valid(node), (self.put(BackupSection::Valid(node), 0, &names).await?, 0));
         Ok(outcome)
     }
 
     /// Brings the known log starts up to date, and returns their entries.
-    async fn starts(&self, image: &Image, known: &mut Option<Starts>) -> Result<Vec<Bytes>, String> {
+    async fn starts(&self, image: &Image, known: &mut Option<LogStarts>) -> Result<Vec<Bytes>, String> {
         let mut starts = match known.take() {
             Some(starts) => starts,
             None => self.earlier_starts().await?,
@@ -217,9 +225,10 @@ impl<'a> Round<'a> {
     }
 
     /// Reads the log start offsets that this broker wrote before its restart, from the newest intact object.
-    async fn earlier_starts(&self) -> Result<Starts, String> {
-        let part = Part::Starts(self.parts.replicas.node());
-        let mut names: Vec<Name> = self.listed.0.iter().copied().filter(|name| name.part == part).collect();
+    async fn earlier_starts(&self) -> Result<LogStarts, String> {
+        let part = BackupSection::Starts(self.parts.replicas.node());
+        let mut names: Vec<BackupObjectName> =
+            self.listed.0.iter().copied().filter(|name| name.part == part).collect();
         names.sort();
         while let Some(name) = names.pop() {
             if let Some(entries) = self.read(name).await?
@@ -228,14 +237,14 @@ impl<'a> Round<'a> {
                 return Ok(starts);
             }
         }
-        Ok(Starts::new())
+        Ok(LogStarts::new())
     }
 
     /// Stores the positions in these partitions of `__consumer_offsets`.
     async fn store_shards(
         &self,
         shards: &[(i32, LeaderEpoch)],
-        memory: &mut Memory,
+        memory: &mut WriterState,
     ) -> Result<Outcome, String> {
         let mut outcome = Outcome::Complete;
         for some in shards.chunks(PARALLEL_SHARDS) {
@@ -261,11 +270,14 @@ impl<'a> Round<'a> {
 
     /// Writes the positions of consumers, and then the log end offsets, which thus include all output for
     /// those positions.
-    async fn write_positions(&self, image: &Image, memory: &mut Memory) -> Result<Outcome, String> {
+    async fn write_positions(&self, image: &Image, memory: &mut WriterState) -> Result<Outcome, String> {
         let node = self.parts.replicas.node();
         let outcome = self.store_shards(&led(self.parts, image, OFFSETS_TOPIC), memory).await?;
         if let Some(entries) = positions::collect_sources(self.parts) {
-            memory.written.insert(Part::Sources(node), self.store(Part::Sources(node), 0, entries).await?);
+            memory.written.insert(
+                BackupSection::Sources(node),
+                self.store(BackupSection::Sources(node), 0, entries).await?,
+            );
         }
         let mut known = self.listed.0.clone();
         known.extend(memory.written.values().map(|(name, _)| *name));
@@ -275,15 +287,21 @@ impl<'a> Round<'a> {
                 principal";
             return Ok(Outcome::Incomplete(why.into()));
         };
-        memory.written.insert(Part::Ends(node), self.store(Part::Ends(node), 0, entries).await?);
+        memory
+            .written
+            .insert(BackupSection::Ends(node), self.store(BackupSection::Ends(node), 0, entries).await?);
         Ok(outcome)
     }
 
     /// Stores the positions in a partition of `__consumer_offsets`. Returns `None` if a coordinator does not
     /// respond.
-    async fn store_offsets(&self, shard: i32, epoch: LeaderEpoch) -> Result<Option<(Name, u64)>, String> {
+    async fn store_offsets(
+        &self,
+        shard: i32,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<(BackupObjectName, u64)>, String> {
         let Some(entries) = positions::collect_groups(self.parts, shard).await? else { return Ok(None) };
-        self.store(Part::Offsets(shard), epoch, entries).await.map(Some)
+        self.store(BackupSection::Offsets(shard), epoch, entries).await.map(Some)
     }
 
     /// Stores the metadata twice, so that a single corrupt object loses no metadata change.
@@ -291,7 +309,7 @@ impl<'a> Round<'a> {
         &self,
         image: &Image,
         epoch: LeaderEpoch,
-        memory: &mut Memory,
+        memory: &mut WriterState,
     ) -> Result<(), String> {
         if let Some(reason) = self.parts.owner.hold() {
             return Err(format!("the metadata backup is not updated, because {reason}"));
@@ -301,7 +319,7 @@ impl<'a> Round<'a> {
         // A change of ACLs or users waits for a newer object, so one must be written even if the contents are
         // the same because the change only reverts one that was never backed up.
         let is_awaited = !Arc::ptr_eq(&memory.security, &image.security);
-        for part in [Part::MetadataCopy, Part::Metadata] {
+        for part in [BackupSection::MetadataCopy, BackupSection::Metadata] {
             let before = if is_awaited { None } else { self.before.get(&part).copied() };
             memory.written.insert(part, self.store_unless(before, part, epoch, entries.clone()).await?);
         }
@@ -309,7 +327,7 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    fn path(&self, name: &Name) -> String {
+    fn path(&self, name: &BackupObjectName) -> String {
         format!("{}{name}", self.dir)
     }
 }

@@ -21,7 +21,7 @@ const MIN_BYTES: usize = 64 << 10;
 /// A pool of free buffers of similar sizes. Unlike the buffers for network frames, they are never zeroed, and
 /// they can be freed.
 #[derive(Debug)]
-pub struct Buffers {
+pub struct BufferPool {
     /// Oldest first.
     free: Mutex<VecDeque<MmapMut>>,
     kept_bytes: usize,
@@ -53,13 +53,13 @@ impl AsMut<[u8]> for Buffer {
 }
 
 /// A buffer that returns to its pool when its last slice is dropped.
-struct Lent {
+struct PooledBuffer {
     /// `None` only during the drop.
     buffer: Option<Buffer>,
-    owner: Weak<Buffers>,
+    owner: Weak<BufferPool>,
 }
 
-impl Buffers {
+impl BufferPool {
     /// Creates a pool that keeps at most `kept_bytes`. Beyond that, the oldest buffers are freed.
     #[must_use]
     pub fn new(kept_bytes: usize) -> Arc<Self> {
@@ -81,7 +81,7 @@ impl Buffers {
 
     /// Shares the bytes of a buffer. The pool gets the buffer back when the last slice is dropped.
     pub(crate) fn lend(self: &Arc<Self>, buffer: Buffer) -> Bytes {
-        Bytes::from_owner(Lent { buffer: Some(buffer), owner: Arc::downgrade(self) })
+        Bytes::from_owner(PooledBuffer { buffer: Some(buffer), owner: Arc::downgrade(self) })
     }
 
     /// Frees all kept buffers.
@@ -105,13 +105,13 @@ impl Buffers {
     }
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         self.buffer.as_ref().map_or(&[], |buffer| &buffer.memory[..buffer.len])
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         if let Some((owner, buffer)) = self.owner.upgrade().zip(self.buffer.take()) {
             owner.give_back(buffer);
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn reuses_buffer_when_last_slice_is_dropped() {
-        let buffers = Buffers::new(1 << 20);
+        let buffers = BufferPool::new(1 << 20);
         let mut buffer = buffers.take(100_000).expect("memory");
         buffer.grow(7).copy_from_slice(b"records");
         let address = buffer.memory.as_ptr();
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn frees_buffers_when_pool_is_full() {
-        let buffers = Buffers::new(300_000);
+        let buffers = BufferPool::new(300_000);
         drop([80_000; 5].map(|bytes| buffers.lend(buffers.take(bytes).expect("memory"))));
         assert_eq!(buffers.free.lock().len(), 3);
     }

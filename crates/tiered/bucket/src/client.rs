@@ -12,7 +12,7 @@ use object_store::{
 };
 use ottla_types::Millis;
 
-use crate::{Listed, error::Cause};
+use crate::{ObjectInfo, error::Cause};
 
 /// The client of a store.
 pub(crate) struct Client {
@@ -24,7 +24,7 @@ pub(crate) struct Client {
 
 /// What a write request creates.
 #[derive(Clone, Copy)]
-pub(crate) enum Target<'a> {
+pub(crate) enum WriteTarget<'a> {
     /// An object, which replaces any existing object of that name.
     Object,
     /// An object that the store should create only if it does not exist yet (a conditional write).
@@ -36,12 +36,12 @@ pub(crate) enum Target<'a> {
 /// Converts a name without changing it. `Path::from` would escape some characters, which Kafka's plug-in does
 /// not do.
 fn path(name: &str) -> Result<Path, Cause> {
-    Path::parse(name).map_err(|_| Cause::Name)
+    Path::parse(name).map_err(|_| Cause::InvalidName)
 }
 
-fn listed(object: &ObjectMeta) -> Listed {
+fn listed(object: &ObjectMeta) -> ObjectInfo {
     let modified = Millis(object.last_modified.timestamp_millis());
-    Listed { name: object.location.to_string(), size: object.size, modified }
+    ObjectInfo { name: object.location.to_string(), size: object.size, modified }
 }
 
 /// Reads the response body, which must have exactly `expected` bytes, into the end of `out`.
@@ -75,16 +75,21 @@ impl Client {
     }
 
     fn parts(&self) -> Result<&dyn MultipartStore, Cause> {
-        self.parts.as_deref().ok_or_else(|| Cause::Wrong("a directory has no parts".to_owned()))
+        self.parts.as_deref().ok_or_else(|| Cause::Unexpected("a directory has no parts".to_owned()))
     }
 
     /// Writes an object or a part. Returns the id of the part, or an empty string for an object.
-    pub(crate) async fn write(&self, name: &str, target: Target<'_>, bytes: Bytes) -> Result<String, Cause> {
+    pub(crate) async fn write(
+        &self,
+        name: &str,
+        target: WriteTarget<'_>,
+        bytes: Bytes,
+    ) -> Result<String, Cause> {
         let path = path(name)?;
         let mode = match target {
-            Target::Object => PutMode::Overwrite,
-            Target::NewObject => PutMode::Create,
-            Target::Part { upload, number } => {
+            WriteTarget::Object => PutMode::Overwrite,
+            WriteTarget::NewObject => PutMode::Create,
+            WriteTarget::Part { upload, number } => {
                 return Ok(self
                     .parts()?
                     .put_part(&path, &upload.to_owned(), number, bytes.into())
@@ -115,7 +120,7 @@ impl Client {
         Ok(self.parts()?.abort_multipart(&path(name)?, &upload.to_owned()).await?)
     }
 
-    pub(crate) async fn head(&self, name: &str) -> Result<Listed, Cause> {
+    pub(crate) async fn head(&self, name: &str) -> Result<ObjectInfo, Cause> {
         Ok(listed(&self.objects.head(&path(name)?).await?))
     }
 
@@ -144,13 +149,18 @@ impl Client {
     }
 
     /// Downloads an object or a range without keeping it. Fails unless the bytes have this CRC-32C.
-    pub(crate) async fn compare(&self, name: &str, range: Option<Range<u64>>, crc: u32) -> Result<(), Cause> {
+    pub(crate) async fn verify_crc(
+        &self,
+        name: &str,
+        range: Option<Range<u64>>,
+        crc: u32,
+    ) -> Result<(), Cause> {
         let mut body = self.open(name, range).await?.into_stream();
         let mut found = 0;
         while let Some(bytes) = body.try_next().await? {
             found = crc32c::crc32c_append(found, &bytes);
         }
-        if found == crc { Ok(()) } else { Err(Cause::Changed) }
+        if found == crc { Ok(()) } else { Err(Cause::Corrupted) }
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Cause> {
@@ -163,7 +173,7 @@ impl Client {
         &self,
         directory: &str,
         after: &str,
-    ) -> Result<BoxStream<'static, Result<Listed, Cause>>, Cause> {
+    ) -> Result<BoxStream<'static, Result<ObjectInfo, Cause>>, Cause> {
         let below = path(directory)?;
         let below = (!directory.is_empty()).then_some(&below);
         // A start offset saves nothing in a file system, which has to read all names anyway.

@@ -14,7 +14,7 @@ use crate::error::Cause;
 
 /// Returns the store. Its writes create missing directories, so call [`check_root`] before each write.
 pub(crate) fn open(root: &Path) -> Result<Arc<dyn ObjectStore>, Cause> {
-    let root = object_store::path::Path::from_absolute_path(root).map_err(|_| Cause::Name)?;
+    let root = object_store::path::Path::from_absolute_path(root).map_err(|_| Cause::InvalidName)?;
     Ok(Arc::new(PrefixStore::new(LocalFileSystem::new().with_fsync(true), root)))
 }
 
@@ -27,7 +27,7 @@ pub(crate) async fn check_root(root: Arc<Path>) -> Result<(), Cause> {
 
 /// Cleans up after a deletion: removes the staging files of killed uploads and any parent directories that
 /// are now empty, then syncs the closest remaining directory.
-pub(crate) fn tidy(root: &Path, name: &str) -> io::Result<()> {
+pub(crate) fn clean_up_after_delete(root: &Path, name: &str) -> io::Result<()> {
     let is_gone = |result: io::Result<()>| result.is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let mut staged = (1..).map(|number| root.join(format!("{name}#{number}")));
     staged.find(|path| fs::remove_file(path).is_err());

@@ -10,7 +10,7 @@ use crate::{
 /// Maximum number of characters in the description of a cause. Longer ones are truncated.
 const MAX_CAUSE_CHARS: usize = 400;
 
-const CHECK_DAMAGE: &str = "Check the network and the store for corruption";
+const CHECK_CORRUPTION: &str = "Check the network and the store for corruption";
 const CHECK_DIRECTORY: &str = "Check the directory, its permissions and its free space";
 
 /// A failed request. Its message names the object and the remedy, and contains no secrets.
@@ -43,7 +43,7 @@ pub(crate) enum Cause {
     #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
     #[error("the name has an empty part, a part `.` or `..`, or a control character")]
-    Name,
+    InvalidName,
     #[error("the store's directory does not exist")]
     NoRoot,
     #[error("expected {expected} bytes, but found {found}")]
@@ -51,13 +51,13 @@ pub(crate) enum Cause {
     #[error("it has {found} bytes, but at most {max} are possible")]
     TooLarge { max: u64, found: u64 },
     #[error("the store has corrupted the data")]
-    Changed,
+    Corrupted,
     #[error("the object exists, or another request is writing it")]
     Exists,
     #[error("this cluster may only read the bucket")]
     ReadOnly,
     #[error("{0}")]
-    Wrong(String),
+    Unexpected(String),
     #[error("{0}")]
     Settings(String),
 }
@@ -95,22 +95,22 @@ impl Cause {
         match self {
             _ if has(Symptom::NoCertificates) => "Install the system's CA certificates, or set SSL_CERT_FILE",
             _ if has(Symptom::NoBucket) => "Create the bucket, or correct ottla.remote.storage.url",
-            Self::Store(_) if has(Symptom::WrongDigest) => CHECK_DAMAGE,
+            Self::Store(_) if has(Symptom::WrongDigest) => CHECK_CORRUPTION,
             Self::Store(_) if has(Symptom::ChecksumRefused) => {
                 "If the store lacks CRC64NVME, add checksum_algorithm=none to ottla.remote.storage.options"
             }
             Self::Store(_) if has(Symptom::AccessDenied) => "Check the credentials and their permissions",
             Self::Store(_) if has(Symptom::LocalDirectory) => CHECK_DIRECTORY,
-            Self::Store(_) | Self::Wrong(_) => {
+            Self::Store(_) | Self::Unexpected(_) => {
                 "Check the store, its endpoint and region, and the credentials"
             }
-            Self::Changed => CHECK_DAMAGE,
+            Self::Corrupted => CHECK_CORRUPTION,
             Self::Exists => "Try again",
             Self::ReadOnly => "Restore the cluster without --test if it must write",
             Self::Io(_) => CHECK_DIRECTORY,
             Self::NoRoot => "Mount its file system, or create it with mkdir if the store is new",
             Self::Timeout(_) => "Check the store and the network, or raise ottla.remote.request.timeout.ms",
-            Self::Name => "Correct the prefix in ottla.remote.storage.url",
+            Self::InvalidName => "Correct the prefix in ottla.remote.storage.url",
             Self::Size { .. } | Self::TooLarge { .. } => "Check the store for corruption",
             Self::Settings(_) => "Correct ottla.remote.storage.options or the environment",
         }

@@ -8,7 +8,7 @@ mod buffers;
 mod client;
 mod directory;
 mod error;
-mod gate;
+mod limiter;
 mod probe;
 mod settings;
 mod store;
@@ -32,13 +32,14 @@ use ottla_types::Millis;
 use parking_lot::Mutex;
 
 pub use self::{
-    buffers::Buffers, error::BucketError, gate::Pass, probe::Abilities, upload::Upload, write::Verification,
+    buffers::BufferPool, error::BucketError, limiter::Permit, probe::StoreCapabilities, upload::Upload,
+    write::Verification,
 };
-use self::{client::Target, error::Cause, store::Store};
+use self::{client::WriteTarget, error::Cause, store::Store};
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ObjectInfo {
     /// The full name, including the prefix.
     pub name: String,
     /// Size in bytes.
@@ -52,7 +53,7 @@ pub struct Bucket {
     store: Arc<Store>,
     prefix: String,
     /// The buffer pool for parts, which is kept alive only by uploads.
-    parts: Mutex<Weak<Buffers>>,
+    parts: Mutex<Weak<BufferPool>>,
 }
 
 impl Bucket {
@@ -89,14 +90,14 @@ impl Bucket {
     /// Reserves `bytes` of the upload memory for a buffer of the caller, waiting until they are available. To
     /// avoid a deadlock, the caller must not wait for another reservation or for an [`Upload`] while it holds
     /// this one.
-    pub fn reserve(&self, bytes: usize) -> BoxFuture<'_, Pass> {
-        Box::pin(self.store.memory.enter(bytes))
+    pub fn reserve(&self, bytes: usize) -> BoxFuture<'_, Permit> {
+        Box::pin(self.store.memory.acquire(bytes))
     }
 
     /// Returns the memory that uploads have reserved, in bytes.
     #[must_use]
     pub fn upload_bytes(&self) -> u64 {
-        self.store.memory.held() as u64
+        self.store.memory.in_use() as u64
     }
 
     /// Returns the number of writes that were retried, because they were corrupted in transit or because a
@@ -118,7 +119,7 @@ impl Bucket {
     /// # Errors
     /// If the store fails or stalls. The object may have been written anyway.
     pub fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, Result<(), BucketError>> {
-        self.store.change("write", name, self.store.write(name, Target::Object, bytes).map_ok(drop))
+        self.store.change("write", name, self.store.write(name, WriteTarget::Object, bytes).map_ok(drop))
     }
 
     /// Writes a small object unless it already exists. Returns true if the object contains `bytes`
@@ -136,12 +137,12 @@ impl Bucket {
             store.verification_of_objects().await?;
             let mut found = store.client.get(name, bytes.len() as u64).await;
             if matches!(found, Err(Cause::Store(object_store::Error::NotFound { .. }))) {
-                match store.write(name, Target::NewObject, bytes.clone()).await {
+                match store.write(name, WriteTarget::NewObject, bytes.clone()).await {
                     // A retried request may have found the object that its own first attempt created, so the
                     // read below decides.
                     Ok(_) | Err(Cause::Exists) => {}
                     Err(cause) if cause.is_unsupported() => {
-                        store.write(name, Target::Object, bytes.clone()).await?;
+                        store.write(name, WriteTarget::Object, bytes.clone()).await?;
                     }
                     Err(cause) => return Err(cause),
                 }
@@ -158,7 +159,7 @@ impl Bucket {
     ///
     /// # Errors
     /// If the store fails.
-    pub fn head<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Listed>, BucketError>> {
+    pub fn head<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<ObjectInfo>, BucketError>> {
         self.store.request("check", name, async move {
             match self.store.client.head(name).await {
                 Err(Cause::Store(object_store::Error::NotFound { .. })) => {
@@ -173,7 +174,7 @@ impl Bucket {
     #[must_use]
     pub fn upload(&self, name: &str) -> Upload {
         let mut shared = self.parts.lock();
-        let buffers = shared.upgrade().unwrap_or_else(|| Buffers::new(upload::KEPT_BYTES));
+        let buffers = shared.upgrade().unwrap_or_else(|| BufferPool::new(upload::KEPT_BYTES));
         *shared = Arc::downgrade(&buffers);
         Upload::new(Arc::clone(&self.store), name, buffers)
     }
@@ -208,7 +209,7 @@ impl Bucket {
         &'a self,
         name: &'a str,
         range: Range<u64>,
-        pool: &'a Arc<Buffers>,
+        pool: &'a Arc<BufferPool>,
     ) -> BoxFuture<'a, Result<Bytes, BucketError>> {
         self.store.request("read", name, async move {
             let bytes = range.end.saturating_sub(range.start) as usize;
@@ -231,7 +232,8 @@ impl Bucket {
                 deleted.or_else(|error| if error.is_missing() { Ok(()) } else { Err(error) })?;
                 if let Some(root) = self.store.root.clone() {
                     let own = (*name).to_owned();
-                    let tidy = tokio::task::spawn_blocking(move || directory::tidy(&root, &own));
+                    let tidy =
+                        tokio::task::spawn_blocking(move || directory::clean_up_after_delete(&root, &own));
                     self.store
                         .request("delete", name, async { Ok(tidy.await.map_err(io::Error::other)??) })
                         .await?;
@@ -246,7 +248,7 @@ impl Bucket {
     ///
     /// # Errors
     /// If the store fails.
-    pub fn list<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<Listed>, BucketError>> {
+    pub fn list<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<Vec<ObjectInfo>, BucketError>> {
         self.list_after(prefix, "")
     }
 
@@ -258,7 +260,7 @@ impl Bucket {
         &'a self,
         prefix: &'a str,
         after: &'a str,
-    ) -> BoxFuture<'a, Result<Vec<Listed>, BucketError>> {
+    ) -> BoxFuture<'a, Result<Vec<ObjectInfo>, BucketError>> {
         Box::pin(
             self.store.list(prefix, after).map_err(move |cause| self.store.error("list", prefix, &cause)),
         )

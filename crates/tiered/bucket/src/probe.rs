@@ -3,13 +3,13 @@
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 
-use crate::{Bucket, BucketError, Verification, client::Target, error::Cause};
+use crate::{Bucket, BucketError, Verification, client::WriteTarget, error::Cause};
 
 const TEXT: &[u8] = b"Ottla has tried this store. The object can be deleted.\n";
 
 /// The capabilities that a successful probe has detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Abilities {
+pub struct StoreCapabilities {
     /// How objects that are written with a single request are verified.
     pub objects: Verification,
     /// How multipart uploads are verified.
@@ -24,7 +24,7 @@ impl Bucket {
     ///
     /// # Errors
     /// The first step that fails or returns a wrong result.
-    pub fn probe<'a>(&'a self, unique: &'a str) -> BoxFuture<'a, Result<Abilities, BucketError>> {
+    pub fn probe<'a>(&'a self, unique: &'a str) -> BoxFuture<'a, Result<StoreCapabilities, BucketError>> {
         Box::pin(async move {
             let directory = format!("{}{unique}/", self.prefix);
             let name = format!("{directory}probe");
@@ -35,17 +35,18 @@ impl Bucket {
         })
     }
 
-    async fn try_object(&self, directory: &str, name: &str) -> Result<Abilities, BucketError> {
+    async fn try_object(&self, directory: &str, name: &str) -> Result<StoreCapabilities, BucketError> {
         let store = &self.store;
         self.expect_text(name, 0).await?;
         if !self.list(directory).await?.iter().any(|object| object.name == name) {
             return Err(store.error(
                 "list",
                 name,
-                &Cause::Wrong("the listing lacks the new object".to_owned()),
+                &Cause::Unexpected("the listing lacks the new object".to_owned()),
             ));
         }
-        let again = store.in_time(store.write(name, Target::NewObject, Bytes::from_static(TEXT))).await;
+        let again =
+            store.with_timeout(store.write(name, WriteTarget::NewObject, Bytes::from_static(TEXT))).await;
 
         // Pad the object so that the text spans the boundary between two parts.
         let padding = store.part_bytes() - TEXT.len() / 2;
@@ -54,7 +55,7 @@ impl Bucket {
         upload.write(TEXT).await?;
         upload.finish().await?;
         self.expect_text(name, padding as u64).await?;
-        Ok(Abilities {
+        Ok(StoreCapabilities {
             objects: store.request("write", name, store.verification_of_objects()).await?,
             parts: store.request("write", name, store.verification_of_parts()).await?,
             has_conditional_writes: matches!(again, Err(Cause::Exists)),
@@ -63,6 +64,6 @@ impl Bucket {
 
     async fn expect_text(&self, name: &str, at: u64) -> Result<(), BucketError> {
         let found = self.read(name, at..at + TEXT.len() as u64, BytesMut::new()).await?;
-        if found == TEXT { Ok(()) } else { Err(self.store.error("read", name, &Cause::Changed)) }
+        if found == TEXT { Ok(()) } else { Err(self.store.error("read", name, &Cause::Corrupted)) }
     }
 }

@@ -12,9 +12,9 @@ use object_store::{
     azure::{AzureConfigKey, MicrosoftAzureBuilder},
     gcp::{GoogleCloudStorageBuilder, GoogleConfigKey},
 };
-use ottla_config::{StoreConfig, StorePlace};
+use ottla_config::{StoreConfig, StoreLocation};
 
-pub(crate) use self::checks::is_word;
+pub(crate) use self::checks::is_url_and_header_safe;
 use self::{
     checks::{check_azure, check_s3, check_word, is_http},
     credentials::checked,
@@ -44,13 +44,13 @@ pub(crate) fn open(config: &StoreConfig, timeout: Duration) -> Result<Client, Ca
     let options = config.options.as_slice();
     let cloud = Cloud { timeout, options };
     match &config.place {
-        StorePlace::Directory(root) => {
+        StoreLocation::Directory(root) => {
             options.first().map_or(Ok(()), |(name, _)| Err(unknown(name)))?;
             Ok(Client { objects: directory::open(root)?, parts: None })
         }
-        StorePlace::S3 { bucket } => cloud.s3(bucket),
-        StorePlace::Google { bucket } => cloud.google(bucket),
-        StorePlace::Azure { container } => cloud.azure(container),
+        StoreLocation::S3 { bucket } => cloud.s3(bucket),
+        StoreLocation::Google { bucket } => cloud.google(bucket),
+        StoreLocation::Azure { container } => cloud.azure(container),
     }
 }
 

@@ -10,15 +10,15 @@ use std::{
 };
 
 use futures::{TryStreamExt, future::BoxFuture};
-use ottla_config::{StoreConfig, StorePlace};
+use ottla_config::{StoreConfig, StoreLocation};
 use tokio::sync::OnceCell;
 
 use crate::{
-    BucketError, Listed, Verification,
+    BucketError, ObjectInfo, Verification,
     client::Client,
     directory,
     error::Cause,
-    gate::Gate,
+    limiter::Limiter,
     settings,
     upload::{CLOUD_PART_BYTES, DIRECTORY_PART_BYTES},
 };
@@ -27,7 +27,7 @@ use crate::{
 const DEFAULT_BYTES: usize = 8 * CLOUD_PART_BYTES;
 
 /// Initial limit on concurrent large writes. Timeouts lower the limit, and successes raise it.
-const FIRST_WRITES: usize = 32;
+const INITIAL_LARGE_WRITES: usize = 32;
 
 /// Upper bound for the timeout. A longer setting is capped, because it could overflow a deadline.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -47,14 +47,14 @@ pub(crate) struct Store {
     secrets: Vec<String>,
     pub(crate) is_read_only: AtomicBool,
     /// Limits the bytes that uploads have in memory.
-    pub(crate) memory: Gate,
+    pub(crate) memory: Limiter,
     /// Limits the number of concurrent large writes, which compete for bandwidth.
-    pub(crate) link: Gate,
+    pub(crate) large_writes: Limiter,
     pub(crate) repeated_writes: AtomicU64,
     /// Name of the object that is written to test whether the store verifies checksums.
     pub(crate) test_name: String,
-    pub(crate) of_objects: OnceCell<Verification>,
-    pub(crate) of_parts: OnceCell<Verification>,
+    pub(crate) object_verification: OnceCell<Verification>,
+    pub(crate) part_verification: OnceCell<Verification>,
 }
 
 impl Store {
@@ -63,9 +63,12 @@ impl Store {
         let timeout = Duration::from_millis(config.request_timeout_ms.max(1).unsigned_abs()).min(MAX_TIMEOUT);
         let test_name = format!("{}ottla-checksum-test", config.prefix);
         let client =
-            if is_valid_name(&test_name) { settings::open(config, timeout) } else { Err(Cause::Name) };
-        let root =
-            if let StorePlace::Directory(root) = &config.place { Some(root.as_path().into()) } else { None };
+            if is_valid_name(&test_name) { settings::open(config, timeout) } else { Err(Cause::InvalidName) };
+        let root = if let StoreLocation::Directory(root) = &config.place {
+            Some(root.as_path().into())
+        } else {
+            None
+        };
         let verification = root.is_some().then_some(Verification::FileSystem);
         Ok(Self {
             client: client.map_err(|cause| BucketError::new(&format!("use {config}"), &cause, &secrets))?,
@@ -74,12 +77,12 @@ impl Store {
             timeout,
             secrets,
             is_read_only: AtomicBool::new(false),
-            memory: Gate::new(DEFAULT_BYTES),
-            link: Gate::new(FIRST_WRITES),
+            memory: Limiter::new(DEFAULT_BYTES),
+            large_writes: Limiter::new(INITIAL_LARGE_WRITES),
             repeated_writes: AtomicU64::new(0),
             test_name,
-            of_objects: OnceCell::new_with(verification),
-            of_parts: OnceCell::new_with(verification),
+            object_verification: OnceCell::new_with(verification),
+            part_verification: OnceCell::new_with(verification),
         })
     }
 
@@ -95,9 +98,9 @@ impl Store {
         name: &'a str,
         work: impl Future<Output = Result<T, Cause>> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, BucketError>> {
-        let work = self.in_time(work);
+        let work = self.with_timeout(work);
         Box::pin(async move {
-            let result = if is_valid_name(name) { work.await } else { Err(Cause::Name) };
+            let result = if is_valid_name(name) { work.await } else { Err(Cause::InvalidName) };
             result.map_err(|cause| self.error(verb, name, &cause))
         })
     }
@@ -120,7 +123,7 @@ impl Store {
 
     /// Applies the timeout to `work` if the store is a directory. For a cloud store, the transport detects
     /// stalls instead.
-    pub(crate) fn in_time<'a, T: 'a>(
+    pub(crate) fn with_timeout<'a, T: 'a>(
         &'a self,
         work: impl Future<Output = Result<T, Cause>> + Send + 'a,
     ) -> BoxFuture<'a, Result<T, Cause>> {
@@ -141,9 +144,9 @@ impl Store {
     async fn directory_of<'a>(&self, prefix: &'a str) -> Result<&'a str, Cause> {
         let directory = prefix.rsplit_once('/').map_or("", |(directory, _)| directory);
         if !directory.is_empty() && !is_valid_name(directory) {
-            return Err(Cause::Name);
+            return Err(Cause::InvalidName);
         }
-        self.in_time(self.check_root()).await.map(|()| directory)
+        self.with_timeout(self.check_root()).await.map(|()| directory)
     }
 
     /// Fails if the store is a directory that does not exist.
@@ -159,13 +162,13 @@ impl Store {
         self.root.is_some() && prefix.split('/').any(|part| part.len() > MAX_FILE_NAME_BYTES)
     }
 
-    pub(crate) async fn list(&self, prefix: &str, after: &str) -> Result<Vec<Listed>, Cause> {
+    pub(crate) async fn list(&self, prefix: &str, after: &str) -> Result<Vec<ObjectInfo>, Cause> {
         if self.is_too_long(prefix) {
             return Ok(Vec::new());
         }
         let mut objects = self.client.list(self.directory_of(prefix).await?, after)?;
         let mut listed = Vec::new();
-        while let Some(object) = self.in_time(objects.try_next()).await? {
+        while let Some(object) = self.with_timeout(objects.try_next()).await? {
             if object.name.starts_with(prefix) && *object.name > *after {
                 listed.push(object);
             }
@@ -177,7 +180,7 @@ impl Store {
         if self.is_too_long(prefix) {
             return Ok(Vec::new());
         }
-        let mut names = self.in_time(self.client.directories(self.directory_of(prefix).await?)).await?;
+        let mut names = self.with_timeout(self.client.directories(self.directory_of(prefix).await?)).await?;
         names.retain(|name| name.starts_with(prefix));
         names.sort_unstable();
         Ok(names)

@@ -2,13 +2,13 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use ottla_config::StorePlace;
+use ottla_config::StoreLocation;
 use tempfile::TempDir;
 
 use super::*;
 use crate::upload::DIRECTORY_PART_BYTES;
 
-fn config(place: StorePlace, options: &[(&str, &str)]) -> StoreConfig {
+fn config(place: StoreLocation, options: &[(&str, &str)]) -> StoreConfig {
     let options = options.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     StoreConfig { place, prefix: "cluster/".to_owned(), options, request_timeout_ms: 600_000 }
 }
@@ -18,7 +18,7 @@ fn directory() -> (TempDir, std::path::PathBuf, Bucket) {
     let parent = tempfile::tempdir().expect("a directory");
     let root = parent.path().join("root");
     fs::create_dir(&root).expect("created");
-    let bucket = Bucket::open(&config(StorePlace::Directory(root.clone()), &[])).expect("valid settings");
+    let bucket = Bucket::open(&config(StoreLocation::Directory(root.clone()), &[])).expect("valid settings");
     (parent, root, bucket)
 }
 
@@ -133,7 +133,7 @@ async fn appends_to_the_same_memory_when_range_is_read() {
 }
 
 #[tokio::test]
-async fn names_the_fault_when_object_is_missing_or_short() {
+async fn names_the_error_when_object_is_missing_or_short() {
     let (_parent, _, bucket) = directory();
     bucket.put("a", Bytes::from_static(b"0123456789")).await.expect("written");
     assert!(bucket.get("b", 10).await.expect_err("missing").is_missing());
@@ -206,10 +206,10 @@ async fn leaves_nothing_when_probe_succeeds() {
 fn names_option_but_not_value_when_it_is_unknown() {
     let name = || "logs".to_owned();
     let places = [
-        StorePlace::Directory("/logs".into()),
-        StorePlace::S3 { bucket: name() },
-        StorePlace::Google { bucket: name() },
-        StorePlace::Azure { container: name() },
+        StoreLocation::Directory("/logs".into()),
+        StoreLocation::S3 { bucket: name() },
+        StoreLocation::Google { bucket: name() },
+        StoreLocation::Azure { container: name() },
     ];
     for place in places {
         let error =
@@ -228,7 +228,7 @@ async fn gives_up_when_store_never_answers() {
         ("secret_access_key", "b"),
         ("proxy_url", endpoint.as_str()),
     ];
-    let config = config(StorePlace::S3 { bucket: "logs".to_owned() }, &options);
+    let config = config(StoreLocation::S3 { bucket: "logs".to_owned() }, &options);
     let bucket = Bucket::open(&StoreConfig { request_timeout_ms: 50, ..config }).expect("valid settings");
     let error = bucket.get("a", 1).await.expect_err("no answer").to_string();
     assert!(error.starts_with("cannot read s3://logs/a: no response within 50 ms"), "{error}");
@@ -250,7 +250,7 @@ fn refuses_settings_when_a_request_would_panic() {
         ("timeout", "1h"),
     ] {
         let options = [("access_key_id", "a"), ("secret_access_key", "b"), (name, value)];
-        let config = config(StorePlace::S3 { bucket: "logs".to_owned() }, &options);
+        let config = config(StoreLocation::S3 { bucket: "logs".to_owned() }, &options);
         let error = Bucket::open(&config).expect_err(name).to_string();
         assert!(error.contains(name) && !error.contains("hunter2"), "{error}");
     }

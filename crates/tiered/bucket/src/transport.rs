@@ -24,7 +24,7 @@ use reqwest::{
 };
 
 pub(crate) use self::{options::SUPPORTED, progress::Stalled};
-use crate::settings::is_word;
+use crate::settings::is_url_and_header_safe;
 
 /// Size in bytes from which a request body counts as large. The library does not retry such a request after a
 /// timeout, because each attempt must go through the limit on concurrent large writes.
@@ -37,17 +37,17 @@ const MAX_WORD_BYTES: usize = 16 << 10;
 tokio::task_local! {
     /// The write that the current task is performing. It is a task-local because the library offers no way to
     /// pass an argument down to the request for a part.
-    pub(crate) static WRITE: Arc<Write>;
+    pub(crate) static WRITE: Arc<WriteContext>;
 }
 
 /// Extra parameters for a request that writes bytes, and its outcome.
 #[derive(Default)]
-pub(crate) struct Write {
+pub(crate) struct WriteContext {
     /// The header `Content-MD5`.
     pub(crate) md5: Option<HeaderValue>,
     /// True to flip a bit after all checksums have been computed, which tests whether the store verifies
     /// them.
-    pub(crate) is_damaged: bool,
+    pub(crate) is_corrupt: bool,
     /// The status of the last response.
     pub(crate) status: Mutex<Option<StatusCode>>,
 }
@@ -76,7 +76,7 @@ struct Transport {
 }
 
 /// Returns an error that the library does not retry.
-fn lasting(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpError {
+fn non_retriable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpError {
     HttpError::new_boxed(HttpErrorKind::Unknown, error.into())
 }
 
@@ -91,18 +91,19 @@ impl HttpService for Transport {
         }
         let (head, body) = request.into_parts();
         let mut bytes = body.collect().await?.to_bytes();
-        if write.is_damaged {
+        if write.is_corrupt {
             let mut changed = BytesMut::from(bytes);
             changed[0] ^= 1;
             bytes = changed.freeze();
         }
-        let mut request = reqwest::Request::new(head.method, head.uri.to_string().parse().map_err(lasting)?);
+        let mut request =
+            reqwest::Request::new(head.method, head.uri.to_string().parse().map_err(non_retriable)?);
         *request.headers_mut() = head.headers;
         let response = progress::exchange(&self.client, request, bytes, self.connector.timeout).await?;
         *write.status.lock() = Some(response.status());
         let gives_word = ["/latest/api/token", "/latest/meta-data/iam/security-credentials/"];
         if response.status().is_success() && gives_word.iter().any(|end| head.uri.path().ends_with(end)) {
-            return checked_word(response).await;
+            return validate_metadata_response(response).await;
         }
         Ok(response)
     }
@@ -114,8 +115,8 @@ impl Transport {
         if let Some((account, provider)) = &self.connector.azure
             && request.headers_mut().remove(AUTHORIZATION).is_some()
         {
-            let credential = provider.get_credential().await.map_err(lasting)?;
-            AzureAuthorizer::new(&credential, account).try_authorize(request).map_err(lasting)?;
+            let credential = provider.get_credential().await.map_err(non_retriable)?;
+            AzureAuthorizer::new(&credential, account).try_authorize(request).map_err(non_retriable)?;
         }
         Ok(())
     }
@@ -123,12 +124,12 @@ impl Transport {
 
 /// Validates a response from the instance metadata service, because the library puts its body into the next
 /// request and would panic on an invalid character.
-async fn checked_word(response: HttpResponse) -> Result<HttpResponse, HttpError> {
+async fn validate_metadata_response(response: HttpResponse) -> Result<HttpResponse, HttpError> {
     let (head, body) = response.into_parts();
-    let bytes = Limited::new(body, MAX_WORD_BYTES).collect().await.map_err(lasting)?.to_bytes();
+    let bytes = Limited::new(body, MAX_WORD_BYTES).collect().await.map_err(non_retriable)?.to_bytes();
     let word = bytes.trim_ascii();
-    if !str::from_utf8(word).is_ok_and(is_word) {
-        return Err(lasting("the instance's token or role has an invalid character"));
+    if !str::from_utf8(word).is_ok_and(is_url_and_header_safe) {
+        return Err(non_retriable("the instance's token or role has an invalid character"));
     }
     Ok(HttpResponse::from_parts(head, Bytes::copy_from_slice(word).into()))
 }

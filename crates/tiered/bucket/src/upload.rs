@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use tokio::{runtime::Handle, task::JoinSet};
 
 use crate::{
-    BucketError, Buffers, Store, Verification, buffers::Buffer, client::Target, error::Cause, gate::Pass,
+    BucketError, BufferPool, Store, Verification, buffers::Buffer, client::WriteTarget, error::Cause,
+    limiter::Permit,
 };
 
 /// Size of a part for a cloud, in bytes. A smaller object is written with one request.
@@ -35,13 +36,13 @@ const KEPT_TIME: Duration = Duration::from_secs(5);
 pub struct Upload {
     store: Arc<Store>,
     name: Arc<str>,
-    buffers: Arc<Buffers>,
+    buffers: Arc<BufferPool>,
     /// The part that is being filled, with its memory reservation. `None` until it gets its first byte.
-    part: Option<(Buffer, Pass)>,
+    part: Option<(Buffer, Permit)>,
     /// Number of bytes in all parts.
     size: u64,
     /// Exists from the first full part until the object is complete. The lock only makes the upload `Sync`.
-    begun: Mutex<Option<Begun>>,
+    begun: Mutex<Option<OpenUpload>>,
     in_flight: JoinSet<Result<(usize, String), BucketError>>,
     /// The ids of the stored parts by their numbers.
     stored: BTreeMap<usize, String>,
@@ -52,12 +53,12 @@ pub struct Upload {
 }
 
 /// An unfinished object in the store.
-enum Begun {
+enum OpenUpload {
     File(Box<dyn MultipartUpload>),
     Cloud { upload: String, verification: Verification },
 }
 
-impl Begun {
+impl OpenUpload {
     async fn new(store: &Store, name: &str) -> Result<Self, Cause> {
         if store.root.is_some() {
             return Ok(Self::File(store.client.begin_file(name).await?));
@@ -82,7 +83,7 @@ impl Begun {
 }
 
 impl Upload {
-    pub(crate) fn new(store: Arc<Store>, name: &str, buffers: Arc<Buffers>) -> Self {
+    pub(crate) fn new(store: Arc<Store>, name: &str, buffers: Arc<BufferPool>) -> Self {
         Self {
             store,
             name: name.into(),
@@ -133,7 +134,7 @@ impl Upload {
             if self.begun.get_mut().is_none() {
                 let (part, _memory) = self.part.take().unzip();
                 let bytes = part.map(|part| self.buffers.lend(part)).unwrap_or_default();
-                store.change("write", &name, store.write(&name, Target::Object, bytes)).await?;
+                store.change("write", &name, store.write(&name, WriteTarget::Object, bytes)).await?;
             }
             self.send_part().await?;
             self.wait_for_parts(0).await?;
@@ -151,14 +152,14 @@ impl Upload {
         Cause::check_size(self.size, client.head(&self.name).await?.size)?;
         for (start, checksum) in (0..).step_by(CLOUD_PART_BYTES).zip(&self.checksums) {
             let range = start..self.size.min(start + CLOUD_PART_BYTES as u64);
-            client.compare(&self.name, Some(range), *checksum).await?;
+            client.verify_crc(&self.name, Some(range), *checksum).await?;
         }
         Ok(())
     }
 
     async fn open_part(&mut self) -> Result<(), BucketError> {
         self.wait_for_parts(MAX_IN_FLIGHT - 1).await?;
-        let memory = self.store.memory.enter(self.store.part_bytes()).await;
+        let memory = self.store.memory.acquire(self.store.part_bytes()).await;
         let buffer = self.buffers.take(self.store.part_bytes()).map_err(|error| self.error(error))?;
         self.part = Some((buffer, memory));
         Ok(())
@@ -172,22 +173,24 @@ impl Upload {
         let known = self.begun.get_mut().take();
         let begun = match known {
             Some(begun) => begun,
-            None => store.change("write", &name, Begun::new(&store, &name)).await?,
+            None => store.change("write", &name, OpenUpload::new(&store, &name)).await?,
         };
         let number = self.stored.len() + self.in_flight.len();
         let bytes = self.buffers.lend(part);
         let sent: BoxFuture<'static, Result<String, Cause>> = match self.begun.get_mut().insert(begun) {
-            Begun::File(file) => Box::pin(file.put_part(bytes.into()).map_ok(|()| String::new()).err_into()),
-            Begun::Cloud { upload, verification } => {
+            OpenUpload::File(file) => {
+                Box::pin(file.put_part(bytes.into()).map_ok(|()| String::new()).err_into())
+            }
+            OpenUpload::Cloud { upload, verification } => {
                 if *verification == Verification::ReadBack {
                     self.checksums.push(crc32c::crc32c(&bytes));
                 }
                 let upload = upload.clone();
                 let store = Arc::clone(&store);
                 let name = Arc::clone(&name);
-                Box::pin(
-                    async move { store.write(&name, Target::Part { upload: &upload, number }, bytes).await },
-                )
+                Box::pin(async move {
+                    store.write(&name, WriteTarget::Part { upload: &upload, number }, bytes).await
+                })
             }
         };
         self.in_flight.spawn(async move {
@@ -227,7 +230,7 @@ impl Drop for Upload {
             in_flight.shutdown().await;
             // If the abort fails, only the bucket's lifecycle rule will remove the parts.
             if let Some(begun) = begun {
-                drop(store.in_time(begun.abort(&store, &name)).await);
+                drop(store.with_timeout(begun.abort(&store, &name)).await);
             }
             tokio::time::sleep(KEPT_TIME).await;
             drop(buffers);

@@ -17,9 +17,9 @@ use tracing::{info, warn};
 
 use crate::{
     Store,
-    client::Target,
+    client::WriteTarget,
     error::Cause,
-    transport::{LARGE_BYTES, WRITE, Write},
+    transport::{LARGE_BYTES, WRITE, WriteContext},
 };
 
 /// Maximum number of attempts for a write that is large or arrives corrupted. After that, the whole upload
@@ -53,14 +53,14 @@ impl fmt::Display for Verification {
 }
 
 /// Returns the extra parameters for the request that writes `bytes`.
-async fn prepare(bytes: &Bytes, verification: Verification) -> Result<Write, Cause> {
+async fn prepare(bytes: &Bytes, verification: Verification) -> Result<WriteContext, Cause> {
     if verification != Verification::Md5 {
-        return Ok(Write::default());
+        return Ok(WriteContext::default());
     }
     let bytes = bytes.clone();
     let digest = tokio::task::spawn_blocking(move || BASE64_STANDARD.encode(Md5::digest(&bytes)));
     let md5 = HeaderValue::try_from(digest.await.map_err(io::Error::other)?).map_err(io::Error::other)?;
-    Ok(Write { md5: Some(md5), ..Write::default() })
+    Ok(WriteContext { md5: Some(md5), ..WriteContext::default() })
 }
 
 impl Store {
@@ -68,32 +68,32 @@ impl Store {
     /// store.
     pub(crate) async fn verification_of_objects(&self) -> Result<Verification, Cause> {
         let learn = || async {
-            let found = self.test(Target::Object).await?;
+            let found = self.test(WriteTarget::Object).await?;
             // Ignore errors, because writes should work even if the bucket refuses deletions.
             drop(self.client.delete(&self.test_name).await);
             info!("Small uploads to {} are verified by {found}", self.url);
             Ok(found)
         };
-        self.of_objects.get_or_try_init(learn).await.copied()
+        self.object_verification.get_or_try_init(learn).await.copied()
     }
 
     /// Returns how parts are verified. The first call tests the store.
     pub(crate) async fn verification_of_parts(&self) -> Result<Verification, Cause> {
         let learn = || async {
             let upload = self.client.begin(&self.test_name).await?;
-            let found = self.test(Target::Part { upload: &upload, number: 0 }).await;
+            let found = self.test(WriteTarget::Part { upload: &upload, number: 0 }).await;
             drop(self.client.abort(&self.test_name, &upload).await);
             found.inspect(|found| info!("Multipart uploads to {} are verified by {found}", self.url))
         };
-        self.of_parts.get_or_try_init(learn).await.copied()
+        self.part_verification.get_or_try_init(learn).await.copied()
     }
 
     /// Finds the first checksum with which the store rejects corrupt bytes and accepts intact ones.
-    async fn test(&self, target: Target<'_>) -> Result<Verification, Cause> {
+    async fn test(&self, target: WriteTarget<'_>) -> Result<Verification, Cause> {
         let bytes = Bytes::from_static(TEST_TEXT);
         for verification in [Verification::Checksum, Verification::Md5] {
-            let damaged = Write { is_damaged: true, ..prepare(&bytes, verification).await? };
-            let refusal = match self.send(&self.test_name, target, &bytes, damaged).await {
+            let corrupt = WriteContext { is_corrupt: true, ..prepare(&bytes, verification).await? };
+            let refusal = match self.send(&self.test_name, target, &bytes, corrupt).await {
                 (Ok(_), _) => continue,
                 (Err(cause), status) if is_outage(status) => return Err(cause),
                 (Err(_), status) => status,
@@ -116,16 +116,16 @@ impl Store {
     async fn send(
         &self,
         name: &str,
-        target: Target<'_>,
+        target: WriteTarget<'_>,
         bytes: &Bytes,
-        write: Write,
+        write: WriteContext,
     ) -> (Result<String, Cause>, Option<StatusCode>) {
-        let pass = if bytes.len() < LARGE_BYTES { None } else { Some(self.link.enter(1).await) };
+        let pass = if bytes.len() < LARGE_BYTES { None } else { Some(self.large_writes.acquire(1).await) };
         let write = Arc::new(write);
         let result = WRITE.scope(Arc::clone(&write), self.client.write(name, target, bytes.clone())).await;
         match (&pass, &result) {
-            (Some(_), Ok(_)) => self.link.widen(),
-            (Some(_), Err(Cause::Timeout(_))) => self.link.narrow(),
+            (Some(_), Ok(_)) => self.large_writes.record_success(),
+            (Some(_), Err(Cause::Timeout(_))) => self.large_writes.halve_limit(),
             _ => {}
         }
         let status = *write.status.lock();
@@ -135,10 +135,15 @@ impl Store {
     /// Writes bytes, and retries if they arrive corrupted. A large write is also retried after a timeout or
     /// an outage. Returns the id of the part, if the target is one.
     ///
-    /// With [`Verification::ReadBack`], this reads back only a [`Target::Object`]. For the other targets, the
+    /// With [`Verification::ReadBack`], this reads back only a [`WriteTarget::Object`]. For the other targets, the
     /// caller must do so.
-    pub(crate) async fn write(&self, name: &str, target: Target<'_>, bytes: Bytes) -> Result<String, Cause> {
-        let is_part = matches!(target, Target::Part { .. });
+    pub(crate) async fn write(
+        &self,
+        name: &str,
+        target: WriteTarget<'_>,
+        bytes: Bytes,
+    ) -> Result<String, Cause> {
+        let is_part = matches!(target, WriteTarget::Part { .. });
         let verification = if is_part {
             Box::pin(self.verification_of_parts()).await?
         } else {
@@ -148,14 +153,17 @@ impl Store {
         loop {
             let (mut result, status) =
                 self.send(name, target, &bytes, prepare(&bytes, verification).await?).await;
-            if result.is_ok() && verification == Verification::ReadBack && matches!(target, Target::Object) {
-                result = self.client.compare(name, None, crc32c::crc32c(&bytes)).await.and(result);
+            if result.is_ok()
+                && verification == Verification::ReadBack
+                && matches!(target, WriteTarget::Object)
+            {
+                result = self.client.verify_crc(name, None, crc32c::crc32c(&bytes)).await.and(result);
             }
             let Err(cause) = &result else { return result };
-            let is_damaged = status == Some(StatusCode::BAD_REQUEST) || matches!(cause, Cause::Changed);
+            let is_corrupt = status == Some(StatusCode::BAD_REQUEST) || matches!(cause, Cause::Corrupted);
             let is_costly = is_part || bytes.len() >= LARGE_BYTES;
             let may_pass = is_outage(status) || status.is_some_and(|status| status.is_server_error());
-            if attempts == MAX_ATTEMPTS || !(is_damaged || is_costly && may_pass) {
+            if attempts == MAX_ATTEMPTS || !(is_corrupt || is_costly && may_pass) {
                 return result;
             }
             if attempts == 1 {

@@ -15,13 +15,14 @@ use ottla_types::{Offset, TopicId, TopicPartitionId};
 
 use self::{entries::Entries, entry::Entry};
 pub use self::{
-    rewrite::{Applied, Rewrite},
-    search::Found,
-    snapshot::{BatchMark, SnapshotHead},
+    rewrite::{CatalogProgress, Rewrite},
+    search::SegmentRange,
+    snapshot::{BatchIdentity, SnapshotHeader},
 };
 use crate::{
-    Change, Record, RemoteSegment, SegmentId,
+    RemoteSegment, SegmentId, SegmentRecord,
     SegmentState::{self, CopyFinished, CopyStarted, DeleteFinished, DeleteStarted},
+    SegmentStateChange,
     record::NO_BROKER,
 };
 
@@ -31,15 +32,15 @@ const KEPT_STATES: [SegmentState; 3] = [CopyFinished, CopyStarted, DeleteStarted
 /// The remote segments of all partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
-    partitions: BTreeMap<TopicPartitionId, Segments>,
-    none: Segments,
+    partitions: BTreeMap<TopicPartitionId, PartitionSegments>,
+    empty: PartitionSegments,
 }
 
 /// The remote segments of one partition. Segments of different leaders may overlap.
 ///
 /// Segments are stored in a compact form, so each returned [`RemoteSegment`] is a new allocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Segments {
+pub struct PartitionSegments {
     topic: Arc<str>,
     partition: TopicPartitionId,
     /// Indexed by [`SegmentState`]. The list for `DeleteFinished` is always empty.
@@ -54,18 +55,18 @@ pub struct Segments {
 impl Catalog {
     /// Applies the next record of a partition of `__remote_log_metadata`. Ignores duplicates, and changes to
     /// a state that the segment has already passed.
-    pub fn apply(&mut self, record: Record) {
+    pub fn apply(&mut self, record: SegmentRecord) {
         self.apply_at(record, 0);
     }
 
     /// Applies the next record, whose batch begins at `offset`. See [`first_needed`](Self::first_needed).
-    pub fn apply_at(&mut self, record: Record, offset: Offset) {
+    pub fn apply_at(&mut self, record: SegmentRecord, offset: Offset) {
         match record {
-            Record::Added(segment) => {
-                let empty = || Segments::new(Arc::clone(&segment.topic), segment.partition);
+            SegmentRecord::Added(segment) => {
+                let empty = || PartitionSegments::new(Arc::clone(&segment.topic), segment.partition);
                 self.partitions.entry(segment.partition).or_insert_with(empty).add(segment, offset);
             }
-            Record::Changed(change) => {
+            SegmentRecord::Changed(change) => {
                 if let Some(segments) = self.partitions.get_mut(&change.partition) {
                     segments.change(change);
                 }
@@ -74,12 +75,12 @@ impl Catalog {
     }
 
     /// Returns the segments of a partition.
-    pub fn of(&self, partition: TopicPartitionId) -> &Segments {
-        self.partitions.get(&partition).unwrap_or(&self.none)
+    pub fn of(&self, partition: TopicPartitionId) -> &PartitionSegments {
+        self.partitions.get(&partition).unwrap_or(&self.empty)
     }
 
     /// Returns the partitions that have had segments.
-    pub fn partitions(&self) -> impl Iterator<Item = (TopicPartitionId, &Segments)> {
+    pub fn partitions(&self) -> impl Iterator<Item = (TopicPartitionId, &PartitionSegments)> {
         self.partitions.iter().map(|(id, segments)| (*id, segments))
     }
 
@@ -98,20 +99,20 @@ impl Catalog {
     /// Returns the highest offset from which a new reader of the topic can still rebuild this catalog, or
     /// [`Offset::MAX`] if no record is needed. Iterates over all segments.
     pub fn first_needed(&self) -> Offset {
-        let first_of = |segments: &Segments| {
+        let first_of = |segments: &PartitionSegments| {
             segments.entries().map(|entry| entry.added_at).fold(segments.deleted_added_at, Offset::min)
         };
         self.partitions.values().map(first_of).fold(Offset::MAX, Offset::min)
     }
 }
 
-impl Default for Segments {
+impl Default for PartitionSegments {
     fn default() -> Self {
         Self::new(Arc::default(), TopicPartitionId { topic: TopicId::ZERO, partition: 0 })
     }
 }
 
-impl Segments {
+impl PartitionSegments {
     fn new(topic: Arc<str>, partition: TopicPartitionId) -> Self {
         Self {
             topic,
@@ -131,7 +132,7 @@ impl Segments {
         debug_assert!(self.is_counted(), "each segment has one state");
     }
 
-    fn change(&mut self, Change { id, state, custom, broker, .. }: Change) {
+    fn change(&mut self, SegmentStateChange { id, state, custom, broker, .. }: SegmentStateChange) {
         let Some((known, entry)) = self.locate(id).filter(|(known, _)| *known < state) else { return };
         let key = entry.key();
         let Some(mut entry) = self.lists[known as usize].remove(key) else { return };
@@ -181,7 +182,7 @@ impl Segments {
     }
 
     /// Returns the greatest end offset of a completely uploaded segment whose deletion has started, or 0. A
-    /// [retirement](Record::retirement) does not count.
+    /// [retirement](SegmentRecord::retirement) does not count.
     pub fn deleted_end(&self) -> Offset {
         self.deleted_end
     }

@@ -33,7 +33,7 @@ pub fn name(prefix: &str, id: TopicId) -> String {
 /// A tiered topic, and the cluster that has described it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Description {
+pub struct TopicDescription {
     /// Name of the topic.
     pub name: String,
     /// Id of the topic.
@@ -63,10 +63,10 @@ pub struct Description {
     pub guards: BTreeMap<String, String>,
 }
 
-impl Description {
+impl TopicDescription {
     /// Encodes the description as the contents of its object.
     pub fn encode(&self) -> Bytes {
-        with_checksum(&format::numbered_json(self))
+        with_checksum(&format::versioned_json(self))
     }
 
     /// Checks the format version of the description `name`.
@@ -86,7 +86,7 @@ impl Description {
     pub fn decode(id: TopicId, object: &[u8]) -> Result<Self, FormatError> {
         let topic = verified(object)?;
         let found: Self =
-            serde_json::from_str(topic).map_err(|fault| FormatError(format!("it is malformed: {fault}")))?;
+            serde_json::from_str(topic).map_err(|error| FormatError(format!("it is malformed: {error}")))?;
         require(found.id == id && id != found.incarnation, "it describes another topic")?;
         let name = found.name.as_str();
         let is_reserved = is_internal_topic(name) || name == METADATA_TOPIC || name == REMOTE_METADATA_TOPIC;
@@ -100,7 +100,7 @@ impl Description {
 
     /// True if the two are equal apart from the leader epoch and the metadata offset, which only tell when
     /// they were made.
-    pub fn says_the_same(&self, other: &Self) -> bool {
+    pub fn has_same_content(&self, other: &Self) -> bool {
         let Self { leader_epoch, metadata_offset, .. } = *self;
         *self == Self { leader_epoch, metadata_offset, ..other.clone() }
     }
@@ -139,15 +139,15 @@ mod tests {
 
     const ID: TopicId = TopicId(Uuid::from_u128(9));
 
-    fn orders() -> Description {
-        Description {
+    fn orders() -> TopicDescription {
+        TopicDescription {
             name: "orders".into(),
             id: ID,
             partitions: 2,
             replicas: 3,
             cluster_id: "cluster".into(),
             incarnation: TopicId(Uuid::from_u128(7)),
-            ..Description::default()
+            ..TopicDescription::default()
         }
     }
 
@@ -155,27 +155,33 @@ mod tests {
     fn refuses_description_when_any_byte_has_changed() {
         let object = orders().encode();
         assert!(serde_json::from_slice::<serde_json::Value>(&object).is_ok());
-        assert_eq!(Description::decode(ID, &object), Ok(orders()));
+        assert_eq!(TopicDescription::decode(ID, &object), Ok(orders()));
         for at in 0..object.len() {
             let mut changed = object.to_vec();
             changed[at] ^= 1;
-            assert!(Description::decode(ID, &changed).is_err(), "byte {at}");
+            assert!(TopicDescription::decode(ID, &changed).is_err(), "byte {at}");
             changed[at] ^= 3;
-            assert_eq!(Description::check_format("", &changed), Ok(()), "damage of byte {at} is not newer");
+            assert_eq!(
+                TopicDescription::check_format("", &changed),
+                Ok(()),
+                "damage of byte {at} is not newer"
+            );
         }
-        assert!(Description::check_format("", &with_checksum(br#"{"format":2,"formatCopy":2}"#)).is_err());
+        assert!(
+            TopicDescription::check_format("", &with_checksum(br#"{"format":2,"formatCopy":2}"#)).is_err()
+        );
     }
 
     #[test]
-    fn refuses_description_when_its_facts_could_do_harm() {
+    fn refuses_description_when_its_fields_could_do_harm() {
         for hostile in [
-            Description { name: "../orders".into(), ..orders() },
-            Description { name: REMOTE_METADATA_TOPIC.into(), ..orders() },
-            Description { id: TopicId(Uuid::from_u128(8)), ..orders() },
-            Description { cluster_id: "a\nnode.id=2".into(), ..orders() },
-            Description { partitions: i32::MAX, ..orders() },
+            TopicDescription { name: "../orders".into(), ..orders() },
+            TopicDescription { name: REMOTE_METADATA_TOPIC.into(), ..orders() },
+            TopicDescription { id: TopicId(Uuid::from_u128(8)), ..orders() },
+            TopicDescription { cluster_id: "a\nnode.id=2".into(), ..orders() },
+            TopicDescription { partitions: i32::MAX, ..orders() },
         ] {
-            assert!(Description::decode(ID, &hostile.encode()).is_err(), "{hostile:?}");
+            assert!(TopicDescription::decode(ID, &hostile.encode()).is_err(), "{hostile:?}");
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) fn check(name: &str, found: u32, known: u32) -> Result<(), String> {
 ///
 /// The version is written twice because claims and heartbeats have no checksum, so a flipped bit in a single
 /// field could be mistaken for a newer format.
-pub(crate) fn numbered_json<T: Serialize>(fields: &T) -> Bytes {
+pub(crate) fn versioned_json<T: Serialize>(fields: &T) -> Bytes {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Numbered<'a, T> {
@@ -60,8 +60,8 @@ mod tests {
 
     #[test]
     fn refuses_json_only_when_its_number_is_higher() {
-        for usable_or_damaged in [r#"{"format":1}"#, r#"{"parent":2}"#, r#"{"format":2"#, ""] {
-            assert_eq!(check_json("claim-1", usable_or_damaged.as_bytes()), Ok(()), "{usable_or_damaged}");
+        for usable_or_corrupt in [r#"{"format":1}"#, r#"{"parent":2}"#, r#"{"format":2"#, ""] {
+            assert_eq!(check_json("claim-1", usable_or_corrupt.as_bytes()), Ok(()), "{usable_or_corrupt}");
         }
         let newer = br#"{"owner":[],"format":2,"formatCopy":2}"#;
         let refusal = check_json("claim-1", newer).expect_err("is newer");
@@ -72,11 +72,11 @@ mod tests {
 
     #[test]
     fn finds_no_newer_format_when_one_bit_has_flipped() {
-        let json = numbered_json(&serde_json::json!({ "parent": 2 }));
+        let json = versioned_json(&serde_json::json!({ "parent": 2 }));
         for bit in 0..json.len() * 8 {
-            let mut damaged = json.to_vec();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(check_json("claim-1", &damaged), Ok(()), "bit {bit}");
+            let mut corrupt = json.to_vec();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(check_json("claim-1", &corrupt), Ok(()), "bit {bit}");
         }
     }
 }

@@ -7,7 +7,7 @@
 
 mod builder;
 mod chunk;
-mod parts;
+mod formats;
 #[cfg(test)]
 mod tests;
 
@@ -25,25 +25,25 @@ pub use chunk::{Chunk, Chunks};
 pub struct EncodedIndexes {
     /// The object.
     pub bytes: Bytes,
-    pub(crate) layout: Layout,
+    pub(crate) layout: IndexSizes,
 }
 
 /// Sizes of the parts of the object in bytes. The parts follow each other in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct IndexSizes {
     pub(crate) offsets: u32,
     pub(crate) times: u32,
     pub(crate) producers: u32,
     pub(crate) epochs: u32,
     pub(crate) aborted: u32,
     /// `None` if the object was written by Aiven's plug-in.
-    pub(crate) seal: Option<Seal>,
+    pub(crate) seal: Option<IndexChecksums>,
 }
 
 /// The checksums that Ottla adds to the object. These fields are stored in the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Seal {
+pub(crate) struct IndexChecksums {
     /// CRC-32C of the whole object.
     pub(crate) indexes_crc32c: u32,
     /// Size in bytes of the last part. For each entry of the offset index, and for the end of the segment,
@@ -51,7 +51,7 @@ pub(crate) struct Seal {
     pub(crate) digests_size: u32,
 }
 
-impl Layout {
+impl IndexSizes {
     /// Returns the sizes of Kafka's five parts.
     pub(crate) fn sizes(&self) -> [u32; 5] {
         [self.offsets, self.times, self.producers, self.epochs, self.aborted]
@@ -108,10 +108,10 @@ impl Indexes {
             rest = later;
             part
         });
-        let entries = parts::read_offsets(offsets, segment)?;
-        let digests = layout.seal.map(|_| parts::read_digests(rest, entries.len())).transpose()?;
+        let entries = formats::read_offsets(offsets, segment)?;
+        let digests = layout.seal.map(|_| formats::read_digests(rest, entries.len())).transpose()?;
         let chunks = Chunks::new(segment, &entries, digests.as_deref(), chunk_bytes);
-        let times = parts::read_times(times, segment)?;
+        let times = formats::read_times(times, segment)?;
         let time_of = |indexed: Offset| {
             let at = times.partition_point(|(_, offset)| *offset < indexed);
             times.get(at).map(|(timestamp, _)| *timestamp)
@@ -119,9 +119,9 @@ impl Indexes {
         Ok(Self {
             times: chunks.indexed().map_while(time_of).collect(),
             chunks,
-            aborted: parts::read_aborted(aborted, segment)?,
-            epochs: parts::read_epochs(epochs)?,
-            producers: parts::read_producers(producers)?,
+            aborted: formats::read_aborted(aborted, segment)?,
+            epochs: formats::read_epochs(epochs)?,
+            producers: formats::read_producers(producers)?,
             are_open_aborted: layout.seal.is_some(),
         })
     }

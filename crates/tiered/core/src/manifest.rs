@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use crate::{
     FormatError, RemoteSegment,
-    indexes::{EncodedIndexes, Layout},
+    indexes::{EncodedIndexes, IndexSizes},
     owner::Generation,
     require,
 };
@@ -33,7 +33,7 @@ pub struct Manifest {
     log_bytes: u32,
     /// `None` unless the segment is compressed.
     blocks: Option<Blocks>,
-    pub(crate) layout: Layout,
+    pub(crate) layout: IndexSizes,
     /// `None` for early versions of the plug-in, which did not write this metadata.
     segment: Option<RemoteSegment>,
     generation: Option<Generation>,
@@ -78,22 +78,22 @@ impl Manifest {
     pub fn decode(json: &[u8]) -> Result<Self, FormatError> {
         require(json.len() as u64 <= MAX_MANIFEST_BYTES, "the manifest is too large")?;
         let document: Document = serde_json::from_slice(json)
-            .map_err(|fault| FormatError(format!("the manifest is malformed: {fault}")))?;
+            .map_err(|error| FormatError(format!("the manifest is malformed: {error}")))?;
         require(document.version == "1", "the manifest has an unknown version")?;
         require(
             document.encryption.is_none(),
             "the plug-in has encrypted the segment, and Ottla cannot decrypt it. Read it with Kafka",
         )?;
         let metadata = document.remote_log_segment_metadata;
-        let layout = document.segment_indexes.layout(metadata.as_ref().and_then(|facts| facts.ottla))?;
+        let layout = document.segment_indexes.layout(metadata.as_ref().and_then(|fields| fields.ottla))?;
         require(layout.total() <= MAX_INDEXES_BYTES, "the manifest states indexes that are too large")?;
         let log_bytes = document.chunk_index.original_file_size;
         Ok(Self {
             log_bytes,
             blocks: document.chunk_index.blocks(document.compression)?,
             layout,
-            generation: metadata.as_ref().and_then(|facts| facts.ottla_generation),
-            segment: metadata.map(|facts| facts.segment(log_bytes, layout.aborted == 0)).transpose()?,
+            generation: metadata.as_ref().and_then(|fields| fields.ottla_generation),
+            segment: metadata.map(|fields| fields.segment(log_bytes, layout.aborted == 0)).transpose()?,
         })
     }
 
@@ -157,10 +157,7 @@ impl Manifest {
         )?;
         let Range { start, end } = self.stored_range(plain.clone());
         if stored.len() as u64 != end - start {
-            return Err(FormatError(format!(
-                "the range {start}..{end} returned {} bytes",
-                stored.len()
-            )));
+            return Err(FormatError(format!("the range {start}..{end} returned {} bytes", stored.len())));
         }
         match &self.blocks {
             Some(blocks) => blocks.unpack(&plain, &stored),

@@ -19,32 +19,32 @@ use ottla_types::{NodeId, TopicId, show_id};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use self::heartbeat::{CloneWatch, Clones, Heartbeat, heartbeat_interval_ms, silence_ms};
-use crate::format::numbered_json;
+pub use self::heartbeat::{CloneStatus, CloneWatch, Heartbeat, heartbeat_interval_ms, silence_ms};
+use crate::format::versioned_json;
 
 /// Maximum size of a claim or a heartbeat in bytes. A larger object is considered corrupt.
 pub const MAX_OBJECT_BYTES: u64 = 64 << 10;
 
 /// Prefix of the cluster id of a restore test. These characters encode exactly nine bytes in Base64, so the
 /// id is still a valid UUID.
-const DRILL: &str = "ottla-rtest-";
+const RESTORE_TEST_PREFIX: &str = "ottla-rtest-";
 
 /// Number of a claim. The first one is 1.
 pub type Generation = u32;
 
 /// True if the cluster is a restore test, which must never write to the bucket.
-pub fn is_drill(cluster_id: &str) -> bool {
-    cluster_id.starts_with(DRILL)
+pub fn is_restore_test(cluster_id: &str) -> bool {
+    cluster_id.starts_with(RESTORE_TEST_PREFIX)
 }
 
 /// Returns the cluster id for a new restore test.
-pub fn drill_id(random: Uuid) -> String {
-    format!("{DRILL}{}", &show_id(random)[DRILL.len()..])
+pub fn restore_test_id(random: Uuid) -> String {
+    format!("{RESTORE_TEST_PREFIX}{}", &show_id(random)[RESTORE_TEST_PREFIX.len()..])
 }
 
 /// An object in the directory `ottla-owner/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Object {
+pub enum OwnerObject {
     /// A [`Claim`], which never changes.
     Claim(Generation),
     /// The newest [`Heartbeat`] of a broker.
@@ -53,7 +53,7 @@ pub enum Object {
     Hold(Generation),
 }
 
-impl Object {
+impl OwnerObject {
     /// Returns the name prefix of these objects, with a trailing slash.
     pub fn directory(prefix: &str) -> String {
         format!("{prefix}ottla-owner/")
@@ -86,14 +86,14 @@ impl Object {
 
 /// Identifies one incarnation of a cluster. Formatting or restoring a cluster begins a new incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct ClusterIdentity {
     /// The cluster's id, which a restore keeps.
     pub cluster_id: String,
     /// The topic id of `__remote_log_metadata`.
     pub incarnation: TopicId,
 }
 
-impl fmt::Display for Identity {
+impl fmt::Display for ClusterIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "cluster {} (incarnation {})", self.cluster_id.escape_debug(), self.incarnation)
     }
@@ -103,7 +103,7 @@ impl fmt::Display for Identity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The new owner.
-    pub identity: Identity,
+    pub identity: ClusterIdentity,
     /// The generation whose logs the new owner continues.
     pub parent: Option<Generation>,
 }
@@ -124,13 +124,16 @@ impl Claim {
             incarnation: self.identity.incarnation.to_string(),
             parent: self.parent,
         };
-        numbered_json(&document)
+        versioned_json(&document)
     }
 
     /// Parses the JSON. `None` if it is corrupt.
     pub fn decode(json: &[u8]) -> Option<Self> {
         let ClaimDocument { cluster_id, incarnation, parent } = serde_json::from_slice(json).ok()?;
-        Some(Self { identity: Identity { cluster_id, incarnation: incarnation.parse().ok()? }, parent })
+        Some(Self {
+            identity: ClusterIdentity { cluster_id, incarnation: incarnation.parse().ok()? },
+            parent,
+        })
     }
 }
 
@@ -180,11 +183,11 @@ impl Claims {
     ///
     /// # Errors
     /// A message with the remedy, if the cluster is not the owner.
-    pub fn generation_of(&self, identity: &Identity) -> Result<Generation, String> {
+    pub fn generation_of(&self, identity: &ClusterIdentity) -> Result<Generation, String> {
         let reason = match self.0.last_key_value() {
             Some((generation, Some(claim))) if claim.identity == *identity => return Ok(*generation),
             Some((_, Some(claim))) => format!("the bucket belongs to {}, not to {identity}", claim.identity),
-            Some((generation, None)) => format!("{} is corrupt", Object::Claim(*generation).name("")),
+            Some((generation, None)) => format!("{} is corrupt", OwnerObject::Claim(*generation).name("")),
             None => "the bucket has no owner".to_owned(),
         };
         Err(format!(
@@ -213,8 +216,8 @@ impl Claims {
     /// Returns the generation whose logs a running cluster continues. If its `__remote_log_metadata` was
     /// recreated, the cluster has a new incarnation and is matched by its cluster id alone. If the newest
     /// claim is corrupt, it is used because it may have been the cluster's own.
-    pub fn continued_by(&self, own: &Identity) -> Option<Generation> {
-        if self.owner().is_none() || is_drill(&own.cluster_id) {
+    pub fn continued_by(&self, own: &ClusterIdentity) -> Option<Generation> {
+        if self.owner().is_none() || is_restore_test(&own.cluster_id) {
             return self.newest();
         }
         self.last_where(|identity| identity == own)
@@ -248,7 +251,7 @@ impl Claims {
         history
     }
 
-    fn last_where(&self, fits: impl Fn(&Identity) -> bool) -> Option<Generation> {
+    fn last_where(&self, fits: impl Fn(&ClusterIdentity) -> bool) -> Option<Generation> {
         let found = self.0.iter().rfind(|(_, claim)| claim.as_ref().is_some_and(|one| fits(&one.identity)));
         found.map(|(generation, _)| *generation)
     }

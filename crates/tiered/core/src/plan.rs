@@ -8,11 +8,11 @@ use std::{ops::Range, sync::Arc};
 
 use ottla_storage_core::{
     Lineage,
-    retention::{RetentionLimits, StoredLog, StoredSegment},
+    retention::{RetentionLimits, RetentionLog, RetentionSegment},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{RemoteSegment, SegmentState, Segments};
+use crate::{PartitionSegments, RemoteSegment, SegmentState};
 
 /// The leader's log.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ pub struct LocalLog<'a> {
     /// The log's offsets and epochs.
     pub lineage: &'a Lineage,
     /// The log's segments on disk, in ascending order. The last one is active.
-    pub segments: &'a [StoredSegment],
+    pub segments: &'a [RetentionSegment],
     /// Only records before this offset are uploaded.
     pub last_stable_offset: Offset,
 }
@@ -37,7 +37,7 @@ pub struct CopyLag {
 
 impl LocalLog<'_> {
     /// Returns the segments from the one that contains `offset`.
-    pub fn segments_from(&self, offset: Offset) -> &[StoredSegment] {
+    pub fn segments_from(&self, offset: Offset) -> &[RetentionSegment] {
         let after = self.segments.partition_point(|segment| segment.base <= offset);
         &self.segments[after.saturating_sub(1)..]
     }
@@ -59,7 +59,7 @@ fn share_of(size: u64, whole: &Range<Offset>, part: Range<Offset>) -> u64 {
 }
 
 impl CopyLag {
-    fn is_over(self, segment: &StoredSegment, later: &[StoredSegment], now: Millis) -> bool {
+    fn is_over(self, segment: &RetentionSegment, later: &[RetentionSegment], now: Millis) -> bool {
         // A timestamp in the future must not hold back the upload.
         let age = now.0.saturating_sub(segment.newest.0);
         let is_old = self.ms >= 0 && !(0..self.ms).contains(&age);
@@ -68,7 +68,7 @@ impl CopyLag {
     }
 }
 
-impl Segments {
+impl PartitionSegments {
     /// Returns the base offset of the local segment to upload next. `now` is the wall-clock time.
     pub fn next_copy(&self, log: &LocalLog<'_>, lag: CopyLag, now: Millis) -> Option<Offset> {
         let (segment, later) = log.segments_from(self.copied_end(log.lineage)).split_first()?;
@@ -96,7 +96,7 @@ impl Segments {
             if segments.is_empty() {
                 excess = excess.filter(|excess| *excess >= size);
             }
-            segments.push(StoredSegment { base, size, newest: Millis(entry.max_timestamp) });
+            segments.push(RetentionSegment { base, size, newest: Millis(entry.max_timestamp) });
             let is_old = limits.ms >= 0 && now.0.saturating_sub(entry.max_timestamp) > limits.ms;
             if excess.is_none() && !is_old && size > 0 {
                 // This segment is retained, so the later ones do not matter. Most calls stop here at the
@@ -106,9 +106,9 @@ impl Segments {
         }
         let limits = RetentionLimits { bytes: excess.map_or(-1, |_| limits.bytes), ..limits };
         let size = log.bytes_from(end);
-        segments.push(StoredSegment { base: end, size, newest: Millis(i64::MAX) });
+        segments.push(RetentionSegment { base: end, size, newest: Millis(i64::MAX) });
         let high_watermark = end.min(log.last_stable_offset);
-        let whole = StoredLog { segments: &segments, log_start, log_end, high_watermark };
+        let whole = RetentionLog { segments: &segments, log_start, log_end, high_watermark };
         whole.expired(limits, now).map_or(log_start, |expired| expired.log_start)
     }
 
@@ -162,7 +162,7 @@ impl Segments {
 
     /// True if an [`obsolete`](Self::obsolete) segment has unexpired records and its deletion has not begun.
     /// Such a segment is kept if its objects are intact, because a restore test may be reading it.
-    pub fn stays_if_whole(&self, log: &Lineage, segment: &RemoteSegment) -> bool {
+    pub fn is_kept_if_intact(&self, log: &Lineage, segment: &RemoteSegment) -> bool {
         let is_live = segment.offsets.end > log.log_start && segment.shared_end(log) == segment.offsets.end;
         is_live && self.state(segment.id).is_some_and(|state| state < SegmentState::DeleteStarted)
     }

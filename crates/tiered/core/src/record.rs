@@ -17,9 +17,9 @@ use crate::{FormatError, RemoteSegment, SegmentId, SegmentState, require};
 /// Version of the frame. It precedes the type and the version of each record. All three are varints of one
 /// byte.
 const FRAME: u8 = 1;
-/// Type of [`Record::Added`].
+/// Type of [`SegmentRecord::Added`].
 const ADDED: u8 = 0;
-/// Type of [`Record::Changed`].
+/// Type of [`SegmentRecord::Changed`].
 const CHANGED: u8 = 1;
 
 /// The broker id in records that imply nothing about the log's offsets: a retirement, or the placeholder for
@@ -28,16 +28,16 @@ pub(crate) const NO_BROKER: NodeId = -1;
 
 /// A record of `__remote_log_metadata`, which describes one event in the life of a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum SegmentRecord {
     /// The upload of a segment has started.
     Added(RemoteSegment),
     /// The state of a segment has changed.
-    Changed(Change),
+    Changed(SegmentStateChange),
 }
 
 /// A new state of a remote segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct SegmentStateChange {
     /// The segment.
     pub id: SegmentId,
     /// Name of the segment's topic.
@@ -54,12 +54,20 @@ pub struct Change {
     pub at: Millis,
 }
 
-impl Record {
+impl SegmentRecord {
     /// Returns the record with which `broker` changes the state of `segment`.
     pub fn change(segment: &RemoteSegment, state: SegmentState, broker: NodeId, at: Millis) -> Self {
         let RemoteSegment { id, partition, .. } = *segment;
         let custom = segment.custom.clone();
-        Self::Changed(Change { id, topic: Arc::clone(&segment.topic), partition, state, custom, broker, at })
+        Self::Changed(SegmentStateChange {
+            id,
+            topic: Arc::clone(&segment.topic),
+            partition,
+            state,
+            custom,
+            broker,
+            at,
+        })
     }
 
     /// Returns the record that starts the deletion of a segment which the log start has not passed. Unlike an
@@ -121,7 +129,7 @@ fn frame(kind: u8, body: &impl Encodable) -> Bytes {
 fn read_body<T: Decodable>(body: &[u8]) -> Result<T, FormatError> {
     let mut body = Bytes::copy_from_slice(body);
     let record =
-        T::decode(&mut body, 0).map_err(|fault| FormatError(format!("the record is malformed: {fault}")))?;
+        T::decode(&mut body, 0).map_err(|error| FormatError(format!("the record is malformed: {error}")))?;
     require(body.is_empty(), "bytes follow the record")?;
     Ok(record)
 }
@@ -177,7 +185,7 @@ fn read_added(record: RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, F
     Ok(segment)
 }
 
-fn write_changed(change: &Change) -> RemoteLogSegmentMetadataUpdateRecord {
+fn write_changed(change: &SegmentStateChange) -> RemoteLogSegmentMetadataUpdateRecord {
     let partition = changed::TopicIdPartitionEntry::default()
         .with_name(StrBytes::from_string(change.topic.to_string()))
         .with_id(change.partition.topic.0)
@@ -192,7 +200,7 @@ fn write_changed(change: &Change) -> RemoteLogSegmentMetadataUpdateRecord {
         .with_remote_log_segment_state(change.state as i8)
 }
 
-fn read_changed(record: RemoteLogSegmentMetadataUpdateRecord) -> Result<Change, FormatError> {
+fn read_changed(record: RemoteLogSegmentMetadataUpdateRecord) -> Result<SegmentStateChange, FormatError> {
     let state = match record.remote_log_segment_state {
         1 => SegmentState::CopyFinished,
         2 => SegmentState::DeleteStarted,
@@ -204,7 +212,7 @@ fn read_changed(record: RemoteLogSegmentMetadataUpdateRecord) -> Result<Change, 
     let id = &record.remote_log_segment_id;
     let place = &id.topic_id_partition;
     check_partition(place.name.as_str(), place.partition)?;
-    Ok(Change {
+    Ok(SegmentStateChange {
         id: SegmentId(id.id),
         topic: Arc::from(place.name.as_str()),
         partition: TopicPartitionId { topic: TopicId(place.id), partition: place.partition },

@@ -6,7 +6,7 @@
 //! the bucket; see [`plan`]. The catalog can also lose segments whose objects still exist. Leaders find these
 //! in a periodic scrub and add them again.
 
-mod held;
+mod pending_leader;
 mod schedule;
 #[cfg(test)]
 mod tests;
@@ -17,17 +17,17 @@ use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 
 pub use self::{
-    held::{Survey, drop_late_copies, plan, resumed_head},
-    schedule::{Basis, Schedule},
+    pending_leader::{PartitionInventory, drop_late_copies, plan, resumed_head},
+    schedule::{GapCheckKey, ScrubSchedule},
 };
 use crate::{
-    LocalLog, Record, RemoteSegment, SegmentState, Segments,
+    LocalLog, PartitionSegments, RemoteSegment, SegmentRecord, SegmentState,
     scan::{Scan, SegmentObjects},
 };
 
 /// The next step of a pending leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step<'a> {
+pub enum PendingLeaderStep<'a> {
     /// The replica leads with its own log.
     Lead,
     /// The replica needs a leader epoch above this one, which has been used before. Its new records could
@@ -40,7 +40,7 @@ pub enum Step<'a> {
     StartAt(Offset),
     /// The replica has lost its oldest local segments, and serves their records from the remote segments up
     /// to this one. As the leader, it would otherwise delete those remote segments.
-    AttachHead(&'a RemoteSegment),
+    AttachRemotePrefix(&'a RemoteSegment),
     /// The replica moves its log start to this offset, its first one on disk, and then leads. It has lost its
     /// oldest local segments, and the remote ones are deleted, so it starts later like a log without tiering.
     AdvanceStart(Offset),
@@ -52,16 +52,16 @@ fn next_step<'a>(
     is_incomplete: bool,
     leader_epoch: LeaderEpoch,
     whole: &'a [RemoteSegment],
-) -> Step<'a> {
+) -> PendingLeaderStep<'a> {
     let last = whole.iter().max_by_key(|segment| position(segment));
     let used = last.map(position).max(log.epochs.latest()).map_or(-1, |(epoch, _)| epoch);
-    let mends = |last: &RemoteSegment| {
+    let repairs = |last: &RemoteSegment| {
         is_incomplete && last.offsets.end == log.log_end && last.shared_end(log) == log.log_end
     };
     match last {
-        _ if used >= leader_epoch => Step::SkipEpochs(used),
-        Some(last) if is_behind(log, last) || mends(last) => Step::ContinueAfter(last),
-        _ => Step::Lead,
+        _ if used >= leader_epoch => PendingLeaderStep::SkipEpochs(used),
+        Some(last) if is_behind(log, last) || repairs(last) => PendingLeaderStep::ContinueAfter(last),
+        _ => PendingLeaderStep::Lead,
     }
 }
 
@@ -131,7 +131,7 @@ pub enum Remedy {
     Alert,
 }
 
-impl Segments {
+impl PartitionSegments {
     /// Returns the first offset between the log start and the local log start that no remote segment holds.
     pub fn remote_gap(&self, log: &Lineage) -> Option<Offset> {
         self.first_gap(log, log.log_start..log.local_start)
@@ -156,13 +156,19 @@ impl Segments {
     ///
     /// Only segments that fill a gap become readable. The others are added as abandoned uploads, and expire
     /// like those.
-    pub fn missing_records(&self, log: &Lineage, scan: &Scan, broker: NodeId, now: Millis) -> Vec<Record> {
+    pub fn missing_records(
+        &self,
+        log: &Lineage,
+        scan: &Scan,
+        broker: NodeId,
+        now: Millis,
+    ) -> Vec<SegmentRecord> {
         let mut records = Vec::new();
         let mut enter = |segment: &RemoteSegment, states: &[SegmentState]| {
             let known = self.state(segment.id);
-            records.extend(known.is_none().then(|| Record::Added(segment.clone())));
+            records.extend(known.is_none().then(|| SegmentRecord::Added(segment.clone())));
             let later = states.iter().filter(|state| Some(**state) > known);
-            records.extend(later.map(|state| Record::change(segment, *state, broker, now)));
+            records.extend(later.map(|state| SegmentRecord::change(segment, *state, broker, now)));
         };
         let first_found = self.chain(log, log.log_start).next();
         let mut first_live = first_found.map_or(log.local_start, |found| found.offsets.start);
@@ -224,8 +230,8 @@ impl Segments {
                 return objects.marked.is_some() || objects.base < copied_end;
             }
             let is_expired = |one: &RemoteSegment| one.id == objects.id && one.offsets.end <= log.log_start;
-            let is_damaged = || scan.damaged.iter().any(|(one, _)| one.id == objects.id);
-            objects.base < log.log_start && (is_damaged() || scan.foreign.iter().any(is_expired))
+            let is_corrupt = || scan.corrupt.iter().any(|(one, _)| one.id == objects.id);
+            objects.base < log.log_start && (is_corrupt() || scan.foreign.iter().any(is_expired))
         };
         let unknown = listed.iter().filter(|objects| self.state(objects.id).is_none());
         unknown.filter(|objects| objects.modified < abandoned_before && is_unused(objects)).collect()

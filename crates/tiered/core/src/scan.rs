@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
-pub use self::chain::Chain;
+pub use self::chain::RecoveredLog;
 use crate::{
     FormatError, RemoteSegment, SegmentId,
     manifest::Manifest,
@@ -56,7 +56,7 @@ impl SegmentObjects {
 
     /// Returns a placeholder catalog entry for a corrupt segment that a restore leaves out. It is entered as
     /// an unfinished upload, so its objects are kept until the log start passes its base offset.
-    pub fn given_up(&self, topic: Arc<str>, partition: TopicPartitionId) -> RemoteSegment {
+    pub fn discarded_placeholder(&self, topic: Arc<str>, partition: TopicPartitionId) -> RemoteSegment {
         RemoteSegment {
             id: self.id,
             topic,
@@ -85,7 +85,7 @@ impl SegmentObjects {
 
 impl RemoteSegment {
     /// True if an operator has accepted the loss of the segment. No leader waits for its repair.
-    pub fn is_given_up(&self) -> bool {
+    pub fn is_discarded(&self) -> bool {
         self.broker == NO_BROKER && self.size == 0
     }
 }
@@ -146,7 +146,7 @@ pub struct Scan {
     /// Segments that a cluster outside of this history has written.
     pub foreign: Vec<RemoteSegment>,
     /// Segments that cannot be read, each with a message that names the object.
-    pub damaged: Vec<(SegmentObjects, String)>,
+    pub corrupt: Vec<(SegmentObjects, String)>,
     /// The store's time of the last upload whose manifest names no owner, as is the case for Kafka's uploads.
     pub last_unowned_copy: Option<Millis>,
 }
@@ -177,7 +177,7 @@ impl Scan {
     pub fn add_damaged(&mut self, objects: &SegmentObjects, why: &str) {
         if objects.marked.is_none() {
             let text = format!("the segment of {} is corrupt: {why}", objects.names().manifest);
-            self.damaged.push((objects.clone(), text));
+            self.corrupt.push((objects.clone(), text));
         }
     }
 

@@ -16,22 +16,22 @@ use ottla_storage_core::{Lineage, retention::RetentionLimits};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 pub use self::{
-    segments::{Expiry, Leftovers, MAX_SEGMENTS, Sweep, retirements},
-    topics::{Fate, Notice, NoticeKind, Notices, Presence},
+    segments::{Expiry, MAX_SEGMENTS, Sweep, UntieredCleanup, retirements},
+    topics::{Notice, NoticeKind, Notices, Presence, TopicCleanupAction},
 };
-use crate::{RemoteSegment, SegmentId, SegmentState, Segments};
+use crate::{PartitionSegments, RemoteSegment, SegmentId, SegmentState};
 
 /// The grace period for which deleted objects are kept. It is measured by the store's clock, because a node's
 /// clock may be wrong.
 #[derive(Clone, Copy, Debug)]
-pub struct Grace {
+pub struct GracePeriod {
     /// Length in ms.
     pub ms: i64,
     /// A time that the store's clock has reached. `None` if none is known.
     pub store_now: Option<Millis>,
 }
 
-impl Grace {
+impl GracePeriod {
     /// True if objects are deleted at once, without a marker.
     pub fn is_off(self) -> bool {
         self.ms <= 0
@@ -53,21 +53,21 @@ impl Grace {
 
 /// A leader's cache of the times at which the deletion markers of one partition's segments were written.
 #[derive(Clone, Debug, Default)]
-pub struct Markers(BTreeMap<SegmentId, Millis>);
+pub struct DeletionMarkers(BTreeMap<SegmentId, Millis>);
 
-impl Markers {
+impl DeletionMarkers {
     /// Records the store's time of a segment's marker.
     pub fn note(&mut self, id: SegmentId, at: Millis) {
         self.0.insert(id, at);
     }
 
     /// True if the objects of a segment whose deletion has started may be removed now.
-    pub fn allows_deletion(&self, id: SegmentId, grace: Grace) -> bool {
+    pub fn allows_deletion(&self, id: SegmentId, grace: GracePeriod) -> bool {
         grace.is_off() || self.0.get(&id).is_some_and(|at| grace.is_over(*at))
     }
 
     /// Returns the started deletions that need work: the marker is not known, or the grace period is over.
-    pub fn due(&mut self, segments: &Segments, grace: Grace) -> Vec<Arc<RemoteSegment>> {
+    pub fn due(&mut self, segments: &PartitionSegments, grace: GracePeriod) -> Vec<Arc<RemoteSegment>> {
         let are_all_known = self.0.len() == segments.count(SegmentState::DeleteStarted);
         if are_all_known && !self.0.values().any(|at| grace.is_over(*at)) {
             return Vec::new();
@@ -85,7 +85,7 @@ impl Markers {
     }
 }
 
-impl Segments {
+impl PartitionSegments {
     /// Returns the offset, at most `wanted`, up to which a replica may delete local records because verified
     /// remote segments hold them all. Also returns up to `most` segments before `wanted` that still have to
     /// be verified.
@@ -120,7 +120,7 @@ impl Segments {
 
     /// Returns the segments of deposed leaders that end beyond the log end, and whose records are older than
     /// `expired_before`. In an idle partition, the log start would never pass them.
-    pub fn outlived(
+    pub fn expired_beyond_log_end(
         &self,
         log: &Lineage,
         leader_epoch: LeaderEpoch,

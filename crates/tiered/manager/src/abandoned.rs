@@ -7,7 +7,7 @@
 use std::{mem, sync::Arc};
 
 use ottla_replica_manager::Replica;
-use ottla_tiered_core::{RemoteSegment, Segments};
+use ottla_tiered_core::{PartitionSegments, RemoteSegment};
 use tracing::info;
 
 use crate::{
@@ -21,14 +21,14 @@ use crate::{
 /// # Errors
 /// The reason why an upload could not be checked. The segments left in `obsolete` are still safe to delete,
 /// as they are if the future is dropped.
-pub(crate) async fn spare_whole(
+pub(crate) async fn keep_intact_uploads(
     shared: &JobContext,
     replica: &Replica,
     obsolete: &mut Vec<Arc<RemoteSegment>>,
 ) -> Result<(), String> {
     let log = replica.lineage();
     let planned = mem::take(obsolete).into_iter();
-    let split = |all: &Segments| planned.partition(|segment| all.stays_if_whole(&log, segment));
+    let split = |all: &PartitionSegments| planned.partition(|segment| all.is_kept_if_intact(&log, segment));
     let (doubtful, others): (Vec<_>, _) = shared.metadata.with(replica.id(), split).ok_or(NOT_READY)?;
     for segment in others {
         shared.whole_copies.lock().remove(&segment.id);
@@ -40,7 +40,7 @@ pub(crate) async fn spare_whole(
                 shared.whole_copies.lock().insert(segment.id);
                 info!("The interrupted upload of {} is intact, so it stays until expiry", describe(&segment));
             }
-            Err(VerifyError::NotWhole(_)) => obsolete.push(segment),
+            Err(VerifyError::Incomplete(_)) => obsolete.push(segment),
             Err(VerifyError::Store(error)) => return Err(error.to_string()),
         }
     }

@@ -4,9 +4,9 @@ use std::{ops::ControlFlow, sync::Arc};
 
 use ottla_bucket::Upload;
 use ottla_net::blocking::block_in_place;
-use ottla_replica_manager::SegmentCopy;
+use ottla_replica_manager::SegmentUpload;
 use ottla_tiered_core::{
-    CopyLag, Record, RemoteSegment, SegmentState,
+    CopyLag, RemoteSegment, SegmentRecord, SegmentState,
     indexes::{EncodedIndexes, IndexBuilder},
     manifest::Manifest,
     names::ObjectNames,
@@ -63,10 +63,10 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     let counts = shared.counts.of(&segment.topic);
     counts.copy_requests.add(1);
     let resets = shared.metadata.resets();
-    leadership.run(shared.metadata.write(&[Record::Added(segment.clone())], &|| false)).await?;
+    leadership.run(shared.metadata.write(&[SegmentRecord::Added(segment.clone())], &|| false)).await?;
     let mut has_manifest = false;
     if let Err(reason) = upload(leadership, source, &segment, generation, &mut has_manifest).await {
-        if leadership.lasts() {
+        if leadership.is_current() {
             shared.probe.require();
         }
         // Once the manifest may exist, keep the objects, because a later leader may find it and continue
@@ -80,8 +80,9 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     // earlier restore may have found it too, so the objects are kept even if the confirmation fails.
     leadership.run(shared.owner.confirm()).await?;
     // Replicas may rely on the objects from here on, even if the write seems to fail.
-    let finished = Record::change(&segment, SegmentState::CopyFinished, segment.broker, shared.clock.wall());
-    leadership.run(shared.metadata.write(&[finished], &|| leadership.lasts())).await?;
+    let finished =
+        SegmentRecord::change(&segment, SegmentState::CopyFinished, segment.broker, shared.clock.wall());
+    leadership.run(shared.metadata.write(&[finished], &|| leadership.is_current())).await?;
     let state = shared.metadata.with(segment.partition, |segments| segments.state(segment.id));
     if state != Some(Some(SegmentState::CopyFinished)) {
         if state.is_some() && shared.metadata.resets() == resets {
@@ -102,7 +103,7 @@ async fn probe_store(leadership: &Leadership) -> Result<(), String> {
     let shared = &leadership.shared;
     let _turn = leadership.run(shared.probe.turn()).await?;
     // The probe continues even if the leadership ends, so that it deletes its object.
-    shared.probe.pass(&shared.bucket, shared.replicas.node(), shared.stopped()).await
+    shared.probe.run_if_needed(&shared.bucket, shared.replicas.node(), shared.stopped()).await
 }
 
 /// Returns the local segment at `base` and the metadata for its upload, or `None` if it is no longer the next
@@ -111,7 +112,7 @@ fn prepare(
     leadership: &Leadership,
     base: Offset,
     purpose: Purpose,
-) -> Result<Option<(SegmentCopy, RemoteSegment)>, String> {
+) -> Result<Option<(SegmentUpload, RemoteSegment)>, String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
     let log = leadership.log()?;
     let now = shared.clock.wall();
@@ -145,7 +146,7 @@ fn prepare(
 /// Writes the three objects, the manifest last. Sets `has_manifest` once the manifest may exist.
 async fn upload(
     leadership: &Leadership,
-    source: SegmentCopy,
+    source: SegmentUpload,
     segment: &RemoteSegment,
     generation: Generation,
     has_manifest: &mut bool,
@@ -170,7 +171,7 @@ async fn upload(
 /// disk and the bucket.
 fn read_into(
     leadership: &Leadership,
-    source: &SegmentCopy,
+    source: &SegmentUpload,
     mut log: Upload,
     runtime: &Handle,
 ) -> Result<(Upload, EncodedIndexes), String> {

@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metrics::{Counter, Gauge};
-use ottla_tiered_core::{SegmentState, Segments};
+use ottla_tiered_core::{PartitionSegments, SegmentState};
 use parking_lot::Mutex;
 
 /// Counters of tiered storage on this broker.
 #[derive(Debug, Default)]
-pub struct Counts {
+pub struct TieringMetrics {
     /// Bytes of remote records in the cache.
     pub cache_bytes: Gauge,
     /// Bytes of remote indexes in their cache.
@@ -22,7 +22,7 @@ pub struct Counts {
     /// Downloads in progress.
     pub running_reads: Gauge,
     /// Objects that were found missing or corrupt.
-    pub damaged: Counter,
+    pub corrupt: Counter,
     /// Reads that returned no records because of the fetch quota.
     pub fetch_throttled: Counter,
     /// Tiered replicas whose remote segments are not known yet.
@@ -35,11 +35,11 @@ pub struct Counts {
     pub not_owner: Gauge,
     /// 1 while deletions are suspended, because a clone of this broker is running or the metadata was rolled
     /// back.
-    pub deletions_held: Gauge,
+    pub deletions_suspended: Gauge,
     /// Replicas that keep local segments, because this broker cannot verify the remote ones.
     pub unverified_partitions: Gauge,
     /// Pending leaders: elected replicas that are waiting for their logs to be compared with the bucket.
-    pub held_partitions: Gauge,
+    pub pending_leaders: Gauge,
     /// Leaders that were behind the bucket, and have continued after it.
     pub resumed_partitions: Counter,
     /// Segments that leaders need, but did not find in their last scrubs. A gap counts as one.
@@ -104,7 +104,7 @@ impl TopicCounts {
     }
 }
 
-impl Counts {
+impl TieringMetrics {
     /// Returns the counters of a topic.
     #[must_use]
     pub fn of(&self, topic: &Arc<str>) -> Arc<TopicCounts> {
@@ -145,11 +145,11 @@ impl Counts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Sealed segments that are not uploaded yet.
-    pub copy_lag: Amount,
+    pub copy_lag: SegmentTotals,
     /// Remote segments that must be deleted.
-    pub delete_lag: Amount,
+    pub delete_lag: SegmentTotals,
     /// Remote segments in any state.
-    pub remote: Amount,
+    pub remote: SegmentTotals,
     /// Time in ms for which the oldest record has been waiting for its upload. A new leader estimates this
     /// from record timestamps.
     pub uncopied_ms: i64,
@@ -159,16 +159,16 @@ pub struct Progress {
 
 /// Number and size of segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Amount {
+pub struct SegmentTotals {
     /// Number of segments.
     pub segments: u64,
     /// Their size in bytes.
     pub bytes: u64,
 }
 
-impl Amount {
+impl SegmentTotals {
     /// Counts the segments that have objects in the bucket.
-    pub(crate) fn stored(all: &Segments) -> Self {
+    pub(crate) fn stored(all: &PartitionSegments) -> Self {
         let states = [SegmentState::CopyStarted, SegmentState::CopyFinished, SegmentState::DeleteStarted];
         let amounts = states.map(|state| Self { segments: all.count(state) as u64, bytes: all.bytes(state) });
         amounts.into_iter().fold(Self::default(), Self::and)
@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn keeps_total_when_topic_is_deleted() {
-        let counts = Counts::default();
+        let counts = TieringMetrics::default();
         counts.of(&"gone".into()).copy_bytes.add(5);
         counts.of(&"kept".into()).copy_bytes.add(2);
         counts.forget_deleted(|name| name == "kept");

@@ -8,12 +8,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::BoxFuture;
 use ottla_bucket::{Bucket, BucketError};
-use ottla_config::kept;
+use ottla_config::preserved_topic_configs;
 use ottla_metadata::{Image, Topic};
 use ottla_net::blocking::block_in_place;
 use ottla_tiered_core::{
     FormatError,
-    description::{self, Description, MAX_DESCRIPTION_BYTES},
+    description::{self, MAX_DESCRIPTION_BYTES, TopicDescription},
     scan::MARKER,
 };
 use ottla_types::{Millis, NO_LEADER, TopicId, WarnEachMinute, millis};
@@ -22,7 +22,7 @@ use tracing::warn;
 
 use crate::{
     guards,
-    shared::{Inputs, JobContext},
+    shared::{DescriptionInputs, JobContext},
 };
 
 /// Time in ms for which a stored description is trusted before it is read again.
@@ -40,13 +40,13 @@ const PAUSE_MS: i64 = 500;
 pub fn read(
     bucket: &Bucket,
     id: TopicId,
-) -> BoxFuture<'_, Result<Option<Result<Description, FormatError>>, BucketError>> {
+) -> BoxFuture<'_, Result<Option<Result<TopicDescription, FormatError>>, BucketError>> {
     Box::pin(async move {
         let name = description::name(bucket.prefix(), id);
         let decoded = match bucket.get(&name, MAX_DESCRIPTION_BYTES).await {
             Ok(object) => {
-                Description::check_format(&name, &object).map_err(BucketError::Unusable)?;
-                Description::decode(id, &object)
+                TopicDescription::check_format(&name, &object).map_err(BucketError::Unusable)?;
+                TopicDescription::decode(id, &object)
             }
             Err(error) if error.is_missing() => return Ok(None),
             Err(error) if error.has_wrong_size() => Err(FormatError("it has a wrong size".to_owned())),
@@ -74,13 +74,13 @@ pub fn list(bucket: &Bucket) -> BoxFuture<'_, Result<BTreeSet<TopicId>, BucketEr
     })
 }
 
-impl Inputs {
+impl DescriptionInputs {
     fn of(shared: &JobContext, image: &Image, topic: &Topic) -> Self {
         let replicas =
             topic.partition(0).map_or(1, |one| one.replicas.len().saturating_sub(one.adding_replicas.len()));
         Self {
             config: Arc::clone(&shared.replicas.config()),
-            own: Arc::clone(image.topic_config(&topic.name)),
+            overrides: Arc::clone(image.topic_config(&topic.name)),
             partitions: topic.partition_count(),
             replicas: i16::try_from(replicas.max(1)).unwrap_or(i16::MAX),
             is_first_leader: is_first_leader(shared, topic),
@@ -89,22 +89,22 @@ impl Inputs {
 
     fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.config, &other.config)
-            && self.own == other.own
+            && self.overrides == other.overrides
             && self.partitions == other.partitions
             && self.replicas == other.replicas
             && self.is_first_leader == other.is_first_leader
     }
 
-    fn describe(&self, shared: &JobContext, image: &Image, topic: &Topic) -> Option<Description> {
+    fn describe(&self, shared: &JobContext, image: &Image, topic: &Topic) -> Option<TopicDescription> {
         let identity = shared.owner.identity()?;
-        Some(Description {
+        Some(TopicDescription {
             name: topic.name.to_string(),
             id: topic.id,
             partitions: self.partitions,
             replicas: self.replicas,
             leader_epoch: topic.partitions.iter().map(|one| one.leader_epoch).max().unwrap_or(0),
-            own: self.own.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
-            inherited: kept::inherited(&self.config.layers),
+            own: self.overrides.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            inherited: preserved_topic_configs::inherited(&self.config.layers),
             cluster_id: identity.cluster_id,
             incarnation: identity.incarnation,
             metadata_offset: image.position.offset,
@@ -128,16 +128,17 @@ fn is_first_leader(shared: &JobContext, topic: &Topic) -> bool {
 pub(crate) async fn ensure(shared: &JobContext, id: TopicId) -> Result<(), String> {
     let image = shared.replicas.image();
     let Some(topic) = image.topic_by_id(id) else { return Ok(()) };
-    let inputs = Inputs::of(shared, &image, topic);
+    let inputs = DescriptionInputs::of(shared, &image, topic);
     let now = shared.clock.ticks();
-    let is_current = |(known, at): &(Inputs, Millis)| known.is_same(&inputs) && now.since(*at) < READ_BACK_MS;
+    let is_current =
+        |(known, at): &(DescriptionInputs, Millis)| known.is_same(&inputs) && now.since(*at) < READ_BACK_MS;
     if shared.descriptions.0.lock().get(&id).is_some_and(is_current) {
         return Ok(());
     }
     let wanted = inputs.describe(shared, &image, topic).ok_or(crate::metadata::NOT_READY)?;
     let stored = read(&shared.bucket, id).await.map_err(|error| error.to_string())?;
     let stored = stored.and_then(|stored| stored.inspect_err(|why| warn!("{why}. Rewriting it")).ok());
-    if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.says_the_same(&wanted)) {
+    if stored.as_ref().is_none_or(|stored| inputs.is_first_leader && !stored.has_same_content(&wanted)) {
         shared.owner.confirm().await?;
         if stored.is_some() && !shared.replicas.has_session() {
             return Err("this broker has no session. Check its connection to the controllers".to_owned());

@@ -21,7 +21,7 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use self::tracked::{JobKind, Stage, Tracked, Work};
+use self::tracked::{JobKind, Stage, TrackedPartition, Work};
 use crate::{
     copy, expiry,
     reader::Reader,
@@ -36,17 +36,17 @@ const TICK_MS: i64 = 1000;
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// How long a shutdown waits for jobs that use the disk. After that, the logs are closed anyway.
-const LAST_JOBS: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time in ms for which an upload may be continuously due before a warning is logged.
 const LAGGING_MS: i64 = 10 * 60_000;
 
 /// The outcome of a job. An error states the reason and the remedy.
-type Done = (TopicPartitionId, JobKind, Result<(), String>);
+type JobOutcome = (TopicPartitionId, JobKind, Result<(), String>);
 
 /// The jobs of one kind.
 #[derive(Default)]
-struct Lane {
+struct JobQueue {
     /// Partitions that are waiting for a free job slot, each at most once. First-in, first-out order keeps a
     /// busy partition from starving the others.
     queue: VecDeque<TopicPartitionId>,
@@ -59,9 +59,9 @@ struct Driver {
     /// The image that `tracked` was made from.
     image: Arc<Image>,
     /// The tiered replicas, and formerly tiered or removed ones that still have jobs.
-    tracked: HashMap<TopicPartitionId, Tracked>,
-    lanes: [Lane; JobKind::ALL.len()],
-    jobs: JoinSet<Done>,
+    tracked: HashMap<TopicPartitionId, TrackedPartition>,
+    lanes: [JobQueue; JobKind::ALL.len()],
+    jobs: JoinSet<JobOutcome>,
     lagging: WarnEachMinute,
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn run(shared: Arc<JobContext>, reader: Arc<Reader>) {
             driver.finish(done);
         }
     }
-    let _ = timeout(LAST_JOBS, async { while driver.jobs.join_next().await.is_some() {} }).await;
+    let _ = timeout(SHUTDOWN_TIMEOUT, async { while driver.jobs.join_next().await.is_some() {} }).await;
 }
 
 impl Driver {
@@ -112,14 +112,14 @@ impl Driver {
             let is_tiered = one.is_hosted && one.replica.tiering().is_some();
             let is_ready = is_tiered && shared.metadata.with(*id, |_| ()).is_some();
             unready += i64::from(is_tiered && !is_ready);
-            let leads = one.replica.view().is_leader && !shared.replicas.is_aside();
-            if !is_ready || !leads || shared.owner.is_drill() {
-                return one.rest(shared);
+            let leads = one.replica.view().is_leader && !shared.replicas.is_self_fenced();
+            if !is_ready || !leads || shared.owner.is_restore_test() {
+                return one.clear_leader_state(shared);
             }
-            for kind in one.look_if_due(shared, now) {
+            for kind in one.evaluate_if_due(shared, now) {
                 lanes[kind as usize].queue.push_back(*id);
             }
-            next = next.min(one.next_look);
+            next = next.min(one.next_check);
         });
         tracked.retain(|_, one| one.is_hosted || one.has_jobs());
         shared.counts.unready_partitions.set(unready);
@@ -144,12 +144,14 @@ impl Driver {
         for topic in self.shared.replicas.traffic().0 {
             // All replicas of a topic have the same settings.
             for replica in topic.replicas().take_while(|replica| replica.tiering().is_some()) {
-                let one =
-                    self.tracked.entry(replica.id()).or_insert_with(|| Tracked::new(Arc::clone(replica)));
+                let one = self
+                    .tracked
+                    .entry(replica.id())
+                    .or_insert_with(|| TrackedPartition::new(Arc::clone(replica)));
                 one.replica = Arc::clone(replica);
                 one.is_hosted = true;
                 if has_new_configs {
-                    one.next_look = Millis(0);
+                    one.next_check = Millis(0);
                 }
             }
         }
@@ -174,12 +176,12 @@ impl Driver {
         }
     }
 
-    fn finish(&mut self, (id, kind, result): Done) {
+    fn finish(&mut self, (id, kind, result): JobOutcome) {
         let lane = &mut self.lanes[kind as usize];
         let now = self.shared.clock.ticks();
         lane.running -= 1;
         let Some(one) = self.tracked.get_mut(&id) else { return };
-        one.next_look = now;
+        one.next_check = now;
         let job = &mut one.jobs[kind as usize];
         job.stage = Stage::Idle;
         let Err(reason) = result else {
@@ -205,7 +207,7 @@ impl Driver {
         self.shared.counts.missing_segments.set(self.shared.scrubs.missing() as i64);
         for kind in JobKind::ALL {
             let fails = self.tracked.values().any(|one| one.jobs[kind as usize].failures > 0);
-            if !fails && self.lanes[kind as usize].trouble.ends() {
+            if !fails && self.lanes[kind as usize].trouble.resolve() {
                 info!("{} works again", kind.name());
             }
         }
@@ -217,7 +219,7 @@ impl Driver {
                 ms / 60_000,
                 lag_remedy(one.unstable_from())
             ),
-            None if self.lagging.ends() => info!("Uploads to the bucket are no longer lagging"),
+            None if self.lagging.resolve() => info!("Uploads to the bucket are no longer lagging"),
             _ => {}
         }
     }
@@ -250,7 +252,7 @@ fn lag_remedy(unstable_from: Option<Offset>) -> String {
 
 /// Runs a job. Losing the leadership does not count as a failure.
 async fn perform(leadership: &Leadership, work: Work) -> Result<(), String> {
-    if !leadership.lasts() {
+    if !leadership.is_current() {
         return Ok(());
     }
     let result = match work {
@@ -259,7 +261,7 @@ async fn perform(leadership: &Leadership, work: Work) -> Result<(), String> {
         Work::Scrub => leadership.run(Box::pin(scrub::scrub(leadership))).await,
         Work::Expire => Box::pin(expiry::expire(leadership)).await,
     };
-    if leadership.lasts() { result } else { Ok(()) }
+    if leadership.is_current() { result } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::LeaderLog;
 use ottla_tiered_core::{
-    Record, RemoteSegment, SegmentState, Segments,
+    PartitionSegments, RemoteSegment, SegmentRecord, SegmentState,
     names::ObjectNames,
     sweep::{Expiry, MAX_SEGMENTS, Sweep, retirements},
 };
@@ -22,7 +22,7 @@ use crate::{
 /// Calls `rule` with a [`Sweep`] for the leader of `leader_epoch`.
 pub(crate) fn decide<T>(
     shared: &JobContext,
-    segments: &Segments,
+    segments: &PartitionSegments,
     leader_epoch: LeaderEpoch,
     rule: impl FnOnce(Sweep<'_>) -> T,
 ) -> T {
@@ -33,7 +33,7 @@ pub(crate) fn decide<T>(
 
 /// Returns the new log start and the segments to delete, including those whose deletion has already started
 /// and is due to continue.
-pub(crate) fn plan(shared: &JobContext, segments: &Segments, log: &LeaderLog) -> Expiry {
+pub(crate) fn plan(shared: &JobContext, segments: &PartitionSegments, log: &LeaderLog) -> Expiry {
     let limits = shared.grace().retention(log.retention, shared.owner.restored_at());
     let now = shared.clock.earliest();
     let mut expiry =
@@ -43,7 +43,7 @@ pub(crate) fn plan(shared: &JobContext, segments: &Segments, log: &LeaderLog) ->
 }
 
 /// Returns the started deletions that need a marker, or whose grace period is over.
-pub(crate) fn due(shared: &JobContext, segments: &Segments) -> Vec<Arc<RemoteSegment>> {
+pub(crate) fn due(shared: &JobContext, segments: &PartitionSegments) -> Vec<Arc<RemoteSegment>> {
     let Some(first) = segments.deleting().next() else { return Vec::new() };
     let grace = shared.grace();
     shared.markers.lock().entry(first.partition).or_default().due(segments, grace)
@@ -65,12 +65,12 @@ pub(crate) async fn expire(leadership: &Leadership) -> Result<(), String> {
         if replica.expire_remote(*epoch, log_start) { Ok(obsolete) } else { Err(NO_DISK.to_owned()) }
     })?;
     obsolete.truncate(MAX_SEGMENTS);
-    let checked = leadership.run(abandoned::spare_whole(shared, replica, &mut obsolete)).await;
+    let checked = leadership.run(abandoned::keep_intact_uploads(shared, replica, &mut obsolete)).await;
     let mut retired = retirements(&obsolete, replica.view().log_start, shared.clock.wall());
     retired.retain(|record| !shared.metadata.has(record));
-    leadership.run(shared.metadata.write(&retired, &|| leadership.lasts())).await?;
+    leadership.run(shared.metadata.write(&retired, &|| leadership.is_current())).await?;
     leadership
-        .run(delete(shared, &obsolete, "the log does not need it any more", &|| leadership.lasts()))
+        .run(delete(shared, &obsolete, "the log does not need it any more", &|| leadership.is_current()))
         .await
         .and(checked)
 }
@@ -80,10 +80,10 @@ pub(crate) fn changes(
     shared: &JobContext,
     segments: &[Arc<RemoteSegment>],
     state: SegmentState,
-) -> Vec<Record> {
+) -> Vec<SegmentRecord> {
     let broker = shared.replicas.node();
     let now = shared.clock.wall();
-    let records = segments.iter().map(|segment| Record::change(segment, state, broker, now));
+    let records = segments.iter().map(|segment| SegmentRecord::change(segment, state, broker, now));
     records.filter(|record| !shared.metadata.has(record)).collect()
 }
 

@@ -5,7 +5,8 @@
 use std::{collections::BTreeSet, fs};
 
 use ottla_config::{
-    BrokerConfig, ClientAuth, KeyStoreConfig, SaslMechanism, SecurityProtocol, guards, kept::Values,
+    BrokerConfig, ClientAuth, KeyStoreConfig, SaslMechanism, SecurityProtocol, guards,
+    preserved_topic_configs::Values,
 };
 
 /// The key of this entry among a backup's guards. Its value has one line for each user and trust store.

@@ -53,19 +53,19 @@ use ottla_metadata::{Image, ImageCell};
 use ottla_net::peer::PeerOptions;
 use ottla_replica_manager::{RemoteLogs, ReplicaManager};
 use ottla_service::Task;
-use ottla_tiered_core::owner::is_drill;
+use ottla_tiered_core::owner::is_restore_test;
 use ottla_types::{Clock, TopicId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
 
 pub use self::{
-    counts::{Amount, Counts, Progress, TopicCounts},
-    repair::compacted::{CompactedBackups, Refill},
+    counts::{Progress, SegmentTotals, TieringMetrics, TopicCounts},
+    repair::compacted::{CompactedBackups, RestoreOutcome},
 };
 use self::{
-    metadata::MetadataLog,
-    owner::{Owner, RoundParts},
+    metadata::RemoteMetadataLog,
+    owner::{Owner, RoundContext},
     probe::Probe,
     quota::Quota,
     reader::Reader,
@@ -73,7 +73,7 @@ use self::{
 };
 
 /// Parts of the broker that tiered storage needs.
-pub struct TieringParts {
+pub struct TieringDependencies {
     /// The cluster's id. If it is the id of a restore test, the bucket is opened read-only.
     pub cluster_id: Arc<str>,
     /// This broker's replica manager, which must not have an image yet.
@@ -105,16 +105,25 @@ impl Tiering {
     ///
     /// # Errors
     /// If the settings of the store are invalid.
-    pub fn start(store: &StoreConfig, parts: TieringParts) -> Result<Arc<Self>, BucketError> {
-        let TieringParts { cluster_id, replicas, image, controller, listener, peers, backups, clock, random } =
-            parts;
+    pub fn start(store: &StoreConfig, parts: TieringDependencies) -> Result<Arc<Self>, BucketError> {
+        let TieringDependencies {
+            cluster_id,
+            replicas,
+            image,
+            controller,
+            listener,
+            peers,
+            backups,
+            clock,
+            random,
+        } = parts;
         let bucket = Bucket::open(store)?;
-        let bucket = Arc::new(if is_drill(&cluster_id) { bucket.read_only() } else { bucket });
+        let bucket = Arc::new(if is_restore_test(&cluster_id) { bucket.read_only() } else { bucket });
         let owner = Arc::new(Owner::new(bucket.clone(), cluster_id, image.clone()));
         let offloads = Arc::new(Offloads::default());
-        let counts = Arc::new(Counts::default());
+        let counts = Arc::new(TieringMetrics::default());
         info!("Tiered storage uses {bucket}");
-        let metadata = Arc::new(MetadataLog::new(replicas.clone(), listener, peers, clock.clone()));
+        let metadata = Arc::new(RemoteMetadataLog::new(replicas.clone(), listener, peers, clock.clone()));
         let reader = Reader::new(
             bucket.clone(),
             metadata.clone(),
@@ -149,8 +158,8 @@ impl Tiering {
         });
         let tasks = vec![
             Task::start("tiered-uploads", driver::run(shared.clone(), reader)),
-            Task::start("tiered-pending-leaders", repair::held::run(shared.clone(), backups)),
-            Task::start("tiered-metadata", run_beside_driver(shared.clone())),
+            Task::start("tiered-pending-leaders", repair::pending_leader::run(shared.clone(), backups)),
+            Task::start("tiered-metadata", run_catalog_and_sweep(shared.clone())),
             Task::start("tiered-owner", run_as_owner(shared.clone())),
         ];
         Ok(Arc::new(Self { shared, tasks: Mutex::new(tasks) }))
@@ -162,7 +171,7 @@ impl Tiering {
     pub fn doubt_untiered<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let described = repair::untiered::described(&self.shared, image).await;
-            self.shared.replicas.doubt_untiered(described);
+            self.shared.replicas.set_possibly_tiered_topics(described);
         })
     }
 
@@ -194,7 +203,7 @@ impl Tiering {
 
     /// Returns the counters.
     #[must_use]
-    pub fn counts(&self) -> &Counts {
+    pub fn counts(&self) -> &TieringMetrics {
         &self.shared.counts
     }
 
@@ -229,26 +238,26 @@ impl Drop for Tiering {
 
 /// Creates, follows and snapshots `__remote_log_metadata`, and cleans up after deleted topics, until the
 /// broker stops.
-async fn run_beside_driver(shared: Arc<JobContext>) {
+async fn run_catalog_and_sweep(shared: Arc<JobContext>) {
     let new_id = || shared.new_segment_id();
     tokio::select! {
         () = shared.stopped() => {}
         () = internal_topic::follow(&shared.metadata, &shared.image, &shared.clock, pending()) => {}
         () = shared.metadata.keep_snapshots(&new_id) => {}
         () = shared.metadata.create_topic(&shared.controller, &shared.image) => {}
-        () = sweep::run(&shared), if !shared.owner.is_drill() => {}
+        () = sweep::run(&shared), if !shared.owner.is_restore_test() => {}
     }
 }
 
 /// Writes heartbeats and topic descriptions, and verifies remote segments, until the broker stops. A restore
 /// test does none of this.
 async fn run_as_owner(shared: Arc<JobContext>) {
-    if shared.owner.is_drill() {
+    if shared.owner.is_restore_test() {
         info!("This cluster is a restore test (--test). It reads {}, and never writes there", shared.bucket);
         return shared.stopped().await;
     }
     let JobContext { owner, bucket, image, metadata, replicas, counts, clock, .. } = &*shared;
-    let parts = RoundParts { owner, bucket, image, metadata, replicas, counts, clock: &**clock };
+    let parts = RoundContext { owner, bucket, image, metadata, replicas, counts, clock: &**clock };
     tokio::select! {
         () = shared.stopped() => {}
         () = owner::run(&parts, shared.random()) => {}

@@ -19,11 +19,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_membership::{internal_topic::Position, producer::BatchWriter};
+use ottla_membership::{internal_topic::ReadPosition, producer::BatchWriter};
 use ottla_net::peer::PeerOptions;
 use ottla_records::BatchBuilder;
 use ottla_replica_manager::ReplicaManager;
-use ottla_tiered_core::{BatchMark, Catalog, Record, SegmentId, SegmentState, Segments, metadata_partition};
+use ottla_tiered_core::{
+    BatchIdentity, Catalog, PartitionSegments, SegmentId, SegmentRecord, SegmentState, metadata_partition,
+};
 use ottla_types::{
     Clock, ErrorCode, NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId,
     WarnEachMinute,
@@ -46,13 +48,13 @@ pub(crate) const NOT_READY: &str =
     "this broker has not read __remote_log_metadata yet. Check the leaders of that topic";
 
 /// The catalogs of all remote segments, and the writer for their topic.
-pub(crate) struct MetadataLog {
+pub(crate) struct RemoteMetadataLog {
     replicas: Arc<ReplicaManager>,
     listener: String,
     peers: PeerOptions,
     producer: BatchWriter,
     clock: Arc<dyn Clock>,
-    followed: RwLock<Arc<Followed>>,
+    followed: RwLock<Arc<TopicCatalogs>>,
     /// Signaled whenever a catalog changes.
     applied: watch::Sender<()>,
     /// Number of resets of the catalog.
@@ -63,18 +65,18 @@ pub(crate) struct MetadataLog {
 
 /// One incarnation of the topic. It has no partitions while the topic is missing.
 #[derive(Debug, Default)]
-struct Followed {
+struct TopicCatalogs {
     topic: TopicId,
-    parts: Vec<RwLock<Part>>,
+    parts: Vec<RwLock<PartitionCatalog>>,
 }
 
 /// One partition of the topic.
 #[derive(Debug, Default)]
-struct Part {
+struct PartitionCatalog {
     catalog: Catalog,
-    position: Position,
+    position: ReadPosition,
     /// The last applied batch.
-    last: Option<BatchMark>,
+    last: Option<BatchIdentity>,
     /// True if the catalog was loaded from a snapshot whose last batch has not been compared with the
     /// leader's log yet.
     is_unverified: bool,
@@ -88,7 +90,7 @@ struct Part {
     unconfirmed: HashSet<SegmentId>,
 }
 
-impl Followed {
+impl TopicCatalogs {
     fn count(&self) -> i32 {
         i32::try_from(self.parts.len()).unwrap_or(i32::MAX)
     }
@@ -98,23 +100,23 @@ impl Followed {
         (!self.parts.is_empty()).then(|| metadata_partition(partition, self.count()))
     }
 
-    fn part(&self, index: i32) -> &RwLock<Part> {
+    fn part(&self, index: i32) -> &RwLock<PartitionCatalog> {
         &self.parts[index as usize]
     }
 }
 
-impl Part {
+impl PartitionCatalog {
     /// Returns the position of the next read.
-    fn wanted(&self) -> Position {
+    fn wanted(&self) -> ReadPosition {
         match self.last {
-            Some(last) if self.is_unverified => Position { next: last.base, epoch: -1 },
+            Some(last) if self.is_unverified => ReadPosition { next: last.base, epoch: -1 },
             _ => self.position,
         }
     }
 
     /// Applies a record of the batch at `offset`.
-    fn apply(&mut self, record: Record, offset: Offset) {
-        if let Record::Changed(change) = &record
+    fn apply(&mut self, record: SegmentRecord, offset: Offset) {
+        if let SegmentRecord::Changed(change) = &record
             && change.state >= SegmentState::DeleteStarted
         {
             self.unconfirmed.remove(&change.id);
@@ -124,11 +126,11 @@ impl Part {
     }
 
     /// True if the topic has this record, or a later one about its segment.
-    fn has(&self, record: &Record) -> bool {
+    fn has(&self, record: &SegmentRecord) -> bool {
         let segments = self.catalog.of(record.partition());
         match record {
-            Record::Added(segment) => segments.state(segment.id).is_some(),
-            Record::Changed(change) => {
+            SegmentRecord::Added(segment) => segments.state(segment.id).is_some(),
+            SegmentRecord::Changed(change) => {
                 !self.unconfirmed.contains(&change.id)
                     && segments.state(change.id).is_none_or(|state| state >= change.state)
             }
@@ -136,7 +138,7 @@ impl Part {
     }
 }
 
-impl MetadataLog {
+impl RemoteMetadataLog {
     /// Creates an instance with no catalogs yet. Other brokers are reached at `listener`, with the settings
     /// `peers`.
     pub(crate) fn new(
@@ -159,11 +161,11 @@ impl MetadataLog {
         }
     }
 
-    fn followed(&self) -> Arc<Followed> {
+    fn followed(&self) -> Arc<TopicCatalogs> {
         Arc::clone(&self.followed.read())
     }
 
-    fn with_part<T>(&self, partition: TopicPartitionId, f: impl FnOnce(&Part) -> T) -> Option<T> {
+    fn with_part<T>(&self, partition: TopicPartitionId, f: impl FnOnce(&PartitionCatalog) -> T) -> Option<T> {
         let followed = self.followed();
         let part = followed.part(followed.index_of(partition)?).read();
         part.is_ready.then(|| f(&part))
@@ -171,7 +173,11 @@ impl MetadataLog {
 
     /// Calls `f` with the remote segments of a partition. `None` while they are not known. `f` runs under a
     /// lock, so it must not wait.
-    pub(crate) fn with<T>(&self, partition: TopicPartitionId, f: impl FnOnce(&Segments) -> T) -> Option<T> {
+    pub(crate) fn with<T>(
+        &self,
+        partition: TopicPartitionId,
+        f: impl FnOnce(&PartitionSegments) -> T,
+    ) -> Option<T> {
         self.with_part(partition, |part| f(part.catalog.of(partition)))
     }
 
@@ -211,7 +217,10 @@ impl MetadataLog {
     }
 
     /// Returns the topic's partition that holds the records about `partition`, and its leader.
-    pub(crate) fn home_of(&self, partition: TopicPartitionId) -> Option<(TopicPartitionId, NodeId)> {
+    pub(crate) fn metadata_partition_of(
+        &self,
+        partition: TopicPartitionId,
+    ) -> Option<(TopicPartitionId, NodeId)> {
         let followed = self.followed();
         let home = TopicPartitionId { topic: followed.topic, partition: followed.index_of(partition)? };
         let leader = self.replicas.image().partition_by_id(home.topic, home.partition)?.leader;
@@ -219,16 +228,17 @@ impl MetadataLog {
     }
 
     /// True if the topic is known to have this record, or a later one about its segment.
-    pub(crate) fn has(&self, record: &Record) -> bool {
+    pub(crate) fn has(&self, record: &SegmentRecord) -> bool {
         self.with_part(record.partition(), |part| part.has(record)) == Some(true)
     }
 
     /// Applies `DeleteStarted` records to the catalog before they are written. A write can still succeed long
     /// after it has timed out, so this broker must not rely on these segments again, whatever its outcome.
-    pub(crate) fn anticipate(&self, records: &[Record]) {
+    pub(crate) fn anticipate(&self, records: &[SegmentRecord]) {
         let followed = self.followed();
         for record in records {
-            let (Record::Changed(change), Some(index)) = (record, followed.index_of(record.partition()))
+            let (SegmentRecord::Changed(change), Some(index)) =
+                (record, followed.index_of(record.partition()))
             else {
                 continue;
             };
@@ -248,7 +258,7 @@ impl MetadataLog {
     /// The reason with the remedy. The records may still arrive.
     pub(crate) async fn write(
         &self,
-        records: &[Record],
+        records: &[SegmentRecord],
         may_resend: &(dyn Fn() -> bool + Sync),
     ) -> Result<(), String> {
         let Some(first) = records.first() else { return Ok(()) };
@@ -256,7 +266,7 @@ impl MetadataLog {
         let deadline = Instant::now() + limit;
         while let Err(reason) = self.send(first.partition(), records).await {
             sleep(RETRY).await;
-            if matches!(first, Record::Added(_)) || Instant::now() >= deadline || !may_resend() {
+            if matches!(first, SegmentRecord::Added(_)) || Instant::now() >= deadline || !may_resend() {
                 return Err(format!("a write to {REMOTE_METADATA_TOPIC} has failed: {reason}"));
             }
         }
@@ -269,7 +279,7 @@ impl MetadataLog {
         })
     }
 
-    fn batch_of(&self, records: &[Record]) -> Bytes {
+    fn batch_of(&self, records: &[SegmentRecord]) -> Bytes {
         let mut batch = BatchBuilder::new(0);
         let now = self.clock.wall();
         for record in records {
@@ -278,9 +288,10 @@ impl MetadataLog {
         batch.build()
     }
 
-    async fn send(&self, partition: TopicPartitionId, records: &[Record]) -> Result<(), String> {
-        let (home, leader) =
-            self.home_of(partition).ok_or("a partition has no leader. Start the brokers of its replicas")?;
+    async fn send(&self, partition: TopicPartitionId, records: &[SegmentRecord]) -> Result<(), String> {
+        let (home, leader) = self
+            .metadata_partition_of(partition)
+            .ok_or("a partition has no leader. Start the brokers of its replicas")?;
         let batch = self.batch_of(records);
         match self.producer.write(home, leader, batch).await.map_err(|error| error.to_string())? {
             ErrorCode::NONE => Ok(()),

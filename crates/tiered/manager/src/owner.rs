@@ -20,8 +20,8 @@ use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
 use ottla_metadata::ImageCell;
 use ottla_tiered_core::{
-    owner::{Clones, Generation, History, Identity},
-    sweep::Grace,
+    owner::{CloneStatus, ClusterIdentity, Generation, History},
+    sweep::GracePeriod,
 };
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC};
 use tokio::{
@@ -29,7 +29,7 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::rounds::{RoundParts, run};
+pub(crate) use self::rounds::{RoundContext, run};
 pub use self::{directory::read_claims, takeover::Takeover};
 
 /// How long a confirmation waits for a conclusive round before it fails.
@@ -40,7 +40,7 @@ const CLONED: &str = "two processes run from clones of this broker's disk. Stop 
                       ottla storage restore --test";
 
 /// The reason given while the bucket has a hold object, which suspends deletions.
-const WENT_BACK: &str = "the cluster's metadata was rolled back, and has lost config changes. \
+const ROLLED_BACK: &str = "the cluster's metadata was rolled back, and has lost config changes. \
                          Check the topics and their retention, then run ottla remote claim";
 
 /// Confirms that this broker's cluster owns the bucket, and keeps the result of the last check.
@@ -58,19 +58,19 @@ pub struct Owner {
 #[derive(Clone, Debug, Default)]
 struct Round {
     number: u64,
-    verdict: Verdict,
+    verdict: OwnershipStatus,
     /// The store's time of this process's last heartbeat.
     store_now: Option<Millis>,
     restored_at: Option<Millis>,
 }
 
 #[derive(Clone, Debug, Default)]
-enum Verdict {
+enum OwnershipStatus {
     /// `__remote_log_metadata` does not exist, or has not been read yet.
     #[default]
-    Waits,
+    CatalogNotReady,
     /// The newest claim is this cluster's, but this broker has not written a heartbeat for it yet.
-    Begins,
+    AwaitingHeartbeat,
     /// The store has failed for this reason.
     Failed(String),
     /// This broker must not change the bucket for this reason.
@@ -81,19 +81,19 @@ enum Verdict {
 #[derive(Clone, Copy, Debug)]
 struct Ownership {
     generation: Generation,
-    clones: Clones,
+    clones: CloneStatus,
     has_hold: bool,
 }
 
 impl Ownership {
     /// True if it is known whether a clone of this process runs.
     fn knows_clones(self) -> bool {
-        self.clones != Clones::Unknown
+        self.clones != CloneStatus::Unknown
     }
 
     /// Returns the reason why deletions are suspended, if they are.
     fn hold(self) -> Option<&'static str> {
-        if self.clones == Clones::Other { Some(CLONED) } else { self.has_hold.then_some(WENT_BACK) }
+        if self.clones == CloneStatus::Other { Some(CLONED) } else { self.has_hold.then_some(ROLLED_BACK) }
     }
 }
 
@@ -148,8 +148,8 @@ impl Owner {
     /// True if this cluster was restored within the last `grace_ms`, or if that is not known yet.
     pub(crate) fn may_be_newly_restored(&self, grace_ms: i64) -> bool {
         let last = self.last.borrow();
-        let grace = Grace { ms: grace_ms, store_now: last.store_now };
-        if grace.is_off() || self.is_drill() || matches!(last.verdict, Verdict::Refused(_)) {
+        let grace = GracePeriod { ms: grace_ms, store_now: last.store_now };
+        if grace.is_off() || self.is_restore_test() || matches!(last.verdict, OwnershipStatus::Refused(_)) {
             return false;
         }
         match last.restored_at {
@@ -162,7 +162,7 @@ impl Owner {
     #[must_use]
     pub fn generation(&self) -> Option<Generation> {
         match self.last.borrow().verdict {
-            Verdict::Owns(ownership) => Some(ownership.generation),
+            OwnershipStatus::Owns(ownership) => Some(ownership.generation),
             _ => None,
         }
     }
@@ -172,14 +172,14 @@ impl Owner {
     #[must_use]
     pub fn hold(&self) -> Option<&'static str> {
         match self.last.borrow().verdict {
-            Verdict::Owns(ownership) => ownership.hold(),
+            OwnershipStatus::Owns(ownership) => ownership.hold(),
             _ => None,
         }
     }
 
     /// True if this cluster is a restore test, which opens the bucket read-only.
     #[must_use]
-    pub fn is_drill(&self) -> bool {
+    pub fn is_restore_test(&self) -> bool {
         self.bucket.is_read_only()
     }
 
@@ -195,14 +195,14 @@ impl Owner {
         })
     }
 
-    pub(crate) fn identity(&self) -> Option<Identity> {
+    pub(crate) fn identity(&self) -> Option<ClusterIdentity> {
         let incarnation = self.image.get().topic(REMOTE_METADATA_TOPIC)?.id;
-        Some(Identity { cluster_id: self.cluster_id.to_string(), incarnation })
+        Some(ClusterIdentity { cluster_id: self.cluster_id.to_string(), incarnation })
     }
 
-    /// Waits for a new round that fails, or that finds an ownership for which `is_enough` is true.
+    /// Waits for a new round that fails, or that finds an ownership for which `can_complete` is true.
     async fn next_verdict(&self, is_enough: fn(Ownership) -> bool) -> Result<Ownership, String> {
-        if self.is_drill() {
+        if self.is_restore_test() {
             return Err("this cluster is a restore test, which never changes the bucket".to_owned());
         }
         let mut rounds = self.last.subscribe();
@@ -215,9 +215,11 @@ impl Owner {
                 let round = rounds.borrow_and_update().clone();
                 match round.verdict {
                     _ if round.number <= begun => {}
-                    Verdict::Failed(reason) | Verdict::Refused(reason) => return Err(reason),
-                    Verdict::Owns(ownership) if is_enough(ownership) => return Ok(ownership),
-                    Verdict::Owns(_) | Verdict::Waits | Verdict::Begins => {}
+                    OwnershipStatus::Failed(reason) | OwnershipStatus::Refused(reason) => return Err(reason),
+                    OwnershipStatus::Owns(ownership) if is_enough(ownership) => return Ok(ownership),
+                    OwnershipStatus::Owns(_)
+                    | OwnershipStatus::CatalogNotReady
+                    | OwnershipStatus::AwaitingHeartbeat => {}
                 }
             }
         };

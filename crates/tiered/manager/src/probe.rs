@@ -35,7 +35,7 @@ impl Probe {
     }
 
     /// Waits until no other probe is running. The caller must hold the permit while it calls
-    /// [`pass`](Self::pass).
+    /// [`run_if_needed`](Self::run_if_needed).
     pub(crate) async fn turn(&self) -> Result<SemaphorePermit<'_>, String> {
         self.turn.acquire().await.map_err(|error| error.to_string())
     }
@@ -45,7 +45,7 @@ impl Probe {
     ///
     /// # Errors
     /// The reason with the remedy.
-    pub(crate) async fn pass(
+    pub(crate) async fn run_if_needed(
         &self,
         bucket: &Bucket,
         node: NodeId,

@@ -1,18 +1,18 @@
 //! Limits the rate of uploads or of remote reads, for the whole broker (KIP-956).
 
 use ottla_config::RemoteQuota;
-use ottla_metrics::Samples;
+use ottla_metrics::SlidingWindow;
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
 /// The bytes transferred in the most recent quota windows. Nothing is measured while there is no limit.
 #[derive(Debug, Default)]
-pub(crate) struct Quota(Mutex<Option<Samples>>);
+pub(crate) struct Quota(Mutex<Option<SlidingWindow>>);
 
 impl Quota {
     /// Returns the time in ms until the rate is within the quota again, or 0. `now` is monotonic.
     pub(crate) fn delay_ms(&self, quota: &RemoteQuota, now: Millis) -> i64 {
-        let delay = |samples: &mut Samples| {
+        let delay = |samples: &mut SlidingWindow| {
             let needed_ms = samples.sum(now.0) * 1000.0 / quota.bytes_per_second.max(1) as f64;
             (needed_ms.ceil() as i64 - samples.window_ms(now.0)).max(0)
         };
@@ -24,10 +24,10 @@ impl Quota {
         self.with(quota, |samples| samples.add(now.0, bytes as f64));
     }
 
-    fn with<T>(&self, quota: &RemoteQuota, f: impl FnOnce(&mut Samples) -> T) -> Option<T> {
+    fn with<T>(&self, quota: &RemoteQuota, f: impl FnOnce(&mut SlidingWindow) -> T) -> Option<T> {
         // As in Kafka, only the rate can change while the broker runs.
         let count = usize::try_from(quota.windows).unwrap_or(1);
-        let empty = || Samples::new(count, i64::from(quota.window_seconds) * 1000);
+        let empty = || SlidingWindow::new(count, i64::from(quota.window_seconds) * 1000);
         (quota.bytes_per_second < i64::MAX).then(|| f(self.0.lock().get_or_insert_with(empty)))
     }
 }

@@ -27,22 +27,27 @@ use std::{
     task::{Poll, ready},
 };
 
-use ottla_bucket::{Bucket, Buffers};
+use ottla_bucket::{Bucket, BufferPool};
 use ottla_config::RemoteConfig;
-use ottla_replica_manager::{FoundOffset, RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager};
+use ottla_replica_manager::{
+    RemoteLogs, RemoteRead, RemoteRecords, Replica, ReplicaManager, TimestampAndOffset,
+};
 use ottla_service::spawn_job_on;
-use ottla_storage_core::{LeaderEpochs, Lineage, RemoteHead};
-use ottla_tiered_core::Segments;
+use ottla_storage_core::{LeaderEpochs, Lineage, RemotePrefix};
+use ottla_tiered_core::PartitionSegments;
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId, millis};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use self::{
     cache::Limits,
-    caches::{Answer, Caches, version},
-    problems::{Problems, Subject},
+    caches::{CachePoll, Caches, latest_epoch},
+    problems::{ProblemKey, Problems},
 };
-use crate::{counts::Counts, metadata::MetadataLog, owner::Owner, quota::Quota, shared::offloads::Offloads};
+use crate::{
+    counts::TieringMetrics, metadata::RemoteMetadataLog, owner::Owner, quota::Quota,
+    shared::offloads::Offloads,
+};
 
 /// Approximate size of a chunk in bytes, which is the smallest download. A chunk ends with a whole batch.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -70,14 +75,14 @@ pub(crate) struct Reader {
     this: Weak<Self>,
     runtime: Handle,
     bucket: Arc<Bucket>,
-    metadata: Arc<MetadataLog>,
+    metadata: Arc<RemoteMetadataLog>,
     offloads: Arc<Offloads>,
     owner: Arc<Owner>,
     replicas: Arc<ReplicaManager>,
-    counts: Arc<Counts>,
+    counts: Arc<TieringMetrics>,
     clock: Arc<dyn Clock>,
     caches: Mutex<Caches>,
-    buffers: Arc<Buffers>,
+    buffers: Arc<BufferPool>,
     quota: Quota,
     /// Partitions that are waiting for the fetch quota. While the set is not empty, a sleeping task is due to
     /// wake them.
@@ -119,11 +124,11 @@ impl Reader {
     /// Creates a reader with empty caches. Must be called inside the runtime.
     pub(crate) fn new(
         bucket: Arc<Bucket>,
-        metadata: Arc<MetadataLog>,
+        metadata: Arc<RemoteMetadataLog>,
         offloads: Arc<Offloads>,
         owner: Arc<Owner>,
         replicas: Arc<ReplicaManager>,
-        counts: Arc<Counts>,
+        counts: Arc<TieringMetrics>,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let free_bytes = FREE_BUFFER_BYTES.min(replicas.config().remote.cache_bytes / 8);
@@ -138,7 +143,7 @@ impl Reader {
             counts,
             clock,
             caches: Mutex::default(),
-            buffers: Buffers::new(free_bytes as usize),
+            buffers: BufferPool::new(free_bytes as usize),
             quota: Quota::default(),
             throttled: Mutex::default(),
             problems: Mutex::default(),
@@ -201,7 +206,11 @@ impl Reader {
     }
 
     /// Calls `f` with the segments of a partition, once they are known.
-    fn with_segments<T>(&self, id: TopicPartitionId, f: impl FnOnce(&Segments) -> Answer<T>) -> Answer<T> {
+    fn with_segments<T>(
+        &self,
+        id: TopicPartitionId,
+        f: impl FnOnce(&PartitionSegments) -> CachePoll<T>,
+    ) -> CachePoll<T> {
         self.metadata.with(id, f).unwrap_or(Poll::Pending)
     }
 
@@ -230,16 +239,17 @@ impl Reader {
 }
 
 impl RemoteLogs for Reader {
-    fn copied_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset> {
+    fn uploaded_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset> {
         self.metadata.with(replica.id(), |segments| segments.copied_end(log))
     }
 
     fn verified_end(&self, replica: &Replica, log: &Lineage, wanted: Offset) -> Offset {
-        let verified = |all: &Segments| self.offloads.verified_end(all, log, wanted, self.clock.ticks());
+        let verified =
+            |all: &PartitionSegments| self.offloads.verified_end(all, log, wanted, self.clock.ticks());
         self.metadata.with(replica.id(), verified).unwrap_or(log.local_start)
     }
 
-    fn spares_restored(&self) -> bool {
+    fn is_retention_paused_after_restore(&self) -> bool {
         self.owner.may_be_newly_restored(self.replicas.config().remote.delete_grace_ms)
     }
 
@@ -257,7 +267,7 @@ impl RemoteLogs for Reader {
         let answer = self.with_segments(id, |segments| {
             self.with_caches(|caches, now| caches.read(segments, log, read, now))
         });
-        let answer = ready!(self.answer(replica, answer));
+        let answer = ready!(self.to_replica_result(replica, answer));
         let counts = self.counts.of(&replica.name().topic);
         counts.fetch_requests.add(1);
         let bytes: usize = answer.iter().flat_map(|records| &records.parts).map(|part| part.len()).sum();
@@ -274,9 +284,9 @@ impl RemoteLogs for Reader {
         replica: &Replica,
         log: &Lineage,
         timestamp: i64,
-        room: &mut ottla_records::Room<'_>,
-    ) -> Poll<Result<Option<FoundOffset>, ErrorCode>> {
-        let key = (replica.id(), version(log), timestamp);
+        room: &mut ottla_records::ReserveMemory<'_>,
+    ) -> Poll<Result<Option<TimestampAndOffset>, ErrorCode>> {
+        let key = (replica.id(), latest_epoch(log), timestamp);
         let reached = self.with_caches(|caches, now| caches.searches.get(key, now).copied());
         let mut from = reached.unwrap_or(0).max(log.log_start);
         let answer = self.search(replica.id(), log, timestamp, &mut from, room);
@@ -284,7 +294,7 @@ impl RemoteLogs for Reader {
             Poll::Pending => caches.searches.insert(key, from, now),
             Poll::Ready(_) => caches.searches.remove(key),
         });
-        self.answer(replica, answer)
+        self.to_replica_result(replica, answer)
     }
 
     fn head(
@@ -292,27 +302,27 @@ impl RemoteLogs for Reader {
         replica: &Replica,
         end: Offset,
         epoch: LeaderEpoch,
-    ) -> Poll<Result<RemoteHead, ErrorCode>> {
+    ) -> Poll<Result<RemotePrefix, ErrorCode>> {
         let last = end.saturating_sub(1);
-        let find = |segments: &Segments| segments.find_in_epoch(epoch, last);
+        let find = |segments: &PartitionSegments| segments.find_in_epoch(epoch, last);
         let Some(found) = self.metadata.with(replica.id(), find) else { return Poll::Pending };
         let Some(segment) = found else {
             self.report_no_head(replica, last, epoch);
             return Poll::Pending;
         };
-        self.problems.lock().end(Subject::Head(replica.id()));
+        self.problems.lock().end(ProblemKey::MissingPrefix(replica.id()));
         let layout = self.with_caches(|caches, now| caches.layout(&segment, now));
-        let layout = ready!(self.answer(replica, layout));
+        let layout = ready!(self.to_replica_result(replica, layout));
         let counts = self.counts.of(&replica.name().topic);
         counts.aux_requests.add(1);
         counts.aux_errors.add(u64::from(layout.is_err()));
-        Poll::Ready(layout.map(|layout| RemoteHead {
+        Poll::Ready(layout.map(|layout| RemotePrefix {
             local_start: end,
             epochs: LeaderEpochs::new(
                 layout.indexes.epochs.iter().copied().filter(|(_, start)| *start < end),
             ),
             producers: layout.indexes.producers_before(end),
-            ..RemoteHead::default()
+            ..RemotePrefix::default()
         }))
     }
 }

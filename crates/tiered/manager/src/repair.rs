@@ -1,7 +1,7 @@
 //! Compares logs and the catalog with the bucket, and repairs them (docs/adr/0041).
 
 pub(crate) mod compacted;
-pub(crate) mod held;
+pub(crate) mod pending_leader;
 mod resume;
 pub(crate) mod scrub;
 pub(crate) mod untiered;
@@ -9,7 +9,7 @@ pub(crate) mod untiered;
 use std::collections::HashSet;
 
 use ottla_replica_manager::Replica;
-use ottla_tiered_core::{SegmentState, Segments, repair::Survey};
+use ottla_tiered_core::{PartitionSegments, SegmentState, repair::PartitionInventory};
 
 use crate::{
     scan::{self, Scan},
@@ -19,14 +19,18 @@ use crate::{
 /// Lists the objects of a partition, and reads the manifests of the segments that `known` shows neither as
 /// uploaded nor as an accepted loss. `known` must be older than the listing, so that a segment that is
 /// deleted in between is not mistaken for one that the catalog has lost.
-async fn survey(shared: &JobContext, replica: &Replica, known: &Segments) -> Result<Survey, String> {
+async fn inventory(
+    shared: &JobContext,
+    replica: &Replica,
+    known: &PartitionSegments,
+) -> Result<PartitionInventory, String> {
     let listed = scan::list(&shared.bucket, &replica.name().topic, replica.id()).await;
     let listed = listed.map_err(|error| error.to_string())?;
     let mut complete = HashSet::new();
     let mut chosen = Vec::new();
     for objects in listed.iter().filter(|objects| objects.is_complete()) {
         complete.insert(objects.id);
-        let is_given_up = || known.get(objects.id).is_some_and(|(segment, _)| segment.is_given_up());
+        let is_given_up = || known.get(objects.id).is_some_and(|(segment, _)| segment.is_discarded());
         if known.state(objects.id) < Some(SegmentState::CopyFinished) && !is_given_up() {
             chosen.push(objects.clone());
         }
@@ -36,5 +40,5 @@ async fn survey(shared: &JobContext, replica: &Replica, known: &Segments) -> Res
         let history = shared.owner.history().await?;
         scan = scan::read(&shared.bucket, &chosen, &history).await.map_err(|error| error.to_string())?;
     }
-    Ok(Survey { listed, scan, complete })
+    Ok(PartitionInventory { listed, scan, complete })
 }

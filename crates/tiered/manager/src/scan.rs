@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::{StreamExt as _, future::BoxFuture, stream};
 use ottla_bucket::{Bucket, BucketError};
-pub use ottla_tiered_core::scan::{Chain, MARKER, Scan, SegmentObjects};
+pub use ottla_tiered_core::scan::{MARKER, RecoveredLog, Scan, SegmentObjects};
 use ottla_tiered_core::{
     FormatError, RemoteSegment,
     indexes::Indexes,
@@ -22,17 +22,17 @@ const PARALLEL_READS: usize = 16;
 /// wasted.
 const ATTEMPTS: usize = 3;
 
-type Answer<'a, T> = BoxFuture<'a, Result<T, BucketError>>;
+type BucketFuture<'a, T> = BoxFuture<'a, Result<T, BucketError>>;
 
 /// Returns the partitions of a topic that have a directory in the bucket, in any order.
 ///
 /// # Errors
 /// If the store fails.
 #[must_use]
-pub fn partitions<'a>(bucket: &'a Bucket, topic: &str, id: TopicId) -> Answer<'a, Vec<i32>> {
+pub fn partitions<'a>(bucket: &'a Bucket, topic: &str, id: TopicId) -> BucketFuture<'a, Vec<i32>> {
     let directory = topic_prefix(bucket.prefix(), topic, id);
     Box::pin(async move {
-        let names = repeated(&|| bucket.list_directories(&directory)).await?;
+        let names = with_retries(&|| bucket.list_directories(&directory)).await?;
         let number = |name: &String| name.strip_prefix(&directory)?.strip_suffix('/')?.parse::<i32>().ok();
         Ok(names.iter().filter_map(number).filter(|partition| *partition >= 0).collect())
     })
@@ -43,11 +43,15 @@ pub fn partitions<'a>(bucket: &'a Bucket, topic: &str, id: TopicId) -> Answer<'a
 /// # Errors
 /// If the store fails.
 #[must_use]
-pub fn list<'a>(bucket: &'a Bucket, topic: &str, id: TopicPartitionId) -> Answer<'a, Vec<SegmentObjects>> {
+pub fn list<'a>(
+    bucket: &'a Bucket,
+    topic: &str,
+    id: TopicPartitionId,
+) -> BucketFuture<'a, Vec<SegmentObjects>> {
     let directory = format!("{}{}/", topic_prefix(bucket.prefix(), topic, id.topic), id.partition);
     Box::pin(async move {
         let mut listing = Listing::default();
-        for object in repeated(&|| bucket.list(&directory)).await? {
+        for object in with_retries(&|| bucket.list(&directory)).await? {
             // Objects in subdirectories belong to other clusters, whose prefixes are longer.
             if object.name.strip_prefix(&directory).is_some_and(|rest| !rest.contains('/')) {
                 listing.add(&object.name, object.size, object.modified);
@@ -63,7 +67,11 @@ pub fn list<'a>(bucket: &'a Bucket, topic: &str, id: TopicPartitionId) -> Answer
 /// # Errors
 /// If the store fails, or a manifest has a newer format.
 #[must_use]
-pub fn read<'a>(bucket: &'a Bucket, chosen: &'a [SegmentObjects], history: &'a History) -> Answer<'a, Scan> {
+pub fn read<'a>(
+    bucket: &'a Bucket,
+    chosen: &'a [SegmentObjects],
+    history: &'a History,
+) -> BucketFuture<'a, Scan> {
     Box::pin(async move {
         let get_manifest = |at: usize| async move {
             let objects = &chosen[at];
@@ -102,19 +110,19 @@ pub fn chain(
     bucket: &Bucket,
     mut segments: Vec<RemoteSegment>,
     remote: Range<Offset>,
-) -> Answer<'_, (Chain, Vec<String>)> {
+) -> BucketFuture<'_, (RecoveredLog, Vec<String>)> {
     Box::pin(async move {
-        Chain::sort(&mut segments);
+        RecoveredLog::sort(&mut segments);
         let newest_epoch = segments.last().and_then(|last| last.epochs.last()).map_or(0, |(epoch, _)| *epoch);
         let mut problems = Vec::new();
         let mut chain = loop {
             let Some(last) = segments.last() else {
-                break Chain::new(segments, &[], Default::default(), remote);
+                break RecoveredLog::new(segments, &[], Default::default(), remote);
             };
             match indexes(bucket, last).await? {
                 Ok(indexes) => {
                     let producers = indexes.producers_before(last.offsets.end);
-                    break Chain::new(segments, &indexes.epochs, producers, remote);
+                    break RecoveredLog::new(segments, &indexes.epochs, producers, remote);
                 }
                 Err(why) => problems.push(why.0),
             }
@@ -150,10 +158,10 @@ pub(crate) async fn indexes(
 }
 
 async fn get(bucket: &Bucket, name: &str, max_bytes: u64) -> Result<Bytes, BucketError> {
-    repeated(&|| bucket.get(name, max_bytes)).await
+    with_retries(&|| bucket.get(name, max_bytes)).await
 }
 
-async fn repeated<'a, T>(request: &(dyn Fn() -> Answer<'a, T> + Sync)) -> Result<T, BucketError> {
+async fn with_retries<'a, T>(request: &(dyn Fn() -> BucketFuture<'a, T> + Sync)) -> Result<T, BucketError> {
     for _ in 1..ATTEMPTS {
         match request().await {
             Err(error) if !error.is_missing() => {}

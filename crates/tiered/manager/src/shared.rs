@@ -20,7 +20,7 @@ use ottla_metadata::ImageCell;
 use ottla_replica_manager::{LeaderLog, Replica, ReplicaManager};
 use ottla_tiered_core::{
     LocalLog, RemoteSegment, SegmentId,
-    sweep::{Grace, Markers},
+    sweep::{DeletionMarkers, GracePeriod},
 };
 use ottla_types::{Backoff, Clock, LeaderEpoch, Millis, TopicPartitionId};
 use parking_lot::Mutex;
@@ -28,22 +28,22 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 pub(crate) use self::{
-    descriptions::{Descriptions, Inputs},
-    measured::Measured,
+    descriptions::{DescriptionInputs, Descriptions},
+    measured::PartitionMeasurement,
 };
 use self::{offloads::Offloads, scrubs::Scrubs};
-use crate::{Counts, metadata::MetadataLog, owner::Owner, probe::Probe, quota::Quota};
+use crate::{TieringMetrics, metadata::RemoteMetadataLog, owner::Owner, probe::Probe, quota::Quota};
 
 /// The components and state that the driver and its jobs share.
 pub(crate) struct JobContext {
     pub(crate) bucket: Arc<Bucket>,
-    pub(crate) metadata: Arc<MetadataLog>,
+    pub(crate) metadata: Arc<RemoteMetadataLog>,
     pub(crate) owner: Arc<Owner>,
     pub(crate) offloads: Arc<Offloads>,
     pub(crate) replicas: Arc<ReplicaManager>,
     pub(crate) image: Arc<ImageCell>,
     pub(crate) controller: ActiveController,
-    pub(crate) counts: Arc<Counts>,
+    pub(crate) counts: Arc<TieringMetrics>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) request_timeout_ms: i64,
     pub(crate) random: Mutex<Box<dyn FnMut() -> u64 + Send>>,
@@ -51,9 +51,9 @@ pub(crate) struct JobContext {
     pub(crate) probe: Probe,
     pub(crate) descriptions: Descriptions,
     /// The latest measurements of the tiered partitions that this broker leads.
-    pub(crate) progress: Mutex<HashMap<TopicPartitionId, Measured>>,
+    pub(crate) progress: Mutex<HashMap<TopicPartitionId, PartitionMeasurement>>,
     /// The known deletion markers of the partitions that this broker leads. Lock order: after the catalog.
-    pub(crate) markers: Mutex<HashMap<TopicPartitionId, Markers>>,
+    pub(crate) markers: Mutex<HashMap<TopicPartitionId, DeletionMarkers>>,
     /// The abandoned uploads whose objects are known to be complete. Lock order: after the catalog.
     pub(crate) whole_copies: Mutex<HashSet<SegmentId>>,
     pub(crate) scrubs: Scrubs,
@@ -74,8 +74,8 @@ impl JobContext {
     }
 
     /// Returns the grace period of deletions, together with the object store's current time.
-    pub(crate) fn grace(&self) -> Grace {
-        Grace { ms: self.replicas.config().remote.delete_grace_ms, store_now: self.owner.store_now() }
+    pub(crate) fn grace(&self) -> GracePeriod {
+        GracePeriod { ms: self.replicas.config().remote.delete_grace_ms, store_now: self.owner.store_now() }
     }
 
     /// Returns a random number.
@@ -110,16 +110,16 @@ pub(crate) struct Leadership {
 
 impl Leadership {
     /// True if the broker runs and still leads, and the partition is still tiered.
-    pub(crate) fn lasts(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         let view = self.replica.view();
         let hosted = self.shared.replicas.by_id(self.replica.id());
         let stops = *self.shared.stop.borrow();
         !stops
-            && !self.shared.replicas.is_aside()
+            && !self.shared.replicas.is_self_fenced()
             && view.is_leader
             && view.leader_epoch == self.epoch
             && hosted.is_some_and(|hosted| Arc::ptr_eq(&hosted, &self.replica))
-            && self.replica.tiering().is_some_and(|tiering| tiering.copies || !self.needs_copies)
+            && self.replica.tiering().is_some_and(|tiering| tiering.uploads_enabled || !self.needs_copies)
     }
 
     /// Runs `work`, and cancels it if the leadership ends first.
@@ -129,7 +129,7 @@ impl Leadership {
     pub(crate) async fn run<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
         let ended = async {
             let mut images = self.shared.image.watch();
-            while self.lasts() {
+            while self.is_current() {
                 tokio::select! {
                     _ = images.changed() => {}
                     () = self.shared.stopped() => {}

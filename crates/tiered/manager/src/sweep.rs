@@ -17,7 +17,7 @@ use ottla_types::{WarnEachMinute, millis};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use self::{topics::Topics, untiered::Untiered};
+use self::{topics::MissingTopicSweep, untiered::UntieredSweep};
 use crate::shared::JobContext;
 
 /// Minimum time between two scans of the catalog.
@@ -36,15 +36,15 @@ pub(crate) async fn run(shared: &JobContext) {
     let mut changes = shared.metadata.changes();
     let mut failures = 0_u32;
     let trouble = WarnEachMinute::default();
-    let mut topics = Topics::default();
-    let mut untiered = Untiered::default();
+    let mut topics = MissingTopicSweep::default();
+    let mut untiered = UntieredSweep::default();
     loop {
         let both = async { topics.sweep(shared).boxed().await.and(untiered.sweep(shared).boxed().await) };
         let Some(swept) = run_while(|| shared.replicas.has_session(), both.boxed()).await else {
             // Without a session, another broker may take over the sweep, so the earlier decisions are no
             // longer valid.
-            topics = Topics::default();
-            untiered = Untiered::default();
+            topics = MissingTopicSweep::default();
+            untiered = UntieredSweep::default();
             sleep(PAUSE).await;
             continue;
         };
@@ -60,7 +60,7 @@ pub(crate) async fn run(shared: &JobContext) {
             continue;
         }
         failures = 0;
-        if trouble.ends() {
+        if trouble.resolve() {
             info!("The cleanup of remote segments of deleted or untiered topics works again");
         }
         sleep(PAUSE).await;

@@ -12,7 +12,7 @@ use ottla_tiered_core::{
 pub(crate) enum VerifyError {
     /// An object is missing or corrupt.
     #[error("{0}")]
-    NotWhole(String),
+    Incomplete(String),
     /// A request to the object store failed, so the segment may still be complete.
     #[error(transparent)]
     Store(#[from] BucketError),
@@ -21,17 +21,18 @@ pub(crate) enum VerifyError {
 /// Checks that the store has a segment's manifest, and its other objects with the right sizes.
 pub(crate) async fn verify(bucket: &Bucket, segment: &RemoteSegment) -> Result<(), VerifyError> {
     let lacks = |name: &str| {
-        VerifyError::NotWhole(format!(
+        VerifyError::Incomplete(format!(
             "{bucket} has no intact {name}. Check that all brokers see the same ottla.remote.storage.url"
         ))
     };
-    let names = ObjectNames::of(bucket.prefix(), segment).map_err(|error| VerifyError::NotWhole(error.0))?;
+    let names =
+        ObjectNames::of(bucket.prefix(), segment).map_err(|error| VerifyError::Incomplete(error.0))?;
     let json = match bucket.get(&names.manifest, MAX_MANIFEST_BYTES).await {
         Err(error) if error.is_missing() || error.has_wrong_size() => return Err(lacks(&names.manifest)),
         json => json?,
     };
     let manifest = Manifest::decode(&json)
-        .map_err(|why| VerifyError::NotWhole(format!("cannot use {}: {why}", names.manifest)))?;
+        .map_err(|why| VerifyError::Incomplete(format!("cannot use {}: {why}", names.manifest)))?;
     let log_bytes = manifest.stored_range(0..manifest.log_bytes()).end;
     for (name, size) in [(names.log, log_bytes), (names.indexes, manifest.indexes_bytes())] {
         if bucket.head(&name).await?.is_none_or(|listed| listed.size != size) {

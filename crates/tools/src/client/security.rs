@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use ottla_config::{Jvm, SaslLogin, SecurityProtocol, TokenSource, client_tls_config, java_trim};
+use ottla_config::{
+    JvmProperties, SaslCredentials, SecurityProtocol, TokenSource, client_tls_config, java_trim,
+};
 use ottla_net::{
     Tls,
-    peer::{Login, PeerSecurity},
+    peer::{PeerSecurity, SaslAuthenticator},
 };
 use ottla_sasl_providers::SystemCredentials;
 use ottla_types::SystemClock;
@@ -23,7 +25,7 @@ impl Settings {
     /// # Errors
     /// The setting or the file that cannot be used.
     pub(super) fn security(&self) -> Result<PeerSecurity> {
-        let java = JAVA.get_or_init(Jvm::default);
+        let java = JAVA.get_or_init(JvmProperties::default);
         let name = self.get("security.protocol").unwrap_or("PLAINTEXT");
         let protocol = SecurityProtocol::parse(name).ok_or_else(|| {
             config(format!(
@@ -41,24 +43,24 @@ impl Settings {
             }
             _ => None,
         };
-        let login = match protocol.sasl() {
+        let auth = match protocol.sasl() {
             true => {
                 let credentials = SystemCredentials::new(Arc::new(SystemClock::new()));
-                Some(Login::new(Arc::new(self.login(java)?), credentials, random()))
+                Some(SaslAuthenticator::new(Arc::new(self.auth(java)?), credentials, random()))
             }
             false => None,
         };
-        Ok(PeerSecurity::new(tls, login))
+        Ok(PeerSecurity::new(tls, auth))
     }
 
-    fn login(&self, java: &Jvm) -> Result<SaslLogin> {
-        let mut login = SaslLogin::of_client(&|key| self.text(key)).map_err(config)?;
-        if let SaslLogin::Bearer(bearer) = &mut login
+    fn auth(&self, java: &JvmProperties) -> Result<SaslCredentials> {
+        let mut auth = SaslCredentials::of_client(&|key| self.text(key)).map_err(config)?;
+        if let SaslCredentials::Bearer(bearer) = &mut auth
             && let TokenSource::Provider(provider) = &mut bearer.source
         {
             provider.tls = java.apply(provider.tls.clone());
         }
-        Ok(login)
+        Ok(auth)
     }
 
     /// Returns a value, or `None` if it is empty.
@@ -87,22 +89,19 @@ mod tests {
             &format!("sasl.jaas.config={oauth}LoginModule required clientId=a clientSecret=b;"),
             &format!("sasl.login.callback.handler.class={oauth}LoginCallbackHandler"),
         ]);
-        let java = Jvm::read(&[("KAFKA_OPTS".into(), "-Djavax.net.ssl.trustStore=/java".into())]);
-        let Ok(SaslLogin::Bearer(login)) = settings.login(&java) else { panic!("no token") };
-        let TokenSource::Provider(provider) = login.source else { panic!("no provider") };
+        let java = JvmProperties::read(&[("KAFKA_OPTS".into(), "-Djavax.net.ssl.trustStore=/java".into())]);
+        let Ok(SaslCredentials::Bearer(auth)) = settings.auth(&java) else { panic!("no token") };
+        let TokenSource::Provider(provider) = auth.source else { panic!("no provider") };
         assert_eq!(provider.tls.trust_store.location.as_deref(), Some("/java"));
     }
 
     #[test]
     fn names_the_setting_that_is_wrong() {
         let module = "sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required";
-        let login = format!("{module} username=\"a\" password=\"b\";");
+        let auth = format!("{module} username=\"a\" password=\"b\";");
         let half = format!("{module} username=\"a\";");
         assert_eq!(error(&[]), None);
-        assert_eq!(
-            error(&["security.protocol=sasl_plaintext", "sasl.mechanism=SCRAM-SHA-512", &login]),
-            None
-        );
+        assert_eq!(error(&["security.protocol=sasl_plaintext", "sasl.mechanism=SCRAM-SHA-512", &auth]), None);
         for (pairs, text) in [
             (&["security.protocol=TLS"][..], "configuration security.protocol"),
             (

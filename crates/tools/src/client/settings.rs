@@ -10,7 +10,7 @@ use ottla_types::CollectTree as _;
 use crate::{
     console,
     exception::{Exception, Result},
-    options::Given,
+    options::ParsedOptions,
 };
 
 /// Addresses of brokers, separated by commas.
@@ -27,7 +27,7 @@ impl Settings {
     ///
     /// # Errors
     /// The file cannot be read, or an option was given twice.
-    pub(crate) fn of(given: &Given) -> Result<Self> {
+    pub(crate) fn of(given: &ParsedOptions) -> Result<Self> {
         let settings = Self::load(given.value("command-config")?)?;
         Ok(settings.with_servers(given.value("bootstrap-server")?.unwrap_or_default()))
     }
@@ -38,9 +38,9 @@ impl Settings {
     /// The file cannot be read, or has a malformed `\u` escape.
     pub(crate) fn load(file: Option<&str>) -> Result<Self> {
         let Some(file) = file else { return Ok(Self::default()) };
-        let bytes = std::fs::read(file).map_err(|fault| Exception::unreadable(file, &fault))?;
+        let bytes = std::fs::read(file).map_err(|error| Exception::unreadable(file, &error))?;
         let parsed = properties::parse(&properties::decode(&bytes))
-            .map_err(|fault| Exception::illegal_argument(format!("{file}, {fault}")))?;
+            .map_err(|error| Exception::illegal_argument(format!("{file}, {error}")))?;
         Ok(Self(parsed.into_iter().map(|property| (property.key, property.value)).collect_tree()))
     }
 
@@ -167,8 +167,8 @@ impl Settings {
             let (host, port) = address(text)?;
             match (&*host, port).to_socket_addrs() {
                 Ok(_) => found.push((host, port)),
-                Err(fault) => {
-                    console::error(&format!("WARN Couldn't resolve server {text} from {key}: {fault}\n"))
+                Err(error) => {
+                    console::error(&format!("WARN Couldn't resolve server {text} from {key}: {error}\n"))
                 }
             }
         }

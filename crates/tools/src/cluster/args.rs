@@ -99,7 +99,7 @@ pub(super) enum Command {
     /// Deletes a part of the state that Ottla keeps in the cluster metadata
     Forget {
         /// The part to delete
-        part: super::forget::Part,
+        part: super::forget::StateKind,
         /// Skips the confirmation prompt
         #[arg(long, short)]
         yes: bool,

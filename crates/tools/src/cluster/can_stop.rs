@@ -2,20 +2,22 @@
 
 use anyhow::Result;
 use ottla_balancer_core::Quorum;
-use ottla_balancer_manager::Survey;
+use ottla_balancer_manager::BalancerSnapshot;
 use ottla_client::{Client, Node};
 use ottla_types::{NodeId, TopicPartition};
 use serde_json::json;
 
-use super::{Output, UNHEALTHY, count, few, look, status::NO_CONTROLLER, unknown};
+use super::{
+    Output, UNHEALTHY, count, few, snapshot_with_quorum, status::NO_CONTROLLER, unknown_broker_error,
+};
 
 pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Result<u8> {
-    let (survey, quorum) = look(client).await?;
+    let (snapshot, quorum) = snapshot_with_quorum(client).await?;
     let may_vote = quorum.as_ref().is_none_or(|quorum| quorum.voters.iter().any(|voter| voter.id == id));
-    if survey.cluster.broker(id).is_none() && !may_vote {
-        return Err(unknown(&survey, id));
+    if snapshot.cluster.broker(id).is_none() && !may_vote {
+        return Err(unknown_broker_error(&snapshot, id));
     }
-    let reasons = reasons(&survey, quorum.as_ref(), id, &output.program);
+    let reasons = reasons(&snapshot, quorum.as_ref(), id, &output.command_prefix);
     output.object(|| json!({ "broker": id, "safe": reasons.is_empty(), "reasons": reasons }));
     if reasons.is_empty() {
         output.line(format_args!("Node {id} can stop now."));
@@ -27,15 +29,15 @@ pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Res
 }
 
 /// Returns the reasons why a node must not stop.
-fn reasons(survey: &Survey, quorum: Option<&Quorum>, id: NodeId, program: &str) -> Vec<String> {
-    let hit = survey.cluster.depending_on(id);
+fn reasons(snapshot: &BalancerSnapshot, quorum: Option<&Quorum>, id: NodeId, program: &str) -> Vec<String> {
+    let hit = snapshot.cluster.depending_on(id);
     let effects = [(&hit.offline, "go offline"), (&hit.below_minimum, "fall below min.insync.replicas")];
     let effects = effects.into_iter().filter(|(names, _)| !names.is_empty()).map(|(names, effect)| {
         format!("{} would {effect}: {}.", count(names.len(), "partition"), few(names))
     });
     let mut reasons: Vec<String> = effects.collect();
     let has_no_spare = |name: &&TopicPartition| {
-        let found = survey.cluster.partition(&name.topic, name.partition);
+        let found = snapshot.cluster.partition(&name.topic, name.partition);
         found.is_some_and(|(topic, partition)| partition.target().count() <= topic.min_in_sync)
     };
     let lasting: Vec<_> = hit.offline.iter().chain(&hit.below_minimum).filter(has_no_spare).collect();
@@ -45,7 +47,7 @@ fn reasons(survey: &Survey, quorum: Option<&Quorum>, id: NodeId, program: &str) 
             few(lasting)
         ));
     }
-    if let Some(Node { address: (host, port), .. }) = survey.silent().find(|node| node.id == id) {
+    if let Some(Node { address: (host, port), .. }) = snapshot.silent().find(|node| node.id == id) {
         reasons.push(format!("The broker may still serve clients, but does not answer at {host}:{port}."));
     }
     match quorum {

@@ -1,6 +1,6 @@
 //! Prints the findings of the diagnosis as text and as JSON. All rules are in `ottla-diagnosis`.
 
-use ottla_diagnosis::{Diagnosis, Finding, Group, Step, text::quoted};
+use ottla_diagnosis::{Diagnosis, Finding, GroupDiagnosis, SuggestedAction, text::quoted};
 use serde_json::{Value, json};
 
 use super::{Output, count};
@@ -11,13 +11,14 @@ const SHOWN_GROUPS: usize = 20;
 /// Returns one text for each problem, those of groups last.
 pub(super) fn problems(diagnosis: &Diagnosis, program: &str) -> Vec<String> {
     let of_cluster = diagnosis.cluster.iter().filter(|it| it.is_problem()).map(|it| line("", it, program));
-    let of_group =
-        |it: &Group| line(&format!("Group {}: {}. ", it.id, it.verdict().kind), it.verdict(), program);
+    let of_group = |it: &GroupDiagnosis| {
+        line(&format!("Group {}: {}. ", it.id, it.verdict().kind), it.verdict(), program)
+    };
     of_cluster.chain(diagnosis.troubled().map(of_group)).collect()
 }
 
 pub(super) fn print(cluster: &str, diagnosis: &Diagnosis, output: &mut Output) {
-    let problems = problems(diagnosis, &output.program);
+    let problems = problems(diagnosis, &output.command_prefix);
     match diagnosis.is_healthy() {
         true => output.line(format_args!("Cluster {cluster} is healthy.")),
         false => output.line(format_args!("Cluster {cluster} has {}:", count(problems.len(), "problem"))),
@@ -30,12 +31,12 @@ pub(super) fn print(cluster: &str, diagnosis: &Diagnosis, output: &mut Output) {
         output.line(format_args!("  - --json shows {} with a problem.", count(further, "more group")));
     }
     for note in diagnosis.cluster.iter().filter(|it| !it.is_problem()) {
-        output.line(format!("  - {}", line("", note, &output.program)));
+        output.line(format!("  - {}", line("", note, &output.command_prefix)));
     }
 }
 
 /// Returns the number of groups with each verdict, such as `13 (stuck: 1, finished: 12)`.
-pub(super) fn tally(groups: &[Group]) -> String {
+pub(super) fn tally(groups: &[GroupDiagnosis]) -> String {
     let mut kinds: Vec<(&str, usize)> = Vec::new();
     for kind in groups.iter().map(|group| group.verdict().kind) {
         match kinds.iter_mut().find(|(known, _)| *known == kind) {
@@ -50,37 +51,39 @@ pub(super) fn tally(groups: &[Group]) -> String {
 pub(super) fn objects(findings: &[Finding], program: &str) -> Value {
     Value::from_iter(findings.iter().map(|it| {
         let remedy = remedy(it, program);
-        json!({ "severity": it.severity.name(), "kind": it.kind, "evidence": it.fact, "remedy": remedy })
+        json!({ "severity": it.severity.name(), "kind": it.kind, "evidence": it.evidence, "remedy": remedy })
     }))
 }
 
-pub(super) fn group_object(group: &Group, program: &str) -> Value {
+pub(super) fn group_object(group: &GroupDiagnosis, program: &str) -> Value {
     json!({
         "id": group.id, "type": group.kind, "members": group.members, "verdict": group.verdict().kind,
-        "lag": group.is_lag_whole.then_some(group.lag), "lag_ms": group.age.is_exact.then_some(group.age.ms),
+        "lag": group.is_lag_complete.then_some(group.lag), "lag_ms": group.age.is_exact.then_some(group.age.ms),
         "findings": objects(group.findings(), program),
     })
 }
 
 /// Formats a finding. Control characters are replaced, because clients choose the names that it contains.
 fn line(subject: &str, finding: &Finding, program: &str) -> String {
-    let text = format!("{}: {subject}{} {}", finding.severity.name(), finding.fact, remedy(finding, program));
+    let text =
+        format!("{}: {subject}{} {}", finding.severity.name(), finding.evidence, remedy(finding, program));
     text.replace(char::is_control, "?")
 }
 
 fn remedy(finding: &Finding, program: &str) -> String {
     let command = match &finding.step {
-        Some(Step::Drain(id)) => format!("drain {id}"),
-        Some(Step::Unregister(id)) => format!("drain {id} --unregister"),
-        Some(Step::Balance) => "balance".into(),
-        Some(Step::Resend(group)) => {
+        Some(SuggestedAction::Drain(id)) => format!("drain {id}"),
+        Some(SuggestedAction::Unregister(id)) => format!("drain {id} --unregister"),
+        Some(SuggestedAction::Balance) => "balance".into(),
+        Some(SuggestedAction::Resend(group)) => {
             format!(
                 "resend-dead-letters {}{}",
                 if group.starts_with('-') { "-- " } else { "" },
                 quoted(group)
             )
         }
-        Some(Step::Topic(_) | Step::Record(..) | Step::Transactions) | None => return finding.remedy.clone(),
+        Some(SuggestedAction::Topic(_) | SuggestedAction::Record(..) | SuggestedAction::Transactions)
+        | None => return finding.remedy.clone(),
     };
     format!("{} Command: {program} {command}", finding.remedy)
 }

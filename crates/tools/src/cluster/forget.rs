@@ -1,15 +1,15 @@
 //! `ottla cluster forget`: deletes a part of Ottla's own state, which `kafka-configs` cannot reach.
 
 use anyhow::Result;
-use ottla_client::{Client, Error, To};
+use ottla_client::{Client, Destination, Error};
 use ottla_config::{restored, schema_ids};
-use ottla_controller_core::forget_request;
+use ottla_controller_core::delete_state_request;
 use serde_json::json;
 
 use super::{Output, plan::ask};
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub(super) enum Part {
+pub(super) enum StateKind {
     /// The record of ids that the schema registry has assigned, so that they can be reused
     SchemaIds,
     /// The rule after a restore that groups without committed offsets start at the log start offset
@@ -18,18 +18,18 @@ pub(super) enum Part {
     RestoredSettings,
 }
 
-pub(super) async fn run(client: &Client, part: Part, yes: bool, output: &mut Output) -> Result<u8> {
+pub(super) async fn run(client: &Client, part: StateKind, yes: bool, output: &mut Output) -> Result<u8> {
     let request = match part {
-        Part::SchemaIds => forget_request(schema_ids::PREFIX),
-        Part::UnknownGroups => forget_request(restored::EARLIEST_UNTIL.name()),
+        StateKind::SchemaIds => delete_state_request(schema_ids::PREFIX),
+        StateKind::UnknownGroups => delete_state_request(restored::EARLIEST_UNTIL.name()),
         // Kafka's controllers can only delete an exact key, not a prefix. Deleting the first chunk is enough,
         // because the others are meaningless without it.
-        Part::RestoredSettings => forget_request(restored::GUARDS.at(0).name()),
+        StateKind::RestoredSettings => delete_state_request(restored::GUARDS.at(0).name()),
     };
     ask("This cannot be undone. Continue?", yes)?;
     let sent = client.call(
         "incrementalAlterConfigs",
-        To::Controller,
+        Destination::Controller,
         |_| request.clone(),
         |_, answer| {
             answer

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use ottla_balancer_core::{Factor, Goals, Limits, Plan, plan};
-use ottla_balancer_manager::{Outcome, Run, Survey, Watch, check_plan, is_reached};
-use ottla_client::{Client, Failure as _, Node, Topic};
+use ottla_balancer_core::{FactorChange, Goals, MoveLimits, Plan, plan};
+use ottla_balancer_manager::{BalancerSnapshot, ClusterWatcher, PlanRun, RunOutcome, check_plan, is_reached};
+use ottla_client::{CallError as _, Client, Node, Topic};
 use ottla_types::{ErrorCode, NodeId, SystemClock};
 use tokio::time::sleep;
 
@@ -13,40 +13,48 @@ use super::{
     INTERRUPTED, Output,
     args::Options,
     count, few,
-    meter::Meter,
     plan::{confirm, object, print},
+    progress::ProgressReporter,
     signals::Signals,
     status::NO_CONTROLLER,
-    unknown,
+    unknown_broker_error,
 };
 
 /// Time between the two cluster snapshots from which traffic is measured.
 const SAMPLE: Duration = Duration::from_secs(1);
 /// Maximum number of snapshots to take while waiting for the controller to fence a dead broker.
-const FENCING_SURVEYS: usize = 30;
+const MAX_FENCING_SNAPSHOTS: usize = 30;
 /// Interval at which a broker is polled while waiting for it to stop.
 const POLL: Duration = Duration::from_millis(250);
 
 pub(super) async fn balance(client: &Client, options: &Options, output: &mut Output) -> Result<u8> {
     let mut goals = Goals { disk_limit_percent: options.disk_limit, ..Goals::default() };
     let clock = SystemClock::new();
-    let mut watch = Watch::new(client, &clock);
-    let (survey, plan) = prepare(&mut watch, &mut goals, output).await?;
+    let mut watch = ClusterWatcher::new(client, &clock);
+    let (snapshot, plan) = prepare(&mut watch, &mut goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
         return finish("planned", &plan, output);
     }
     // An earlier run may have left moves and throttles.
-    if !plan.moves.is_empty() || survey.cluster.has_own_throttle() {
+    if !plan.moves.is_empty() || snapshot.cluster.has_own_throttle() {
         confirm(
             if plan.moves.is_empty() { "Finish the moves of an earlier run?" } else { "Move them?" },
             &plan,
             options,
         )?;
         let mut signals = Signals::catch()?;
-        match carry_out(watch, goals, &plan, options, Meter::new(&mut signals, &output.program)).await? {
-            Outcome::Interrupted => return interrupted(&plan, output),
-            Outcome::Done(moves) => output.say(format_args!("Finished {}.", count(moves, "move"))),
+        match carry_out(
+            watch,
+            goals,
+            &plan,
+            options,
+            ProgressReporter::new(&mut signals, &output.command_prefix),
+        )
+        .await?
+        {
+            RunOutcome::Interrupted => return interrupted(&plan, output),
+            RunOutcome::Done(moves) => output.line_now(format_args!("Finished {}.", count(moves, "move"))),
         }
     }
     finish("done", &plan, output)
@@ -63,19 +71,19 @@ pub(super) async fn drain(
     let mut goals =
         Goals { disk_limit_percent: options.disk_limit, leaving, only_leaving: true, ..Goals::default() };
     let clock = SystemClock::new();
-    let mut watch = Watch::new(client, &clock);
-    let (survey, plan) = prepare(&mut watch, &mut goals, output).await?;
+    let mut watch = ClusterWatcher::new(client, &clock);
+    let (snapshot, plan) = prepare(&mut watch, &mut goals, output).await?;
     print(&plan, options, output);
     if options.dry_run {
         return finish("planned", &plan, output);
     }
     confirm(&format!("Cordon and drain broker {}?", few(&goals.leaving)), &plan, options)?;
     let mut signals = Signals::catch()?;
-    let meter = Meter::new(&mut signals, &output.program);
+    let meter = ProgressReporter::new(&mut signals, &output.command_prefix);
     let outcome = carry_out(watch, goals.clone(), &plan, options, meter).await;
-    if !outcome.as_ref().is_ok_and(|outcome| *outcome != Outcome::Interrupted) {
-        if goals.leaving.iter().any(|id| survey.cluster.runs(*id)) {
-            output.say(
+    if !outcome.as_ref().is_ok_and(|outcome| *outcome != RunOutcome::Interrupted) {
+        if goals.leaving.iter().any(|id| snapshot.cluster.is_running(*id)) {
+            output.line_now(
                 "The broker stays cordoned. To use it again, delete cordoned.log.dirs with kafka-configs.",
             );
         }
@@ -89,16 +97,16 @@ pub(super) async fn drain(
             true => {
                 format!(
                     "It is a quorum voter, so check before you stop it: {} can-stop {id}",
-                    output.program
+                    output.command_prefix
                 )
             }
             false => "It may be stopped now.".to_owned(),
         };
-        output.say(format_args!("Broker {id} has no replicas. {advice}"));
+        output.line_now(format_args!("Broker {id} has no replicas. {advice}"));
     }
     let removed = if unregister { Vec::from_iter(&goals.leaving) } else { Vec::new() };
     for id in removed {
-        if !remove(client, *id, &mut signals, output).await? {
+        if !unregister_when_stopped(client, *id, &mut signals, output).await? {
             return interrupted(&plan, output);
         }
     }
@@ -112,16 +120,16 @@ pub(super) async fn set_factor(
     options: &Options,
     output: &mut Output,
 ) -> Result<u8> {
-    let factor = Some(Factor { topic: topic.into(), replicas });
+    let factor = Some(FactorChange { topic: topic.into(), replicas });
     let mut goals = Goals { disk_limit_percent: options.disk_limit, factor, ..Goals::default() };
     let clock = SystemClock::new();
-    let mut watch = Watch::new(client, &clock);
-    let (Survey { cluster, .. }, plan) = prepare(&mut watch, &mut goals, output).await?;
+    let mut watch = ClusterWatcher::new(client, &clock);
+    let (BalancerSnapshot { cluster, .. }, plan) = prepare(&mut watch, &mut goals, output).await?;
     print(&plan, options, output);
     if replicas == 1 {
-        output.say("Warning: With one replica, the loss of a disk destroys records.");
+        output.line_now("Warning: With one replica, the loss of a disk destroys records.");
     } else if cluster.partition(topic, 0).is_some_and(|(topic, _)| topic.min_in_sync == replicas) {
-        output.say(format_args!(
+        output.line_now(format_args!(
             "Warning: min.insync.replicas is {replicas}, too. Writes with acks=all fail while one replica is down."
         ));
     }
@@ -135,39 +143,43 @@ pub(super) async fn set_factor(
     if !is_reached(&cluster, &goals) || has_unused_throttle {
         confirm(&format!("Change the replication factor of {topic} to {replicas}?"), &plan, options)?;
         let mut signals = Signals::catch()?;
-        let meter = Meter::new(&mut signals, &output.program);
-        if carry_out(watch, goals, &plan, options, meter).await? == Outcome::Interrupted {
+        let meter = ProgressReporter::new(&mut signals, &output.command_prefix);
+        if carry_out(watch, goals, &plan, options, meter).await? == RunOutcome::Interrupted {
             return interrupted(&plan, output);
         }
     }
-    output.say(format_args!("Each partition of {topic} has {}.", count(replicas, "replica")));
+    output.line_now(format_args!("Each partition of {topic} has {}.", count(replicas, "replica")));
     finish("done", &plan, output)
 }
 
 /// Takes a cluster snapshot and computes the plan. Fails for an unknown broker or topic, and for a plan that
 /// cannot run.
-async fn prepare(watch: &mut Watch<'_>, goals: &mut Goals, output: &mut Output) -> Result<(Survey, Plan)> {
-    watch.client.cluster_at_once().await?;
-    let mut survey = watch.survey().await.map_err(|error| match error.retriable_if_temporary() {
+async fn prepare(
+    watch: &mut ClusterWatcher<'_>,
+    goals: &mut Goals,
+    output: &mut Output,
+) -> Result<(BalancerSnapshot, Plan)> {
+    watch.client.cluster_without_retries().await?;
+    let mut snapshot = watch.snapshot().await.map_err(|error| match error.retriable_if_temporary() {
         error if error.is_retriable() => anyhow!("{NO_CONTROLLER} The last error: {error}"),
         error => error.into(),
     })?;
-    if let Some(id) = goals.leaving.iter().find(|id| survey.cluster.broker(**id).is_none()) {
-        return Err(unknown(&survey, *id));
+    if let Some(id) = goals.leaving.iter().find(|id| snapshot.cluster.broker(**id).is_none()) {
+        return Err(unknown_broker_error(&snapshot, *id));
     }
-    if let Some(Factor { topic, .. }) = &goals.factor
-        && survey.cluster.partition(topic, 0).is_none()
+    if let Some(FactorChange { topic, .. }) = &goals.factor
+        && snapshot.cluster.partition(topic, 0).is_none()
     {
         bail!("the cluster has no topic {topic}. List its topics with: ottla kafka-topics --list");
     }
     for round in 1.. {
         sleep(SAMPLE).await;
-        survey = watch.survey().await?;
+        snapshot = watch.snapshot().await?;
         // A dead broker still leads its partitions until the controller fences it.
-        let Some(Node { id, address: (host, port), .. }) = survey.silent().next() else { break };
+        let Some(Node { id, address: (host, port), .. }) = snapshot.silent().next() else { break };
         match round {
-            1 => output.say(format_args!("Broker {id} does not respond. Waiting until it is fenced.")),
-            FENCING_SURVEYS => {
+            1 => output.line_now(format_args!("Broker {id} does not respond. Waiting until it is fenced.")),
+            MAX_FENCING_SNAPSHOTS => {
                 bail!("broker {id} is running, but unreachable at {host}:{port}. Check advertised.listeners")
             }
             _ => {}
@@ -175,27 +187,33 @@ async fn prepare(watch: &mut Watch<'_>, goals: &mut Goals, output: &mut Output) 
     }
     // The operator reviews the plan, so an offline log directory counts as lost without waiting for a
     // timeout.
-    goals.failed_dirs = survey.cluster.with_offline_dirs();
-    let plan = plan(&survey.cluster, goals);
-    check_plan(&survey.cluster, &plan, goals)?;
-    Ok((survey, plan))
+    goals.failed_dirs = snapshot.cluster.with_offline_dirs();
+    let plan = plan(&snapshot.cluster, goals);
+    check_plan(&snapshot.cluster, &plan, goals)?;
+    Ok((snapshot, plan))
 }
 
 async fn carry_out(
-    watch: Watch<'_>,
+    watch: ClusterWatcher<'_>,
     goals: Goals,
     plan: &Plan,
     options: &Options,
-    mut meter: Meter<'_>,
-) -> Result<Outcome> {
+    mut meter: ProgressReporter<'_>,
+) -> Result<RunOutcome> {
     // Later plans of the run need the same consent as the first one.
     let goals = Goals { keeps_racks: !options.allow_fewer_racks, ..goals };
-    let limits = Limits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };
-    Ok(Run::new(watch, goals, limits, &mut meter).carry_out(plan).await?)
+    let limits =
+        MoveLimits { throttle: options.throttle.0, moves_per_broker: options.moves_per_broker.into() };
+    Ok(PlanRun::new(watch, goals, limits, &mut meter).carry_out(plan).await?)
 }
 
 /// Waits until a broker has stopped, and unregisters it. False if a signal ends the wait.
-async fn remove(client: &Client, id: NodeId, signals: &mut Signals, output: &mut Output) -> Result<bool> {
+async fn unregister_when_stopped(
+    client: &Client,
+    id: NodeId,
+    signals: &mut Signals,
+    output: &mut Output,
+) -> Result<bool> {
     let mut is_first = true;
     loop {
         match client.cluster_with_fenced().await {
@@ -203,7 +221,7 @@ async fn remove(client: &Client, id: NodeId, signals: &mut Signals, output: &mut
             Err(error) if !error.is_retriable() => return Err(error.into()),
             _ if signals.has_arrived() => return Ok(false),
             _ if std::mem::take(&mut is_first) => {
-                output.say(format_args!("Waiting until broker {id} has stopped."))
+                output.line_now(format_args!("Waiting until broker {id} has stopped."))
             }
             _ => signals.sleep(POLL).await,
         }
@@ -218,7 +236,7 @@ async fn remove(client: &Client, id: NodeId, signals: &mut Signals, output: &mut
         Err(error) if error.code() == ErrorCode::BROKER_ID_NOT_REGISTERED => {}
         done => done.with_context(|| format!("cannot unregister broker {id}"))?,
     }
-    output.say(format_args!("Broker {id} is unregistered."));
+    output.line_now(format_args!("Broker {id} is unregistered."));
     Ok(true)
 }
 
@@ -228,6 +246,6 @@ fn finish(result: &str, plan: &Plan, output: &mut Output) -> Result<u8> {
 }
 
 fn interrupted(plan: &Plan, output: &mut Output) -> Result<u8> {
-    output.say("Interrupted. Finished moves are kept. Run the same command to continue.");
+    output.line_now("Interrupted. Finished moves are kept. Run the same command to continue.");
     finish("interrupted", plan, output).map(|_| INTERRUPTED)
 }

@@ -65,7 +65,7 @@ pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
     table(["BROKER", "REPLICAS", "LEADERS", "SIZE", "WRITES"], loads, output);
     output.line("");
     for problem in &plan.problems {
-        output.line(format!("Warning: {}", with_program(problem, &output.program)));
+        output.line(format!("Warning: {}", with_program(problem, &output.command_prefix)));
     }
     for id in &plan.without_rack {
         output.line(format_args!("Warning: Broker {id} has no broker.rack, so it counts as its own rack."));
@@ -96,7 +96,7 @@ fn summary(plan: &Plan, options: &Options) -> String {
     if plan.moves.is_empty() {
         return "The plan has no moves.".to_owned();
     }
-    let copies = plan.moves.iter().filter(|one| one.copies()).count();
+    let copies = plan.moves.iter().filter(|one| one.copies_data()).count();
     let is_factor = plan.moves.iter().any(|one| one.reason == Reason::Factor);
     let change = if is_factor { "deletes replicas" } else { "changes the leader" };
     let others = count(plan.moves.len() - copies, "partition");

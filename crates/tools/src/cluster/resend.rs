@@ -6,7 +6,7 @@ use anyhow::Result;
 use indicatif::{ProgressBar, ProgressFinish};
 use ottla_client::{
     Client,
-    dead_letters::{Access, Choice, Count, DeadLetters, Outcome, Selection},
+    dead_letters::{DeadLetterCounts, DeadLetterFilter, DeadLetters, ReadContext, ResendOutcome, Selection},
 };
 use ottla_records::DEFAULT_RECORD_LIMIT;
 use ottla_types::SystemClock;
@@ -45,17 +45,18 @@ pub(super) struct Args {
 
 /// Returns the exit code.
 pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Result<u8> {
-    client.cluster_at_once().await?;
+    client.cluster_without_retries().await?;
     // Before the first change, Ctrl-C simply ends the process.
     let signals = OnceCell::new();
     let stops = || signals.get().is_some_and(Signals::has_arrived);
-    let access = Access { client, fetcher: client, record_limit: DEFAULT_RECORD_LIMIT, stops: &stops };
+    let access =
+        ReadContext { client, fetcher: client, record_limit: DEFAULT_RECORD_LIMIT, should_stop: &stops };
     let only = args.only.clone().unwrap_or_default();
-    let choice = Choice {
+    let choice = DeadLetterFilter {
         group: args.group.clone(),
         topic: args.from.clone(),
         only,
-        again: args.again,
+        include_handled: args.again,
         trusts_offsets: args.trust_offsets,
         ends: None,
     };
@@ -82,7 +83,7 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
     ask("Every group that reads these topics will get the records again. Send them?", args.yes)?;
     let _ = signals.set(Signals::catch()?);
     let bar = ProgressBar::new(total as u64).with_finish(ProgressFinish::AndClear);
-    let mut progress = move |so_far: &Outcome| bar.set_position((so_far.sent + so_far.left) as u64);
+    let mut progress = move |so_far: &ResendOutcome| bar.set_position((so_far.sent + so_far.left) as u64);
     let outcome = letters.send(&SystemClock::new(), &mut progress).await;
     drop(progress);
     report(&outcome, total, args.again, output);
@@ -93,22 +94,25 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
     })
 }
 
-fn describe(found: &Count, args: &Args, topic: &str, output: &mut Output) {
+fn describe(found: &DeadLetterCounts, args: &Args, topic: &str, output: &mut Output) {
     let letters = count(found.total(), if args.again { "dead letter" } else { "waiting dead letter" });
-    output.say(format_args!("Found {letters} of group {} in {topic}.", args.group));
+    output.line_now(format_args!("Found {letters} of group {} in {topic}.", args.group));
     for (topic, letters) in &found.by_topic {
-        output.say(format_args!("  {letters} for {topic}"));
+        output.line_now(format_args!("  {letters} for {topic}"));
     }
-    if found.unfit > 0 {
-        output.say(format_args!("  {} too large, or for topics that the group does not read", found.unfit));
+    if found.not_resendable > 0 {
+        output.line_now(format_args!(
+            "  {} too large, or for topics that the group does not read",
+            found.not_resendable
+        ));
     }
     if !found.is_complete {
-        output.say(format_args!("An open transaction in {topic} hides further records."));
+        output.line_now(format_args!("An open transaction in {topic} hides further records."));
     }
 }
 
-fn report(outcome: &Outcome, total: usize, again: bool, output: &mut Output) {
-    output.say(format_args!("Sent {} again.", count(outcome.sent, "record")));
+fn report(outcome: &ResendOutcome, total: usize, again: bool, output: &mut Output) {
+    output.line_now(format_args!("Sent {} again.", count(outcome.sent, "record")));
     let obstacles = outcome.obstacles.iter().map(|(why, letters)| format!("cannot send {letters}: {why}"));
     let errors: Vec<_> = obstacles.chain(outcome.error.iter().map(ToString::to_string)).collect();
     for error in &errors {

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use ottla_balancer_core::{Broker, Dir, Load, Partition, Quorum};
-use ottla_balancer_manager::Survey;
+use ottla_balancer_manager::BalancerSnapshot;
 use ottla_client::Client;
-use ottla_diagnosis::{BrokerState, Controllers, Diagnosis, Facts};
-use ottla_gatherer::{CLUSTER, GROUPS, add_foreign, gather};
-use ottla_report::{Build, Condition, network};
+use ottla_diagnosis::{BrokerState, ClusterSnapshot, Diagnosis, QuorumState};
+use ottla_gatherer::{CLUSTER, GROUPS, add_kafka_brokers, gather};
+use ottla_report::{Build, PartitionCondition, network};
 use ottla_types::{NodeId, TopicPartition, is_protected_topic};
 use serde_json::{Value, json};
 
-use super::{Output, UNHEALTHY, count, few, findings, look, plan::table, size};
+use super::{Output, UNHEALTHY, count, few, findings, plan::table, size, snapshot_with_quorum};
 use crate::java::join;
 
 pub(super) const NO_CONTROLLER: &str = "No active controller answers. Start a majority of the quorum's voters. \
@@ -21,22 +21,24 @@ pub(super) const NO_CONTROLLER: &str = "No active controller answers. Start a ma
 const SHOWN_MOVES: usize = 10;
 
 struct Status {
-    survey: Survey,
+    balancer_snapshot: BalancerSnapshot,
     quorum: Option<Quorum>,
     loads: Vec<Load>,
-    facts: Facts,
+    snapshot: ClusterSnapshot,
     diagnosis: Diagnosis,
 }
 
 pub(super) async fn run(client: &Client, brokers_only: bool, output: &mut Output) -> Result<u8> {
     // The snapshot provides the sizes for the tables, and everything that Apache Kafka brokers can report.
-    let (survey, quorum) = look(client).await?;
-    let (_, mut facts) = gather(client, if brokers_only { CLUSTER } else { CLUSTER | GROUPS }, None).await?;
-    facts.controllers = quorum.clone().map_or(Controllers::Silent, Controllers::Known);
-    add_foreign(&mut facts, &survey.cluster);
-    let diagnosis = if brokers_only { Diagnosis::of_service(&facts) } else { Diagnosis::of(&facts) };
-    let status = Status { loads: survey.cluster.loads(), survey, quorum, facts, diagnosis };
-    let program = output.program.clone();
+    let (balancer_snapshot, quorum) = snapshot_with_quorum(client).await?;
+    let (_, mut snapshot) =
+        gather(client, if brokers_only { CLUSTER } else { CLUSTER | GROUPS }, None).await?;
+    snapshot.controllers = quorum.clone().map_or(QuorumState::Silent, QuorumState::Known);
+    add_kafka_brokers(&mut snapshot, &balancer_snapshot.cluster);
+    let diagnosis = if brokers_only { Diagnosis::of_service(&snapshot) } else { Diagnosis::of(&snapshot) };
+    let status =
+        Status { loads: balancer_snapshot.cluster.loads(), balancer_snapshot, quorum, snapshot, diagnosis };
+    let program = output.command_prefix.clone();
     output.object(|| status.object(&program));
     status.print(output);
     Ok(if status.diagnosis.is_healthy() { 0 } else { UNHEALTHY })
@@ -44,35 +46,36 @@ pub(super) async fn run(client: &Client, brokers_only: bool, output: &mut Output
 
 impl Status {
     fn state(&self, broker: &Broker) -> &'static str {
-        BrokerState::of(&self.facts, broker.id).name()
+        BrokerState::of(&self.snapshot, broker.id).name()
     }
 
-    fn partitions_with(&self, condition: Condition) -> Value {
-        let topics = self.facts.layout.iter().flat_map(|layout| &layout.states);
+    fn partitions_with(&self, condition: PartitionCondition) -> Value {
+        let topics = self.snapshot.layout.iter().flat_map(|layout| &layout.states);
         topics.flat_map(|it| it.with(condition).iter().map(|index| format!("{}-{index}", it.name))).collect()
     }
 
     fn brokers(&self) -> impl Iterator<Item = (&Broker, &Load)> {
-        self.survey.cluster.brokers.iter().zip(&self.loads)
+        self.balancer_snapshot.cluster.brokers.iter().zip(&self.loads)
     }
 
     fn address(&self, id: NodeId) -> Option<String> {
-        let (host, port) = &self.survey.node(id)?.address;
+        let (host, port) = &self.balancer_snapshot.node(id)?.address;
         Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
     }
 
     fn moves(&self) -> impl Iterator<Item = (TopicPartition, &Partition)> {
-        let moving = self.survey.cluster.partitions().filter(|(_, partition)| partition.is_moving());
+        let moving =
+            self.balancer_snapshot.cluster.partitions().filter(|(_, partition)| partition.is_moving());
         moving.map(|(topic, partition)| (topic.name_of(partition), partition))
     }
 
     /// Returns the build of each broker and controller. It is `None` for Kafka nodes and unresponsive nodes.
     fn builds(&self) -> BTreeMap<NodeId, Option<&Build>> {
-        let brokers = self.survey.cluster.brokers.iter().map(|broker| broker.id);
+        let brokers = self.balancer_snapshot.cluster.brokers.iter().map(|broker| broker.id);
         let voters = self.quorum.iter().flat_map(|quorum| &quorum.voters).map(|voter| voter.id);
         let mut builds = BTreeMap::new();
         builds.extend(brokers.chain(voters).map(|id| (id, None)));
-        builds.extend(self.facts.network.iter().map(|view| (view.id, view.build.as_ref())));
+        builds.extend(self.snapshot.network.iter().map(|view| (view.id, view.build.as_ref())));
         builds
     }
 
@@ -87,7 +90,7 @@ impl Status {
     }
 
     fn print(&self, output: &mut Output) {
-        let Survey { id, cluster, .. } = &self.survey;
+        let BalancerSnapshot { id, cluster, .. } = &self.balancer_snapshot;
         findings::print(id, &self.diagnosis, output);
         output.line("");
         let rows = self.brokers().map(|(broker, load)| {
@@ -130,16 +133,16 @@ impl Status {
     }
 
     fn print_network(&self, output: &mut Output) {
-        if self.facts.network.len() > 1 {
+        if self.snapshot.network.len() > 1 {
             let skew_ms =
-                self.facts.network.iter().map(|view| view.skew_ms.unsigned_abs()).max().unwrap_or(0);
+                self.snapshot.network.iter().map(|view| view.skew_ms.unsigned_abs()).max().unwrap_or(0);
             output.line(format_args!("Clocks:     largest skew {:.1} s", skew_ms as f64 / 1000.0));
         }
-        let mut silent = network::findings(&self.facts.network);
-        silent.retain(|fault| fault.may_be_down);
+        let mut silent = network::findings(&self.snapshot.network);
+        silent.retain(|problem| problem.may_be_down);
         if !silent.is_empty() {
             output.line("Network:    some nodes are down or unreachable");
-            silent.iter().for_each(|fault| output.line(format_args!("  {}", fault.fact)));
+            silent.iter().for_each(|problem| output.line(format_args!("  {}", problem.evidence)));
         }
     }
 
@@ -151,9 +154,9 @@ impl Status {
             moves => output.line(format_args!("Moves:      {moves}, with {} left", size(left))),
         }
         for (name, partition) in self.moves().take(SHOWN_MOVES) {
-            let [from, to] = ends(partition);
+            let [from, to] = replicas_before_and_after(partition);
             let left = size(partition.bytes_left());
-            let way = match partition.is_reassigned() {
+            let way = match partition.is_reassigning() {
                 true => format!("{} -> {}", join(&from, ","), join(&to, ",")),
                 false => "to another log directory".to_owned(),
             };
@@ -178,11 +181,11 @@ impl Status {
             json!({ "leader": leader, "voters": Value::from_iter(voters) })
         });
         let moves = self.moves().map(|(name, partition)| {
-            let [from, to] = ends(partition);
+            let [from, to] = replicas_before_and_after(partition);
             let left = partition.bytes_left();
             json!({ "partition": name.to_string(), "from": from, "to": to, "bytes_left": left })
         });
-        let network = self.facts.network.iter().map(
+        let network = self.snapshot.network.iter().map(
             |view| json!({ "id": view.id, "clock_skew_ms": view.skew_ms, "unreachable": view.unreachable }),
         );
         let versions = self.builds().into_iter().map(|(id, build)| {
@@ -190,24 +193,24 @@ impl Status {
             json!({ "id": id, "version": version, "commit": build.and_then(|build| build.commit.as_ref()) })
         });
         json!({
-            "cluster_id": self.survey.id, "healthy": self.diagnosis.is_healthy(),
+            "cluster_id": self.balancer_snapshot.id, "healthy": self.diagnosis.is_healthy(),
             "problems": findings::problems(&self.diagnosis, program),
             "findings": findings::objects(&self.diagnosis.cluster, program),
             "groups": Value::from_iter(self.diagnosis.groups.iter().map(|it| findings::group_object(it, program))),
             "brokers": Value::from_iter(brokers), "quorum": quorum, "moves": Value::from_iter(moves),
             "network": Value::from_iter(network), "versions": Value::from_iter(versions),
             "partitions": {
-                "total": self.survey.cluster.partitions().count(),
-                "offline": self.partitions_with(Condition::Offline),
-                "below_minimum": self.partitions_with(Condition::BelowMinimum),
-                "under_replicated": self.partitions_with(Condition::OutOfSync),
+                "total": self.balancer_snapshot.cluster.partitions().count(),
+                "offline": self.partitions_with(PartitionCondition::Offline),
+                "below_minimum": self.partitions_with(PartitionCondition::BelowMinimum),
+                "under_replicated": self.partitions_with(PartitionCondition::OutOfSync),
             },
         })
     }
 }
 
 /// Returns the brokers of a partition before and after its move.
-fn ends(partition: &Partition) -> [Vec<NodeId>; 2] {
+fn replicas_before_and_after(partition: &Partition) -> [Vec<NodeId>; 2] {
     [partition.brokers().filter(|id| !partition.adding.contains(id)).collect(), partition.target().collect()]
 }
 

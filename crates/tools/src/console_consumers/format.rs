@@ -33,7 +33,7 @@ const KEYS: &[&str] = &[
 ];
 
 /// A record with its partition.
-pub(crate) struct Consumed<'a> {
+pub(crate) struct ConsumedRecord<'a> {
     pub at: &'a TopicPartition,
     pub record: RecordView<'a>,
     pub timestamp_type: TimestampType,
@@ -55,16 +55,16 @@ pub(crate) struct Formatter {
     line_separator: String,
     headers_separator: String,
     null: String,
-    key_type: Option<Type>,
-    value_type: Option<Type>,
-    headers_type: Option<Type>,
+    key_type: Option<Deserializer>,
+    value_type: Option<Deserializer>,
+    headers_type: Option<Deserializer>,
     /// Buffer that holds the most recently formatted record.
     out: Vec<u8>,
 }
 
 /// The Kafka deserializers that the formatter supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Type {
+enum Deserializer {
     String,
     Short,
     Integer,
@@ -75,7 +75,7 @@ enum Type {
     Uuid,
 }
 
-impl Type {
+impl Deserializer {
     /// Looks up a deserializer by its Java class name. As in Kafka, an unknown class is reported and then
     /// ignored.
     fn of(class: &str) -> Option<Self> {
@@ -101,7 +101,7 @@ impl Type {
     /// # Errors
     /// The number of bytes does not match the size of the type.
     fn show(self, bytes: &[u8]) -> Result<String> {
-        fn number<const N: usize>(kind: Type, bytes: &[u8]) -> Result<[u8; N]> {
+        fn number<const N: usize>(kind: Deserializer, bytes: &[u8]) -> Result<[u8; N]> {
             bytes.try_into().map_err(|_| {
                 let text = format!("Size of data received by {kind:?}Deserializer is not {N}");
                 Exception::new("org.apache.kafka.common.errors.SerializationException", text)
@@ -129,7 +129,7 @@ impl Formatter {
             settings.get(key).map_or(default, |value| value.trim().eq_ignore_ascii_case("true"))
         };
         let text = |key: &str, default: &str| settings.get(key).unwrap_or(default).to_owned();
-        let kind = |key: &str| settings.get(key).and_then(Type::of);
+        let kind = |key: &str| settings.get(key).and_then(Deserializer::of);
         Self {
             timestamp: is_true("print.timestamp", false),
             partition: is_true("print.partition", false),
@@ -154,7 +154,7 @@ impl Formatter {
     ///
     /// # Errors
     /// A key or value cannot be read by its deserializer.
-    pub(crate) fn write(&mut self, consumed: &Consumed<'_>) -> Result<&[u8]> {
+    pub(crate) fn write(&mut self, consumed: &ConsumedRecord<'_>) -> Result<&[u8]> {
         let mut out = std::mem::take(&mut self.out);
         out.clear();
         let written = self.write_to(&mut out, consumed);
@@ -162,7 +162,7 @@ impl Formatter {
         written.map(|()| &self.out[..])
     }
 
-    fn write_to(&self, out: &mut Vec<u8>, consumed: &Consumed<'_>) -> Result<()> {
+    fn write_to(&self, out: &mut Vec<u8>, consumed: &ConsumedRecord<'_>) -> Result<()> {
         let record = &consumed.record;
         let kind = match consumed.timestamp_type {
             TimestampType::CreateTime => "CreateTime",
@@ -222,7 +222,7 @@ impl Formatter {
 
     /// Writes a key, a value or a header value. As in Kafka, null is replaced by `null.literal`, which then
     /// also goes through the deserializer.
-    fn bytes(&self, out: &mut Vec<u8>, bytes: Option<&[u8]>, kind: Option<Type>) -> Result<()> {
+    fn bytes(&self, out: &mut Vec<u8>, bytes: Option<&[u8]>, kind: Option<Deserializer>) -> Result<()> {
         let bytes = bytes.unwrap_or(self.null.as_bytes());
         match kind {
             Some(kind) => out.extend_from_slice(kind.show(bytes)?.as_bytes()),
@@ -249,7 +249,7 @@ mod tests {
         all.set_all(settings);
         let at = &TopicPartition::new("t", 2);
         let consumed =
-            Consumed { at, record, timestamp_type: TimestampType::CreateTime, delivery_count: None };
+            ConsumedRecord { at, record, timestamp_type: TimestampType::CreateTime, delivery_count: None };
         let mut formatter = Formatter::new(&all);
         let text = formatter.write(&consumed).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
         text.map_err(|error| error.to_string())

@@ -7,7 +7,7 @@ use crate::{
     client::Settings,
     console::Console,
     exception::{Exit, Result},
-    options::Given,
+    options::ParsedOptions,
 };
 
 /// The conditions under which a consumer exits. `None` means no limit.
@@ -16,22 +16,29 @@ pub(crate) struct Limits {
     /// Number of records to print.
     pub records: Option<u64>,
     /// Maximum time to wait for the next record.
-    pub silence: Option<Duration>,
+    pub idle_timeout: Option<Duration>,
 }
 
 impl Limits {
     /// Reads `--max-messages` and `--timeout-ms`. A negative number means no limit.
-    pub(crate) fn of(given: &Given) -> Result<Self> {
+    pub(crate) fn of(given: &ParsedOptions) -> Result<Self> {
         let limit = |option| given.number::<i64>(option).map(|found| u64::try_from(found?).ok());
-        Ok(Self { records: limit("max-messages")?, silence: limit("timeout-ms")?.map(Duration::from_millis) })
+        Ok(Self {
+            records: limit("max-messages")?,
+            idle_timeout: limit("timeout-ms")?.map(Duration::from_millis),
+        })
     }
 }
 
 /// Returns the settings of the consumer. Later sources override earlier ones. `old_config` is the tool's
 /// deprecated name of `--command-config`.
-pub(crate) fn settings(given: &Given, old_config: &str, console: &mut Console) -> Result<Settings, Exit> {
-    given.either("--consumer-property", "--command-property")?;
-    given.either(&format!("--{old_config}"), "--command-config")?;
+pub(crate) fn settings(
+    given: &ParsedOptions,
+    old_config: &str,
+    console: &mut Console,
+) -> Result<Settings, Exit> {
+    given.reject_both("--consumer-property", "--command-property")?;
+    given.reject_both(&format!("--{old_config}"), "--command-config")?;
     warn_old(given, console, "consumer-property", "command-property");
     warn_old(given, console, old_config, "command-config");
     let mut settings = Settings::load(given.value("command-config")?.or(given.value(old_config)?))?;
@@ -57,7 +64,7 @@ pub(crate) fn settings(given: &Given, old_config: &str, console: &mut Console) -
 }
 
 /// Returns the formatter that the options describe.
-pub(crate) fn formatter(given: &Given, console: &mut Console) -> Result<Formatter, Exit> {
+pub(crate) fn formatter(given: &ParsedOptions, console: &mut Console) -> Result<Formatter, Exit> {
     const DEFAULT: &str = "org.apache.kafka.tools.consumer.DefaultMessageFormatter";
     if let Some(class) = given
         .value("formatter")?
@@ -65,7 +72,7 @@ pub(crate) fn formatter(given: &Given, console: &mut Console) -> Result<Formatte
     {
         return Err(given.usage(format_args!("{class} is only in Kafka's own kafka-console-consumer.sh")));
     }
-    given.either("--property", "--formatter-property")?;
+    given.reject_both("--property", "--formatter-property")?;
     warn_old(given, console, "property", "formatter-property");
     let mut settings = Settings::load(given.value("formatter-config")?)?;
     for (option, key) in
@@ -80,7 +87,7 @@ pub(crate) fn formatter(given: &Given, console: &mut Console) -> Result<Formatte
     Ok(Formatter::new(&settings))
 }
 
-fn warn_old(given: &Given, console: &mut Console, old: &str, new: &str) {
+fn warn_old(given: &ParsedOptions, console: &mut Console, old: &str, new: &str) {
     if given.has(old) {
         console.line(format_args!(
             "Option --{old} is deprecated and will be removed in a future version. Use --{new} instead."

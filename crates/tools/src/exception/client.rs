@@ -1,12 +1,12 @@
 //! Converts errors of Ottla's client into the exceptions that Kafka's admin client would throw.
 
-use ottla_client::{Abort, Action, Error, Failure};
+use ottla_client::{AbortTransactionSpec, Action, CallError, Error};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use super::{Exception, Exit};
 use crate::{admin::show_abort, java};
 
-impl Failure for Exception {
+impl CallError for Exception {
     fn is_retriable(&self) -> bool {
         self.retriable
     }
@@ -37,7 +37,7 @@ impl From<Error> for Exception {
                 let class = "org.apache.kafka.common.errors.SslAuthenticationException";
                 Self::new(class, "SSL handshake failed").caused_by(cause)
             }
-            Error::Login { reason, .. } => {
+            Error::Authentication { reason, .. } => {
                 Self::new("org.apache.kafka.common.errors.SaslAuthenticationException", reason)
             }
             Error::Unsupported { api, .. } => {
@@ -105,7 +105,7 @@ fn not_altered(failed: &[(TopicPartition, ErrorCode)], code: ErrorCode) -> Excep
     Exception::from_code(code, Some(&text))
 }
 
-fn not_aborted(abort: &Abort, code: ErrorCode) -> String {
+fn not_aborted(abort: &AbortTransactionSpec, code: ErrorCode) -> String {
     let reason = match code {
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "due to cluster authorization error".to_owned(),
         ErrorCode::INVALID_PRODUCER_EPOCH => "due an invalid producer epoch".to_owned(),
@@ -129,7 +129,7 @@ mod tests {
         let exception = Exception::from(error);
         let class = "org.apache.kafka.common.errors.TimeoutException";
         let text = "Timed out waiting for a node assignment. Call: listTopics";
-        assert_eq!((exception.full(), exception.retriable), (format!("{class}: {text}"), true));
+        assert_eq!((exception.with_class_name(), exception.retriable), (format!("{class}: {text}"), true));
     }
 
     #[test]

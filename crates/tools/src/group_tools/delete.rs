@@ -21,7 +21,7 @@ pub(crate) fn show_deleted(kind: &str, outcomes: &[(String, Result<()>)], consol
     print_error(console, format_args!("Deletion of some {kind} groups failed:"));
     for (id, outcome) in outcomes {
         let Err(error) = outcome else { continue };
-        console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.full()));
+        console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.with_class_name()));
     }
     if !deleted.is_empty() {
         console.line(format_args!("\nThese {kind} groups were deleted successfully: {deleted}"));
@@ -71,9 +71,11 @@ pub(crate) async fn delete_offsets(
         if at.partition < 0 { "-".into() } else { at.partition.to_string() }
     });
     table.column("STATUS", Width::Fixed(15), |(_, error)| {
-        error.as_ref().map_or_else(|| "Successful".into(), |error| format!("Error: {}", error.full()))
+        error
+            .as_ref()
+            .map_or_else(|| "Successful".into(), |error| format!("Error: {}", error.with_class_name()))
     });
-    table.print_apart(console);
+    table.print_after_blank_line(console);
     Ok(())
 }
 

@@ -1,13 +1,13 @@
 //! Lists share groups and Streams groups.
 
-use super::{known, selected};
+use super::{canonical_name, parse_filter_list};
 use crate::{
     admin::GroupListing,
     client::Client,
     console::Console,
     exception::{Exception, Result},
     java,
-    options::Given,
+    options::ParsedOptions,
     table::{Table, Width},
 };
 
@@ -22,26 +22,31 @@ pub(crate) struct GroupType {
 
 impl GroupType {
     /// Prints the groups for `--list`.
-    pub(crate) async fn list(self, client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+    pub(crate) async fn list(
+        self,
+        client: &Client,
+        given: &ParsedOptions,
+        console: &mut Console,
+    ) -> Result<()> {
         if !given.has("state") {
             self.all(client).await?.iter().for_each(|group| console.line(&group.id));
             return Ok(());
         }
-        let states = selected(given.value("state")?, "state", self.states)?;
+        let states = parse_filter_list(given.value("state")?, "state", self.states)?;
         let mut table = Table::new(self.in_states(client, &states).await?);
         table.column("GROUP", Width::AtLeast(15), |group| group.id.clone());
-        table.column("STATE", Width::Open, |group| known(self.states, &group.state).to_owned());
+        table.column("STATE", Width::Unpadded, |group| canonical_name(self.states, &group.state).to_owned());
         table.print(console);
         Ok(())
     }
 
     /// Returns all groups of this type.
     pub(crate) async fn all(self, client: &Client) -> Result<Vec<GroupListing>> {
-        self.in_states(client, &[]).await.map_err(Exception::in_runtime)
+        self.in_states(client, &[]).await.map_err(Exception::wrap_in_runtime_exception)
     }
 
     /// Returns the ids of the groups that `--group` and `--all-groups` select.
-    pub(crate) async fn ids(self, client: &Client, given: &Given) -> Result<Vec<String>> {
+    pub(crate) async fn ids(self, client: &Client, given: &ParsedOptions) -> Result<Vec<String>> {
         if !given.has("all-groups") {
             return Ok(given.values("group").into_iter().map(str::to_owned).collect());
         }

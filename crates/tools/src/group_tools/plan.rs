@@ -42,13 +42,13 @@ fn quoted(text: &str) -> String {
 /// # Errors
 /// The file cannot be read, or a line is malformed.
 pub(super) fn read(file: &str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>> {
-    let text =
-        std::fs::read_to_string(file).map_err(|fault| Exception::unreadable(file, &fault).in_runtime())?;
+    let text = std::fs::read_to_string(file)
+        .map_err(|error| Exception::unreadable(file, &error).wrap_in_runtime_exception())?;
     parse(&text, groups).map_err(|line| {
         let text = format!(
             "{file}: expected topic,partition,offset or group,topic,partition,offset in line '{line}'"
         );
-        Exception::new("java.io.IOException", text).in_runtime()
+        Exception::new("java.io.IOException", text).wrap_in_runtime_exception()
     })
 }
 

@@ -7,12 +7,12 @@ use ottla_types::{Clock as _, CollectTree as _, ErrorCode, SystemClock, TopicPar
 
 use super::{SCENARIOS, plan, print_error, time};
 use crate::{
-    admin::{Spec, by_topic},
+    admin::{OffsetSpec, by_topic},
     client::Client,
     console::{self, Console},
     exception::{Exception, Exit, Result},
     java,
-    options::Given,
+    options::ParsedOptions,
     table::{Table, Width},
 };
 
@@ -20,14 +20,20 @@ use crate::{
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Maximum number of partitions per response when topics are described.
-const LIMIT: i32 = 2000;
+const PARTITIONS_PER_RESPONSE: i32 = 2000;
 
 /// Column widths for new offsets of consumer groups and share groups.
-pub(crate) const WIDTHS: [Width; 4] = [Width::AtLeast(15), Width::AtLeast(15), Width::Fixed(10), Width::Open];
+pub(crate) const WIDTHS: [Width; 4] =
+    [Width::AtLeast(15), Width::AtLeast(15), Width::Fixed(10), Width::Unpadded];
 
 /// Prints the new offsets of groups, as CSV with `--export` and as a table otherwise. `widths` are the widths
 /// of the group, topic, partition and offset columns.
-pub(crate) fn show(resets: &[(String, Offsets)], given: &Given, widths: [Width; 4], console: &mut Console) {
+pub(crate) fn show(
+    resets: &[(String, Offsets)],
+    given: &ParsedOptions,
+    widths: [Width; 4],
+    console: &mut Console,
+) {
     if given.has("export") {
         console.line(plan::write(resets, given.values("group").len() == 1, ordered));
         return;
@@ -57,7 +63,7 @@ pub(crate) fn is_inactive(id: &str, state: Result<String>, console: &mut Console
             Ok(false)
         }
         Err(error) if error.code == ErrorCode::GROUP_ID_NOT_FOUND => Ok(true),
-        Err(error) => Err(error.in_execution().in_runtime()),
+        Err(error) => Err(error.wrap_in_execution_exception().wrap_in_runtime_exception()),
     }
 }
 
@@ -69,7 +75,11 @@ fn ordered(offsets: &Offsets) -> Vec<(&TopicPartition, i64)> {
 
 /// Returns the partitions that the values of `option` select. An empty selection is an error, except with
 /// `--from-file`.
-pub(crate) async fn named(client: &Client, given: &Given, option: &str) -> Result<Vec<TopicPartition>, Exit> {
+pub(crate) async fn selected_partitions(
+    client: &Client,
+    given: &ParsedOptions,
+    option: &str,
+) -> Result<Vec<TopicPartition>, Exit> {
     let mut partitions = Vec::new();
     for topic in given.values(option) {
         partitions.extend(partitions_of(client, topic).await?);
@@ -83,7 +93,7 @@ pub(crate) async fn named(client: &Client, given: &Given, option: &str) -> Resul
 /// Returns the partitions of `name` or `name:0,1`.
 pub(super) async fn partitions_of(client: &Client, topic: &str) -> Result<Vec<TopicPartition>> {
     if !topic.contains(':') {
-        let topics = client.describe_topics(&[topic.to_owned()], LIMIT).await?;
+        let topics = client.describe_topics(&[topic.to_owned()], PARTITIONS_PER_RESPONSE).await?;
         let partitions = topics.iter().flat_map(|topic| &topic.partitions);
         return Ok(partitions.map(|partition| TopicPartition::new(topic, partition.index)).collect());
     }
@@ -106,7 +116,8 @@ pub(crate) async fn check_partitions(client: &Client, partitions: &[TopicPartiti
     if topics.is_empty() {
         return Ok(());
     }
-    let topics = client.describe_topics(&topics, LIMIT).await.map_err(Exception::unchecked)?;
+    let topics =
+        client.describe_topics(&topics, PARTITIONS_PER_RESPONSE).await.map_err(Exception::unchecked)?;
     let leader = |at: &TopicPartition| {
         let topic = topics.iter().find(|topic| *topic.name == *at.topic)?;
         topic.partitions.iter().find(|partition| partition.index == at.partition).map(|found| found.leader)
@@ -123,7 +134,7 @@ pub(crate) async fn check_partitions(client: &Client, partitions: &[TopicPartiti
 /// An offset reset for one group.
 pub(crate) struct Reset<'a> {
     pub client: &'a Client,
-    pub given: &'a Given,
+    pub given: &'a ParsedOptions,
     /// Group id.
     pub id: &'a str,
     pub partitions: &'a [TopicPartition],
@@ -156,28 +167,28 @@ impl Reset<'_> {
             "shift-by" => self.shifted().await,
             "to-datetime" => {
                 let text = given.value("to-datetime")?.unwrap_or_default();
-                self.since(time::datetime(text).map_err(Exception::in_runtime)?).await
+                self.since(time::datetime(text).map_err(Exception::wrap_in_runtime_exception)?).await
             }
             "by-duration" => {
                 let duration = time::duration(given.value("by-duration")?.unwrap_or_default())?;
                 self.since(SystemClock::new().wall().plus(-duration).0).await
             }
-            "to-earliest" => self.at(Spec::EARLIEST).await,
-            "to-latest" => self.at(Spec::LATEST).await,
+            "to-earliest" => self.at(OffsetSpec::EARLIEST).await,
+            "to-latest" => self.at(OffsetSpec::LATEST).await,
             "to-current" => self.current().await,
             _ => self.planned().await,
         };
         Ok(offsets?)
     }
 
-    async fn at(&self, spec: Spec) -> Result<Offsets> {
+    async fn at(&self, spec: OffsetSpec) -> Result<Offsets> {
         offsets(self.client, self.partitions, spec).await
     }
 
     /// Returns the offset of the first record at or after a timestamp in each partition. If a partition has
     /// no such record, its log end offset is used.
     async fn since(&mut self, millis: i64) -> Result<Offsets> {
-        let mut found = self.at(Spec(millis)).await?;
+        let mut found = self.at(OffsetSpec(millis)).await?;
         let without: Vec<TopicPartition> =
             found.iter().filter(|(_, offset)| **offset < 0).map(|(at, _)| at.clone()).collect();
         for at in &without {
@@ -186,7 +197,7 @@ impl Reset<'_> {
                 at.partition, at.topic
             ));
         }
-        found.extend(offsets(self.client, &without, Spec::LATEST).await?);
+        found.extend(offsets(self.client, &without, OffsetSpec::LATEST).await?);
         Ok(found)
     }
 
@@ -214,7 +225,7 @@ impl Reset<'_> {
         committed.retain(|at, _| self.partitions.contains(at));
         let without: Vec<_> =
             self.partitions.iter().filter(|at| !committed.contains_key(at)).cloned().collect();
-        committed.extend(offsets(self.client, &without, Spec::LATEST).await?);
+        committed.extend(offsets(self.client, &without, OffsetSpec::LATEST).await?);
         Ok(committed)
     }
 
@@ -234,8 +245,8 @@ impl Reset<'_> {
     /// Clamps each offset to the range between the partition's earliest and latest offset.
     async fn within_range(&self, wanted: Offsets) -> Result<Offsets> {
         let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
-        let first = offsets(self.client, &partitions, Spec::EARLIEST).await?;
-        let last = offsets(self.client, &partitions, Spec::LATEST).await?;
+        let first = offsets(self.client, &partitions, OffsetSpec::EARLIEST).await?;
+        let last = offsets(self.client, &partitions, OffsetSpec::LATEST).await?;
         let clamp = |(at, offset): (TopicPartition, i64)| {
             let first = first.get(&at).copied().unwrap_or(0);
             let last = last.get(&at).copied().unwrap_or(i64::MAX);
@@ -253,6 +264,6 @@ impl Reset<'_> {
     }
 }
 
-async fn offsets(client: &Client, partitions: &[TopicPartition], spec: Spec) -> Result<Offsets> {
+async fn offsets(client: &Client, partitions: &[TopicPartition], spec: OffsetSpec) -> Result<Offsets> {
     client.offsets(partitions, spec).await.map_err(Exception::unchecked)
 }

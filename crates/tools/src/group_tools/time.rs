@@ -14,7 +14,9 @@ use crate::{
 /// Java's exception for a malformed time.
 pub(super) fn datetime(text: &str) -> Result<i64> {
     let wrong = |text: String| {
-        hints::at_end("Write the time as 2026-01-31T14:30:00.000, which is UTC. A zone may follow: +01:00.");
+        hints::print_at_exit(
+            "Write the time as 2026-01-31T14:30:00.000, which is UTC. A zone may follow: +01:00.",
+        );
         Exception::new("java.text.ParseException", text)
     };
     let Some((date, rest)) = text.split_once('T') else {
@@ -63,7 +65,9 @@ fn offset(text: &str) -> Option<UtcOffset> {
 /// Java's exception for a malformed duration.
 pub(super) fn duration(text: &str) -> Result<i64> {
     ottla_config::java_duration_ms(text).ok_or_else(|| {
-        hints::at_end("Write the duration as PT30M for 30 minutes, or as P1DT2H for a day and two hours.");
+        hints::print_at_exit(
+            "Write the duration as PT30M for 30 minutes, or as P1DT2H for a day and two hours.",
+        );
         Exception::new("java.time.format.DateTimeParseException", "Text cannot be parsed to a Duration")
     })
 }

@@ -35,7 +35,7 @@ pub(super) struct Pattern {
     /// Name of the resource, or a prefix of names.
     pub name: String,
     /// One of [`PATTERN_TYPES`].
-    pub matching: i8,
+    pub pattern_type: i8,
 }
 
 /// The part of an ACL that allows or denies an operation to a principal.
@@ -75,7 +75,7 @@ pub(super) fn show_entries<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = kind_name(self.kind);
-        let matching = pattern_type_name(self.matching);
+        let matching = pattern_type_name(self.pattern_type);
         write!(f, "ResourcePattern(resourceType={kind}, name={}, patternType={matching})", self.name)
     }
 }

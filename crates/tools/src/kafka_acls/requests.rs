@@ -13,11 +13,11 @@ use crate::{
 
 /// Returns the ACLs of the resources that match a filter, or all ACLs.
 pub(super) async fn describe(client: &Client, filter: Option<&Pattern>) -> Result<Acls> {
-    let filter = filter.map(|filter| (filter.kind, filter.name.as_str(), filter.matching));
+    let filter = filter.map(|filter| (filter.kind, filter.name.as_str(), filter.pattern_type));
     let mut acls = Acls::new();
     for found in client.acls(filter).await.map_err(Exception::from_future)? {
         let name = found.resource_name.to_string();
-        let pattern = Pattern { kind: found.resource_type, name, matching: found.pattern_type };
+        let pattern = Pattern { kind: found.resource_type, name, pattern_type: found.pattern_type };
         acls.entry(pattern).or_default().extend(found.acls.iter().map(|acl| Entry {
             principal: acl.principal.to_string(),
             host: acl.host.to_string(),
@@ -34,7 +34,7 @@ pub(super) async fn create(client: &Client, to: &Pattern, entries: &BTreeSet<Ent
         AclCreation::default()
             .with_resource_type(to.kind)
             .with_resource_name(text(&to.name))
-            .with_resource_pattern_type(to.matching)
+            .with_resource_pattern_type(to.pattern_type)
             .with_principal(text(&entry.principal))
             .with_host(text(&entry.host))
             .with_operation(entry.operation)
@@ -50,7 +50,7 @@ pub(super) async fn delete(client: &Client, from: &Pattern, entries: &BTreeSet<E
         DeleteAclsFilter::default()
             .with_resource_type_filter(from.kind)
             .with_resource_name_filter(Some(text(&from.name)))
-            .with_pattern_type_filter(from.matching)
+            .with_pattern_type_filter(from.pattern_type)
             .with_principal_filter(entry.map(|entry| text(&entry.principal)))
             .with_host_filter(entry.map(|entry| text(&entry.host)))
             .with_operation(entry.map_or(ANY, |entry| entry.operation))

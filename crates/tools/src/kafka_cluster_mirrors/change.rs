@@ -1,33 +1,33 @@
 //! The actions that change a mirror, except for the cutover (`--stop`).
 
 use anyhow::{Result, anyhow, bail};
-use ottla_mirror_core::{Action, Problem, Status};
+use ottla_mirror_core::{Action, MirrorProblem, Status};
 use ottla_mirror_manager::requests::MAX_PARTITIONS;
-use ottla_mirror_state::{Change, Consent, Settings, Values};
+use ottla_mirror_state::{Consent, MirrorChange, Settings, Values};
 use ottla_types::MirrorState;
 use tokio::time::sleep;
 
-use super::{Mirror, mirror::POLL};
+use super::{MirrorCommand, mirror::POLL};
 use crate::{client, cluster::count};
 
 /// Maximum number of polls while leaders compare their partitions with the source. After that, the tool
 /// prints the current state.
 const MAX_POLLS: usize = 100;
 /// Maximum number of topics per request for `--start`.
-const MAX_STARTED: usize = 50;
+const MAX_TOPICS_PER_START: usize = 50;
 
-impl Mirror<'_> {
+impl MirrorCommand<'_> {
     /// Creates or alters the mirror, after every broker has tested the settings against the source.
     pub(super) async fn configure(
         &mut self,
         file: &str,
-        change: fn(Values, String) -> Change,
+        change: fn(Values, String) -> MirrorChange,
     ) -> Result<bool> {
         let values = client::Settings::load(Some(file))
             .map_err(|_| anyhow!("cannot read the properties in {file}"))?;
         let values: Values = values.into_pairs().into_iter().collect();
         Settings::parse(&values).map_err(|text| anyhow!("{file}: {text}"))?;
-        let source = self.ask(Action::Check(values.clone())).await?;
+        let source = self.query(Action::Check(values.clone())).await?;
         if !source.notes.is_empty() {
             let texts: Vec<&str> = source.notes.iter().map(|note| note.text.as_str()).collect();
             bail!("nothing was changed, because the mirror would not work:\n  {}", texts.join("\n  "));
@@ -51,31 +51,35 @@ impl Mirror<'_> {
     async fn copy_topics(&self) -> Result<Status> {
         for _ in 0..10 {
             sleep(POLL).await;
-            if let Ok(status) = self.ask(Action::CopyTopics).await {
+            if let Ok(status) = self.query(Action::CopyTopics).await {
                 return Ok(status);
             }
         }
-        self.ask(Action::CopyTopics).await
+        self.query(Action::CopyTopics).await
     }
 
-    pub(super) async fn set_state(&mut self, verb: &str, change: fn(Vec<String>) -> Change) -> Result<bool> {
+    pub(super) async fn set_state(
+        &mut self,
+        verb: &str,
+        change: fn(Vec<String>) -> MirrorChange,
+    ) -> Result<bool> {
         let mut chosen = self.chosen().await?;
-        chosen.topics.retain(|_, topic| topic.state().is_copy());
-        let changed = self.alter_copies(&chosen, &change).await?;
+        chosen.topics.retain(|_, topic| topic.state().follows_source());
+        let changed = self.alter_mirror_topics(&chosen, &change).await?;
         self.say(format!("{verb} {}.", count(changed, "topic")));
         Ok(true)
     }
 
     pub(super) async fn delete(&mut self) -> Result<bool> {
-        self.alter(Change::Delete).await?;
+        self.alter(MirrorChange::Delete).await?;
         self.say(format!("Deleted the mirror {}. Its topics, offsets and ACLs stay.", self.name));
         Ok(true)
     }
 
     pub(super) async fn start(&mut self) -> Result<bool> {
-        let found = self.ask(Action::CopyTopics).await?;
+        let found = self.query(Action::CopyTopics).await?;
         let names = Vec::from_iter(found.writable);
-        if names.is_empty() && !found.topics.values().any(|topic| topic.state().precedes_switch()) {
+        if names.is_empty() && !found.topics.values().any(|topic| topic.state().precedes_cutover()) {
             let reason = found.notes.first().map(|note| note.text.as_str());
             bail!(
                 "{}",
@@ -87,8 +91,8 @@ impl Mirror<'_> {
         if names.is_empty() && found.topics.values().any(|topic| topic.state() == MirrorState::Paused) {
             bail!("these topics are already mirror topics. Use --resume for the paused ones");
         }
-        for names in names.chunks(MAX_STARTED) {
-            self.alter(Change::Start(names.to_vec())).await?;
+        for names in names.chunks(MAX_TOPICS_PER_START) {
+            self.alter(MirrorChange::Start(names.to_vec())).await?;
         }
         self.say(format!(
             "Made {} read-only. The leaders compare them with the source.",
@@ -100,7 +104,7 @@ impl Mirror<'_> {
 
     pub(super) async fn recover(&mut self, truncates: bool, skips: bool) -> Result<bool> {
         let status = self.chosen().await?;
-        let given = |problem: &Problem| match problem.consent_to_truncate() {
+        let given = |problem: &MirrorProblem| match problem.consent_to_truncate() {
             Some(consent) if truncates => Some(consent),
             _ if skips => problem.consent_to_skip(),
             _ => None,
@@ -114,59 +118,61 @@ impl Mirror<'_> {
             return Ok(self.say_problems(&status));
         }
         for consents in consents.chunks(MAX_PARTITIONS) {
-            self.give(consents).await?;
+            self.apply_consents(consents).await?;
         }
         self.say_outcome(&|problem| given(problem).is_some()).await
     }
 
-    async fn give(&mut self, consents: &[(String, i32, Consent)]) -> Result<()> {
+    async fn apply_consents(&mut self, consents: &[(String, i32, Consent)]) -> Result<()> {
         let ends = consents.iter().filter_map(|(topic, index, consent)| match consent {
             Consent::Truncate { offset, .. } => Some((topic.clone(), *index, *offset)),
             Consent::Skip(_) => None,
         });
         // Lower the committed offsets first. Otherwise, a group that has read the truncated records would
         // skip the new records that reuse their offsets.
-        if !self.ask(Action::LowerOffsets(ends.collect())).await?.covers_all_groups() {
+        if !self.query(Action::LowerOffsets(ends.collect())).await?.covers_all_groups() {
             bail!("a group coordinator of this cluster is not ready. Repeat the command");
         }
-        self.alter(Change::Recover(consents.to_vec())).await?;
+        self.alter(MirrorChange::Recover(consents.to_vec())).await?;
         for (topic, index, consent) in consents {
             self.say(match consent {
                 Consent::Truncate { offset, .. } => format!(
                     "{topic}-{index}: the records from offset {offset} on go to {topic}-{index}.*-stray \
                      in the leader's log directory."
                 ),
-                Consent::Skip(offset) => format!("{topic}-{index}: records before offset {offset} may be missing or deleted here."),
+                Consent::Skip(offset) => {
+                    format!("{topic}-{index}: records before offset {offset} may be missing or deleted here.")
+                }
             });
         }
         Ok(())
     }
 
-    /// Waits for the comparison with the source, and prints the remaining problems. `is_mended` returns true
+    /// Waits for the comparison with the source, and prints the remaining problems. `is_fixed` returns true
     /// for failures that this command has just repaired, and that are therefore about to disappear.
-    async fn say_outcome(&mut self, is_mended: &dyn Fn(&Problem) -> bool) -> Result<bool> {
-        let is_compared = self.wait_until_compared(is_mended).await?;
+    async fn say_outcome(&mut self, is_fixed: &dyn Fn(&MirrorProblem) -> bool) -> Result<bool> {
+        let is_compared = self.wait_until_compared(is_fixed).await?;
         // Configs and new partitions could not be copied before the comparison, so copy them now.
-        self.ask(Action::CopyTopics).await?;
+        self.query(Action::CopyTopics).await?;
         if is_compared {
-            self.wait_until_compared(is_mended).await?;
+            self.wait_until_compared(is_fixed).await?;
         }
-        Ok(self.say_problems(&self.ask(Action::Describe).await?))
+        Ok(self.say_problems(&self.query(Action::Describe).await?))
     }
 
     /// Waits until every partition is either being mirrored or has failed. Returns false on timeout.
-    async fn wait_until_compared(&self, is_mended: &dyn Fn(&Problem) -> bool) -> Result<bool> {
+    async fn wait_until_compared(&self, is_fixed: &dyn Fn(&MirrorProblem) -> bool) -> Result<bool> {
         for _ in 0..MAX_POLLS {
             sleep(POLL).await;
-            let status = self.ask(Action::Describe).await?;
+            let status = self.query(Action::Describe).await?;
             if status
                 .topics
                 .values()
                 .any(|it| it.state() == MirrorState::Starting && it.all(|it| it.is_sealed))
             {
-                self.ask(Action::CopyTopics).await?;
+                self.query(Action::CopyTopics).await?;
             }
-            let lasts = |problem: &Problem| problem.is_failure() && !is_mended(problem);
+            let lasts = |problem: &MirrorProblem| problem.is_failure() && !is_fixed(problem);
             if status.partitions().all(|(.., it)| it.is_some_and(|it| it.problem.as_ref().is_none_or(lasts)))
             {
                 return Ok(true);

@@ -3,31 +3,31 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
-use ottla_mirror_core::{Row, Status};
+use ottla_mirror_core::{PartitionRow, Status};
 use ottla_types::FirstFew;
 use serde_json::{Value, json};
 
-use super::{Mirror, meter::Meter};
+use super::{MirrorCommand, meter::ProgressMeter};
 use crate::table::{Table, Width};
 
 /// Maximum lag in milliseconds at which a mirrored partition counts as caught up with a busy source.
 const CAUGHT_UP_MS: i64 = 2_000;
 
-fn rows(mirror: &Status, only_failed: bool) -> Vec<Row<'_>> {
-    mirror.rows().filter(|row| !only_failed || row.state == Row::FAILED).collect()
+fn rows(mirror: &Status, only_failed: bool) -> Vec<PartitionRow<'_>> {
+    mirror.rows().filter(|row| !only_failed || row.state == PartitionRow::FAILED).collect()
 }
 
 fn is_healthy(mirror: &Status) -> bool {
     mirror.rows().all(|row| row.reason.is_none()) && !mirror.notes.iter().any(|note| note.is_error)
 }
 
-impl Mirror<'_> {
+impl MirrorCommand<'_> {
     pub(super) async fn list(&mut self) -> Result<bool> {
         let mut table = Table::new(self.describe_all().await?);
         table.column("MIRROR", Width::AtLeast(6), |it| it.name.clone());
         table.column("TOPICS", Width::AtLeast(6), |it| it.topics.len().to_string());
         table.column("CLUSTER-ID", Width::AtLeast(10), |it| it.cluster_id.clone());
-        table.column("BOOTSTRAP-SERVERS", Width::Open, |it| it.servers.clone());
+        table.column("BOOTSTRAP-SERVERS", Width::Unpadded, |it| it.servers.clone());
         if !self.is_json {
             table.print(self.console);
         }
@@ -37,7 +37,7 @@ impl Mirror<'_> {
     pub(super) async fn describe(&mut self, only_failed: bool, watches: bool) -> Result<bool> {
         let mut mirrors =
             if self.name.is_empty() { self.describe_all().await? } else { vec![self.chosen().await?] };
-        let mut meter = Meter::new();
+        let mut meter = ProgressMeter::new();
         while watches && let Some(reason) = mirrors.iter().find_map(first_behind) {
             meter.show(&mirrors, &reason);
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -71,14 +71,14 @@ impl Mirror<'_> {
         table.column("LAG-SECONDS", Width::AtLeast(11), |row| {
             number(row.status.and_then(|it| Some(it.lag_ms? / 1000)))
         });
-        table.column("STATE", Width::Open, |row| row.state.to_owned());
+        table.column("STATE", Width::Unpadded, |row| row.state.to_owned());
         table.print(self.console);
         if !only_failed && !mirror.groups.is_empty() {
             let mut table = Table::new(&mirror.groups);
             table.column("GROUP", Width::AtLeast(5), |it| it.group.escape_debug().to_string());
             table.column("TOPIC", Width::AtLeast(5), |it| it.topic.clone());
-            table.column("STATE", Width::Open, |it| it.state.name().to_owned());
-            table.print_apart(self.console);
+            table.column("STATE", Width::Unpadded, |it| it.state.name().to_owned());
+            table.print_after_blank_line(self.console);
         }
     }
 
@@ -86,7 +86,7 @@ impl Mirror<'_> {
     /// if the mirror is healthy.
     pub(super) fn say_problems(&mut self, mirror: &Status) -> bool {
         let mut causes = BTreeMap::<String, FirstFew>::new();
-        for Row { topic, index, reason, .. } in mirror.rows() {
+        for PartitionRow { topic, index, reason, .. } in mirror.rows() {
             if let Some(reason) = reason {
                 causes.entry(reason).or_default().push(format_args!("{topic}-{index}"));
             }
@@ -125,7 +125,7 @@ impl Mirror<'_> {
     }
 }
 
-fn partition_json(row: &Row<'_>) -> Value {
+fn partition_json(row: &PartitionRow<'_>) -> Value {
     let aborted = row.status.iter().flat_map(|it| &it.aborted);
     let aborted = aborted.map(|(first, producer)| json!({ "first_offset": first, "producer_id": producer }));
     json!({
@@ -144,10 +144,10 @@ fn partition_json(row: &Row<'_>) -> Value {
 
 /// Describes the first partition that is behind and can still catch up, with the reason why it is behind.
 fn first_behind(mirror: &Status) -> Option<String> {
-    let is_behind = |row: &Row<'_>| {
+    let is_behind = |row: &PartitionRow<'_>| {
         ["MIRRORING", "WAITING", "OFFLINE"].contains(&row.state)
             && row.status.and_then(|it| it.lag_ms).is_none_or(|ms| ms > CAUGHT_UP_MS)
     };
-    let Row { topic, index, reason, .. } = mirror.rows().find(is_behind)?;
+    let PartitionRow { topic, index, reason, .. } = mirror.rows().find(is_behind)?;
     Some(format!("{topic}-{index}: {}", reason.as_deref().unwrap_or("its lag is not known yet")))
 }

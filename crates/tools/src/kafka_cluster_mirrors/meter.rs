@@ -12,7 +12,7 @@ use crate::console;
 /// Milliseconds between progress lines if standard error is not a terminal. A shorter wait prints nothing.
 const LINE_MS: i64 = 5_000;
 
-pub(super) struct Meter {
+pub(super) struct ProgressMeter {
     clock: SystemClock,
     bar: ProgressBar,
     printed: Millis,
@@ -20,7 +20,7 @@ pub(super) struct Meter {
     peak: (i64, Millis),
 }
 
-impl Meter {
+impl ProgressMeter {
     pub(super) fn new() -> Self {
         let clock = SystemClock::new();
         let now = clock.ticks();
@@ -41,7 +41,7 @@ impl Meter {
     pub(super) fn show(&mut self, mirrors: &[Status], reason: &str) {
         let now = self.now();
         let copies =
-            mirrors.iter().flat_map(Status::partitions).filter(|(_, state, ..)| state.precedes_switch());
+            mirrors.iter().flat_map(Status::partitions).filter(|(_, state, ..)| state.precedes_cutover());
         let lag = copies.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
         self.peak = self.peak.max((lag, now));
         let (peak, since) = self.peak;

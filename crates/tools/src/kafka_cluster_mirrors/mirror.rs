@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, bail};
 use ottla_client::Client;
 use ottla_mirror_core::{Action, Note, Status};
 use ottla_mirror_manager::requests::{self, MAX_PARTITIONS, explain};
-use ottla_mirror_state::{Change, Patterns};
+use ottla_mirror_state::{MirrorChange, Patterns};
 use ottla_types::NodeId;
 
 use crate::console::{self, Console};
@@ -16,7 +16,7 @@ use crate::console::{self, Console};
 pub(super) const POLL: Duration = Duration::from_millis(200);
 
 /// The mirror and the topics that the command line names.
-pub(super) struct Mirror<'a> {
+pub(super) struct MirrorCommand<'a> {
     pub(super) client: Client,
     /// Empty for all mirrors.
     pub(super) name: String,
@@ -25,7 +25,7 @@ pub(super) struct Mirror<'a> {
     pub(super) console: &'a mut Console,
 }
 
-impl Mirror<'_> {
+impl MirrorCommand<'_> {
     /// Prints a human-readable line. With `--json`, it goes to standard error.
     pub(super) fn say(&mut self, text: impl Display) {
         if self.is_json {
@@ -37,7 +37,7 @@ impl Mirror<'_> {
 
     /// Sends `action` to the brokers, and returns one merged status per mirror. The failure of a broker
     /// becomes an error note in each status.
-    async fn ask_all(&self, action: Action) -> Result<Vec<Status>> {
+    async fn query_all(&self, action: Action) -> Result<Vec<Status>> {
         let mut brokers: Vec<NodeId> =
             self.client.cluster().await?.nodes.iter().map(|node| node.id).collect();
         if matches!(action, Action::CopyTopics) {
@@ -64,25 +64,25 @@ impl Mirror<'_> {
     }
 
     pub(super) async fn describe_all(&self) -> Result<Vec<Status>> {
-        Box::pin(self.ask_all(Action::Describe)).await
+        Box::pin(self.query_all(Action::Describe)).await
     }
 
     /// Sends `action` to the brokers, and returns the merged status of the named mirror.
-    pub(super) async fn ask(&self, action: Action) -> Result<Status> {
-        let status = Box::pin(self.ask_all(action)).await?.pop();
+    pub(super) async fn query(&self, action: Action) -> Result<Status> {
+        let status = Box::pin(self.query_all(action)).await?.pop();
         status.ok_or_else(|| anyhow!("there is no mirror {}. See --list", self.name))
     }
 
     /// Returns the state of the chosen topics. Fails if `--topics` matches none.
     pub(super) async fn chosen(&self) -> Result<Status> {
-        let status = self.ask(Action::Describe).await?;
+        let status = self.query(Action::Describe).await?;
         if self.topics.is_some() && status.topics.is_empty() {
             bail!("--topics matches no topic of the mirror {}. See --describe", self.name);
         }
         Ok(status)
     }
 
-    pub(super) async fn alter(&self, change: Change) -> Result<()> {
+    pub(super) async fn alter(&self, change: MirrorChange) -> Result<()> {
         Box::pin(requests::alter(&self.client, &self.name, change))
             .await
             .map_err(|error| anyhow!(explain(&error)))
@@ -90,13 +90,13 @@ impl Mirror<'_> {
 
     /// Applies `change` to the topics of `status` whose cutover has not begun, and returns their number. The
     /// topics are split across requests, so that each change fits into the metadata log.
-    pub(super) async fn alter_copies(
+    pub(super) async fn alter_mirror_topics(
         &self,
         status: &Status,
-        change: &dyn Fn(Vec<String>) -> Change,
+        change: &dyn Fn(Vec<String>) -> MirrorChange,
     ) -> Result<usize> {
         let copies: Vec<_> =
-            status.topics.iter().filter(|(_, topic)| topic.state().precedes_switch()).collect();
+            status.topics.iter().filter(|(_, topic)| topic.state().precedes_cutover()).collect();
         let mut names = Vec::new();
         let mut partitions = 0;
         for (name, topic) in &copies {

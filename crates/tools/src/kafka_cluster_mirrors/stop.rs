@@ -6,36 +6,36 @@
 use anyhow::{Result, bail};
 use ottla_mirror_core::{
     Action, GroupState, PartitionStatus, Status,
-    drain::{Drain, Round},
+    drain::{Drain, DrainRound},
 };
-use ottla_mirror_state::Change;
+use ottla_mirror_state::MirrorChange;
 use ottla_types::{FirstFew, Millis, MirrorState};
 use tokio::time::sleep;
 
-use super::{Mirror, meter::Meter, mirror::POLL};
+use super::{MirrorCommand, meter::ProgressMeter, mirror::POLL};
 use crate::cluster::{count, few};
 
 /// Milliseconds during which a broker may still report a stopping topic as a mirror topic. If it still does
 /// after that, the cutover counts as canceled and is retried.
-const NOTICE_MS: i64 = 3_000;
+const PROPAGATION_MS: i64 = 3_000;
 const IF_LOST: &str = "Hint: If the source is lost, use --stop without --drain.";
 
-impl Mirror<'_> {
+impl MirrorCommand<'_> {
     /// Performs the cutover. Returns false if a planned cutover has left records behind.
     pub(super) async fn stop(&mut self, is_planned: bool, timeout_s: u32) -> Result<bool> {
-        let mut meter = Meter::new();
+        let mut meter = ProgressMeter::new();
         let deadline = meter.now().plus(i64::from(timeout_s) * 1000);
         let mut status = self.chosen().await?;
         // This request changes nothing, but reveals a missing permission before the long wait.
-        self.alter(Change::Resume(Vec::new())).await?;
+        self.alter(MirrorChange::Resume(Vec::new())).await?;
         // Repeat until every topic has stopped, because new topics can join the mirror until then, and
         // because the brokers can cancel a cutover.
         loop {
             if is_planned {
                 status = Box::pin(self.drain(&mut meter, deadline)).await?;
-                self.alter_copies(&status, &|names| status.stop_at_ends(names)).await?;
+                self.alter_mirror_topics(&status, &|names| status.stop_at_ends(names)).await?;
             } else {
-                self.alter_copies(&status, &Change::Stop).await?;
+                self.alter_mirror_topics(&status, &MirrorChange::Stop).await?;
             }
             for local in status.groups.iter().filter(|it| it.state == GroupState::Local) {
                 self.say(format!(
@@ -48,7 +48,7 @@ impl Mirror<'_> {
                 bail!("the topic {name} was deleted here during its cutover. See --describe for the others");
             }
             status = after;
-            if !status.topics.values().any(|topic| topic.state().precedes_switch()) {
+            if !status.topics.values().any(|topic| topic.state().precedes_cutover()) {
                 break;
             }
         }
@@ -58,7 +58,7 @@ impl Mirror<'_> {
             count(status.topics.len(), "topic")
         ));
         if is_planned {
-            status = self.ask(Action::Measure).await.unwrap_or(status);
+            status = self.query(Action::Measure).await.unwrap_or(status);
         }
         let is_exact = self.say_losses(&status, is_planned);
         Ok(is_exact || !is_planned)
@@ -66,13 +66,13 @@ impl Mirror<'_> {
 
     /// Waits until the mirror has copied everything from the source. Returns the status of the drained
     /// topics.
-    async fn drain(&self, meter: &mut Meter, deadline: Millis) -> Result<Status> {
+    async fn drain(&self, meter: &mut ProgressMeter, deadline: Millis) -> Result<Status> {
         let mut drain = Drain::default();
         loop {
             let began = meter.now();
             let (logs, verdict) = match self.round().await {
                 Ok(round) => {
-                    let verdict = drain.judge(&round, began, meter.now());
+                    let verdict = drain.evaluate(&round, began, meter.now());
                     (Status { groups: round.offsets.groups, ..round.logs }, verdict)
                 }
                 Err(error) => (Status::default(), Err(error.to_string())),
@@ -86,16 +86,16 @@ impl Mirror<'_> {
         }
     }
 
-    async fn round(&self) -> Result<Round> {
-        let topics = self.ask(Action::CopyTopics).await?;
+    async fn round(&self) -> Result<DrainRound> {
+        let topics = self.query(Action::CopyTopics).await?;
         // Fail early, because each further query would also wait for the unreachable source.
         if let Some(note) = topics.notes.iter().find(|note| note.is_error && note.topic.is_none()) {
             bail!("{}", note.text);
         }
-        Ok(Round {
+        Ok(DrainRound {
             topics,
-            offsets: self.ask(Action::CopyOffsets).await?,
-            logs: self.ask(Action::Measure).await?,
+            offsets: self.query(Action::CopyOffsets).await?,
+            logs: self.query(Action::Measure).await?,
         })
     }
 
@@ -104,19 +104,19 @@ impl Mirror<'_> {
     async fn wait_until_writable(
         &self,
         stopped: &Status,
-        meter: &mut Meter,
+        meter: &mut ProgressMeter,
         deadline: Millis,
     ) -> Result<Status> {
-        let noticed = meter.now().plus(NOTICE_MS);
+        let noticed = meter.now().plus(PROPAGATION_MS);
         loop {
             sleep(POLL).await;
-            let reason = match self.ask(Action::Describe).await {
+            let reason = match self.query(Action::Describe).await {
                 Ok(status) => {
                     let waiting = status.topics.iter().filter(|(name, topic)| {
                         topic.state() != MirrorState::Stopped && stopped.topics.contains_key(*name)
                     });
                     let is_canceled = (noticed..deadline).contains(&meter.now())
-                        && waiting.clone().any(|(_, topic)| topic.state().is_copy());
+                        && waiting.clone().any(|(_, topic)| topic.state().follows_source());
                     let waiting = few(waiting.map(|(name, _)| name));
                     if waiting.count() == 0 || is_canceled {
                         return Ok(status);

@@ -41,7 +41,11 @@ pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut
         match ErrorCode(user.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::RESOURCE_NOT_FOUND => continue,
-            code => return Err(Exception::from_code(code, user.error_message.as_deref()).in_execution()),
+            code => {
+                return Err(
+                    Exception::from_code(code, user.error_message.as_deref()).wrap_in_execution_exception()
+                );
+            }
         }
         let credentials = user.credential_infos.iter().map(|one| {
             let known = MECHANISMS.iter().find(|(_, hash)| hash.id() == one.mechanism);

@@ -2,7 +2,7 @@
 
 use crate::{
     exception::{Exception, Result},
-    options::Given,
+    options::ParsedOptions,
 };
 
 /// Types that Kafka knows, in the order of its error message.
@@ -46,7 +46,7 @@ pub(super) fn singular(kind: &str) -> &str {
 
 impl Entities {
     /// Reads and checks the options for entities and servers.
-    pub(super) fn new(given: &Given) -> Result<Self> {
+    pub(super) fn new(given: &ParsedOptions) -> Result<Self> {
         let refuse = |text: String| Err(Exception::illegal_argument(text));
         let mut kinds = given.values("entity-type");
         let short = || NAMED.iter().chain(&DEFAULTS).filter(|(option, _)| given.has(option));
@@ -127,7 +127,7 @@ impl Entities {
         Ok(())
     }
 
-    fn check_describe(&self, given: &Given) -> Result<()> {
+    fn check_describe(&self, given: &ParsedOptions) -> Result<()> {
         let kinds = self.kinds.join(",");
         if given.has("entity-default") && !self.is_any(&["users", "clients", "brokers", "ips"]) {
             let text = format!("--entity-default must not be specified with --describe of {kinds}");
@@ -140,7 +140,7 @@ impl Entities {
         Ok(())
     }
 
-    fn check_alter(&self, given: &Given) -> Result<()> {
+    fn check_alter(&self, given: &ParsedOptions) -> Result<()> {
         let wrong = if self.is_any(&["users", "clients", "brokers", "ips"]) {
             let text = "An entity-name or default entity must be specified with --alter of users, clients, brokers or ips";
             self.names.is_empty().then(|| text.to_owned())
@@ -163,7 +163,7 @@ impl Entities {
 }
 
 /// Returns the names: those of `--entity-name` and `--entity-default` in their order, then the others.
-fn names(given: &Given) -> Result<Vec<String>> {
+fn names(given: &ParsedOptions) -> Result<Vec<String>> {
     let long = given.in_order(&["entity-name", "entity-default"]);
     let mut names: Vec<String> = long.map(|(_, name)| name.unwrap_or_default().to_owned()).collect();
     for (option, _) in NAMED {

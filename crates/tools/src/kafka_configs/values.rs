@@ -4,7 +4,7 @@ use crate::{
     client::Settings,
     exception::{Exception, Result},
     java,
-    options::Given,
+    options::ParsedOptions,
 };
 
 /// The values that `--alter` sets, and the keys that it removes.
@@ -14,7 +14,7 @@ pub(super) struct Changes {
 }
 
 /// Returns the keys and values to set, in the order of Kafka's tool.
-pub(super) fn added(given: &Given) -> Result<Vec<(String, String)>> {
+pub(super) fn added(given: &ParsedOptions) -> Result<Vec<(String, String)>> {
     let mut found = Vec::new();
     if let Some(file) = given.value("add-config-file")? {
         found = Settings::load(Some(file))?.into_pairs();
@@ -69,7 +69,7 @@ fn split_outside(text: &str, separator: char) -> Vec<&str> {
 }
 
 /// Returns the keys to remove.
-pub(super) fn deleted(given: &Given) -> Vec<String> {
+pub(super) fn deleted(given: &ParsedOptions) -> Vec<String> {
     let all = given.values("delete-config").into_iter().flat_map(|keys| keys.split(','));
     all.filter(|key| !key.is_empty()).map(|key| key.trim().to_owned()).collect()
 }

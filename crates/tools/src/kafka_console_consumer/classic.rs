@@ -18,7 +18,7 @@ use ottla_types::{CollectTree as _, ErrorCode, SharedSort as _, TopicPartition};
 use super::REBALANCE_TIMEOUT;
 use crate::{
     admin::{assigned, by_topic, text, topic_name},
-    client::{Client, To},
+    client::{Client, Destination},
     exception::{Exception, Result},
 };
 
@@ -79,7 +79,7 @@ impl<'a> Member<'a> {
             if version >= 1 { request.with_rebalance_timeout_ms(REBALANCE_TIMEOUT) } else { request }
         };
         let mut id = None;
-        let joined = self.client.call("joinGroup", To::Group(&self.group), request, |_, answer| {
+        let joined = self.client.call("joinGroup", Destination::Group(&self.group), request, |_, answer| {
             // The coordinator returns the member id together with the error MEMBER_ID_REQUIRED.
             id = Some(answer.member_id.to_string()).filter(|id| !id.is_empty());
             Exception::check(answer.error_code, None).map(|()| answer)
@@ -102,7 +102,7 @@ impl<'a> Member<'a> {
             }
         };
         self.client
-            .call("syncGroup", To::Group(&self.group), request, |_, answer| {
+            .call("syncGroup", Destination::Group(&self.group), request, |_, answer| {
                 Exception::check(answer.error_code, None).map(|()| assigned(answer.assignment))
             })
             .await
@@ -140,7 +140,7 @@ impl<'a> Member<'a> {
             let request = HeartbeatRequest::default().with_group_id(text(&self.group).into());
             request.with_generation_id(self.generation).with_member_id(text(&self.id))
         };
-        let answer = self.client.call("heartbeat", To::Group(&self.group), request, |_, answer| {
+        let answer = self.client.call("heartbeat", Destination::Group(&self.group), request, |_, answer| {
             Exception::check(answer.error_code, None)
         });
         match answer.await {
@@ -178,7 +178,7 @@ impl<'a> Member<'a> {
             }
         };
         let _: Result<()> =
-            self.client.call("leaveGroup", To::Group(&self.group), request, |_, _| Ok(())).await;
+            self.client.call("leaveGroup", Destination::Group(&self.group), request, |_, _| Ok(())).await;
     }
 }
 
@@ -187,8 +187,8 @@ fn encoded<T: Encodable>(message: &T) -> Result<Bytes> {
     let mut bytes = Vec::new();
     bytes.put_i16(VERSION);
     let written = message.encode(&mut bytes, VERSION);
-    written.map_err(|fault| {
-        Exception::new("org.apache.kafka.common.errors.SerializationException", fault.to_string())
+    written.map_err(|error| {
+        Exception::new("org.apache.kafka.common.errors.SerializationException", error.to_string())
     })?;
     Ok(bytes.into())
 }

@@ -6,13 +6,13 @@ use ottla_types::{CollectTree as _, TopicPartition};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Run, classic,
-    modern::{self, Beat},
+    ConsoleConsumer, classic,
+    modern::{self, HeartbeatOutcome},
 };
 use crate::{
-    client::{Client, Settings, To, config},
+    client::{Client, Destination, Settings, config},
     console,
-    console_consumers::{CLOSE_TIMEOUT, later, soon},
+    console_consumers::{CLOSE_TIMEOUT, none_if_retriable, try_with_timeout},
     exception::Result,
 };
 
@@ -62,7 +62,7 @@ impl<'a> Membership<'a> {
     }
 }
 
-impl Run<'_> {
+impl ConsoleConsumer<'_> {
     /// Subscribes to topics. A classic member joins the group now, and a modern member with its next
     /// heartbeat.
     pub(super) async fn subscribe(&mut self, topics: Vec<String>) -> Result<()> {
@@ -70,7 +70,7 @@ impl Run<'_> {
             Some(Membership::Classic(member)) => {
                 let partitions = member.join(&topics).await?;
                 self.next_heartbeat = Instant::now() + HEARTBEAT;
-                self.read_only(partitions).await?;
+                self.replace_assignment(partitions).await?;
                 self.must_join = false;
             }
             Some(Membership::Modern(member)) => member.topics = topics,
@@ -81,7 +81,7 @@ impl Run<'_> {
 
     /// Replaces the consumer's assignment by `partitions`. Those that it already reads continue at their
     /// current positions.
-    async fn read_only(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
+    async fn replace_assignment(&mut self, partitions: Vec<TopicPartition>) -> Result<()> {
         let Some(member) = &self.member else { return Ok(()) };
         let committed = self.client.committed_in(member.group(), &partitions).await?;
         let known = |at: &TopicPartition| {
@@ -110,19 +110,19 @@ impl Run<'_> {
         match &mut self.member {
             Some(Membership::Classic(member)) => {
                 if !self.must_join {
-                    if soon(member.heartbeat()).await?.unwrap_or(true) {
+                    if try_with_timeout(member.heartbeat()).await?.unwrap_or(true) {
                         return Ok(());
                     }
                     self.commit().await;
                     self.consumer.clear();
                     self.must_join = true;
                 }
-                later(self.assign().await)?;
+                none_if_retriable(self.assign().await)?;
             }
             Some(Membership::Modern(member)) => {
-                let beat = soon(member.heartbeat(self.consumer.positions())).await?;
+                let beat = try_with_timeout(member.heartbeat(self.consumer.positions())).await?;
                 if let Some(beat) = beat {
-                    later(self.reconcile(beat).await)?;
+                    none_if_retriable(self.reconcile(beat).await)?;
                 }
             }
             None => {}
@@ -132,17 +132,17 @@ impl Run<'_> {
 
     /// Applies the coordinator's assignment. After a change, the next heartbeat is sent immediately to
     /// acknowledge it.
-    async fn reconcile(&mut self, beat: Beat) -> Result<()> {
+    async fn reconcile(&mut self, beat: HeartbeatOutcome) -> Result<()> {
         match beat {
-            Beat::Fenced => self.consumer.clear(),
-            Beat::Assigned { partitions, interval } => {
+            HeartbeatOutcome::Fenced => self.consumer.clear(),
+            HeartbeatOutcome::Assigned { partitions, interval } => {
                 if partitions.iter().eq(self.consumer.positions().keys()) {
                     self.next_heartbeat = Instant::now() + interval;
                     return Ok(());
                 }
                 // Commit first, because the next owner of a partition starts at the committed offset.
                 self.commit().await;
-                self.read_only(partitions.into_iter().collect()).await?;
+                self.replace_assignment(partitions.into_iter().collect()).await?;
             }
         }
         self.next_heartbeat = Instant::now();
@@ -174,7 +174,7 @@ impl Run<'_> {
             if self.must_join {
                 // Leave on a new connection. The coordinator responds in order on each connection, and the
                 // other members can delay its response to the pending join for minutes.
-                self.client.disconnect(To::Group(member.group())).await;
+                self.client.disconnect(Destination::Group(member.group())).await;
             } else {
                 self.commit().await;
             }

@@ -14,7 +14,7 @@ use ottla_types::{CollectTree as _, TopicId, TopicPartition};
 use super::REBALANCE_TIMEOUT;
 use crate::{
     admin::{by_topic, text, topic_name},
-    client::{Client, Settings, To},
+    client::{Client, Destination, Settings},
     console_consumers::{JOIN, LEAVE, heartbeat_interval, is_fenced, member_id},
     exception::{Exception, Result},
 };
@@ -39,7 +39,7 @@ pub(super) struct Member<'a> {
 }
 
 /// The outcome of a heartbeat.
-pub(super) enum Beat {
+pub(super) enum HeartbeatOutcome {
     /// The member must read exactly these partitions. The next heartbeat is due after `interval`.
     Assigned { partitions: BTreeSet<TopicPartition>, interval: Duration },
     /// The member has lost its partitions, and must not commit. The next heartbeat joins again.
@@ -67,7 +67,10 @@ impl<'a> Member<'a> {
     ///
     /// # Errors
     /// The coordinator's error.
-    pub(super) async fn heartbeat(&mut self, owned: &BTreeMap<TopicPartition, i64>) -> Result<Beat> {
+    pub(super) async fn heartbeat(
+        &mut self,
+        owned: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<HeartbeatOutcome> {
         // Every request includes all fields, so that every response includes the assignment and a lost
         // response does no harm.
         let request = self
@@ -80,7 +83,7 @@ impl<'a> Member<'a> {
             Err(error) if is_fenced(&error) => {
                 self.epoch = JOIN;
                 self.assignment.clear();
-                return Ok(Beat::Fenced);
+                return Ok(HeartbeatOutcome::Fenced);
             }
             answer => answer?,
         };
@@ -90,7 +93,7 @@ impl<'a> Member<'a> {
             self.assignment = topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect();
         }
         let interval = heartbeat_interval(answer.heartbeat_interval_ms);
-        Ok(Beat::Assigned { partitions: self.assigned().await?, interval })
+        Ok(HeartbeatOutcome::Assigned { partitions: self.assigned().await?, interval })
     }
 
     fn with_ids(&self, owned: &BTreeMap<TopicPartition, i64>) -> Vec<TopicPartitions> {
@@ -141,7 +144,7 @@ impl<'a> Member<'a> {
     async fn send(&self, request: &ConsumerGroupHeartbeatRequest) -> Result<ConsumerGroupHeartbeatResponse> {
         let request = |_| request.clone();
         self.client
-            .call("consumerGroupHeartbeat", To::Group(&self.group), request, |_, answer| {
+            .call("consumerGroupHeartbeat", Destination::Group(&self.group), request, |_, answer| {
                 Exception::check(answer.error_code, answer.error_message.as_deref())?;
                 Ok(answer)
             })

@@ -109,7 +109,7 @@ impl<'a> Sender<'a> {
     /// Returns the error with `--sync`. Otherwise prints it for each record.
     fn failed(&self, records: &[Record], error: Exception) -> Result<()> {
         if self.is_sync {
-            return Err(error.in_execution());
+            return Err(error.wrap_in_execution_exception());
         }
         for record in records {
             let size = |text: &Option<String>| {

@@ -9,11 +9,11 @@ use ottla_codec::messages::{
 };
 use ottla_types::{SharedSort as _, TopicPartition};
 
-use crate::{console_consumers::Consumed, exception::Exception};
+use crate::{console_consumers::ConsumedRecord, exception::Exception};
 
 /// The acknowledge type of an offset. The discriminant is its code in ShareAcknowledge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum AcknowledgeType {
     /// The offset has no record: compaction has removed it, or it is a transaction marker.
     Gap = 0,
     Accept = 1,
@@ -23,9 +23,9 @@ pub(super) enum Outcome {
 
 /// Outcomes of offsets by partition index.
 #[derive(Debug, Default)]
-pub(super) struct Outcomes(BTreeMap<i32, Vec<AcknowledgementBatch>>);
+pub(super) struct Acknowledgements(BTreeMap<i32, Vec<AcknowledgementBatch>>);
 
-impl Outcomes {
+impl Acknowledgements {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -47,7 +47,7 @@ impl Outcomes {
     pub(super) fn decide(
         &mut self,
         partitions: &[(TopicPartition, PartitionData)],
-        mut each: impl FnMut(&Consumed<'_>) -> Result<Outcome, Exception>,
+        mut each: impl FnMut(&ConsumedRecord<'_>) -> Result<AcknowledgeType, Exception>,
     ) -> Result<(), Exception> {
         for (at, partition) in partitions {
             let mut open = partition.acquired_records.clone();
@@ -60,7 +60,7 @@ impl Outcomes {
                     range.first_offset += 1;
                     let delivery_count = Some(range.delivery_count);
                     let timestamp_type = batch.header.timestamp_type();
-                    let outcome = each(&Consumed { at, record, timestamp_type, delivery_count });
+                    let outcome = each(&ConsumedRecord { at, record, timestamp_type, delivery_count });
                     decided = outcome.map(|outcome| self.add(at.partition, offset, offset, outcome));
                 }
                 decided.is_ok()
@@ -80,7 +80,7 @@ impl Outcomes {
         while let Some(range) = open.last_mut() {
             let last = range.last_offset.min(end.saturating_sub(1));
             if range.first_offset <= last {
-                self.add(partition, range.first_offset, last, Outcome::Gap);
+                self.add(partition, range.first_offset, last, AcknowledgeType::Gap);
                 range.first_offset = last + 1;
             }
             if range.first_offset <= range.last_offset {
@@ -91,7 +91,7 @@ impl Outcomes {
     }
 
     /// Adds an outcome for the offsets `first..=last`, which must come after all offsets added so far.
-    fn add(&mut self, partition: i32, first: i64, last: i64, outcome: Outcome) {
+    fn add(&mut self, partition: i32, first: i64, last: i64, outcome: AcknowledgeType) {
         let batches = self.0.entry(partition).or_default();
         match batches.last_mut() {
             Some(batch) if batch.last_offset + 1 == first && batch.acknowledge_types == [outcome as i8] => {
@@ -132,18 +132,18 @@ mod tests {
         [(TopicPartition::new("t", 5), partition.with_acquired_records(acquired.to_vec()))]
     }
 
-    fn ranges(outcomes: &Outcomes) -> Vec<(i64, i64, i8)> {
+    fn ranges(outcomes: &Acknowledgements) -> Vec<(i64, i64, i8)> {
         let batches = outcomes.0[&5].iter();
         batches.map(|batch| (batch.first_offset, batch.last_offset, batch.acknowledge_types[0])).collect()
     }
 
     #[test]
     fn reports_gaps_when_acquired_offsets_lack_records() {
-        let mut outcomes = Outcomes::default();
+        let mut outcomes = Acknowledgements::default();
         let mut seen = Vec::new();
         let decided = outcomes.decide(&response(), |consumed| {
             seen.push((consumed.record.offset, consumed.delivery_count));
-            Ok(if consumed.record.offset == 8 { Outcome::Release } else { Outcome::Accept })
+            Ok(if consumed.record.offset == 8 { AcknowledgeType::Release } else { AcknowledgeType::Accept })
         });
         assert_eq!(decided, Ok(()));
         assert_eq!(seen, [(1, Some(3)), (2, Some(3)), (7, Some(1)), (8, Some(2))]);
@@ -152,10 +152,10 @@ mod tests {
 
     #[test]
     fn leaves_later_offsets_open_when_a_record_fails() {
-        let mut outcomes = Outcomes::default();
+        let mut outcomes = Acknowledgements::default();
         let decided = outcomes.decide(&response(), |consumed| match consumed.record.offset {
             2 => Err(Exception::terse("failed")),
-            _ => Ok(Outcome::Reject),
+            _ => Ok(AcknowledgeType::Reject),
         });
         assert_eq!(decided, Err(Exception::terse("failed")));
         assert_eq!(ranges(&outcomes), [(1, 1, 3)]);

@@ -14,18 +14,18 @@ use tokio::{
 };
 
 use super::{
-    acquired::Outcomes,
+    acquired::Acknowledgements,
     member::{Assignment, Member},
-    session::{Amount, Fetched, Partitions, Session},
+    session::{AcquireLimit, FetchedRecords, Partitions, Session},
 };
 use crate::{
-    console_consumers::{PAUSE, REQUEST_TIMEOUT, later},
+    console_consumers::{REQUEST_TIMEOUT, RETRY_BACKOFF, none_if_retriable},
     exception::{Exception, Result},
     hints,
 };
 
 /// A session whose request has completed, with the result.
-type Returned<'a> = (Session<'a>, Result<Fetched>);
+type CompletedFetch<'a> = (Session<'a>, Result<FetchedRecords>);
 
 /// Manages one share session per leader. Each session has at most one request in flight.
 pub(super) struct Fetcher<'a> {
@@ -38,7 +38,7 @@ pub(super) struct Fetcher<'a> {
     /// lookup.
     is_new: Option<bool>,
     idle: BTreeMap<NodeId, Session<'a>>,
-    in_flight: FuturesUnordered<LocalBoxFuture<'a, Returned<'a>>>,
+    in_flight: FuturesUnordered<LocalBoxFuture<'a, CompletedFetch<'a>>>,
     /// Leaders whose sessions are in `in_flight`.
     busy: BTreeSet<NodeId>,
 }
@@ -63,7 +63,7 @@ impl<'a> Fetcher<'a> {
     ///
     /// # Errors
     /// An error that is not retriable.
-    pub(super) async fn fetched(&mut self, amount: Amount) -> Result<Fetched> {
+    pub(super) async fn fetched(&mut self, amount: AcquireLimit) -> Result<FetchedRecords> {
         loop {
             self.send(amount);
             let lookup = self.lookup;
@@ -88,7 +88,7 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Stores the outcomes for a leader's last response, to be sent with the next request to that leader.
-    pub(super) fn acknowledge(&mut self, leader: NodeId, outcomes: Outcomes) {
+    pub(super) fn acknowledge(&mut self, leader: NodeId, outcomes: Acknowledgements) {
         if let Some(session) = self.idle.get_mut(&leader) {
             session.outcomes = outcomes;
         }
@@ -102,7 +102,7 @@ impl<'a> Fetcher<'a> {
     }
 
     /// Starts the next request of each session that has none.
-    fn send(&mut self, amount: Amount) {
+    fn send(&mut self, amount: AcquireLimit) {
         let mut ready = std::mem::take(&mut self.idle);
         for leader in self.leaders.keys().filter(|leader| !self.busy.contains(*leader)) {
             ready.entry(*leader).or_insert_with(|| Session::new(self.member, *leader));
@@ -126,9 +126,9 @@ impl<'a> Fetcher<'a> {
         if self.is_new.is_none() {
             self.is_new = Some(hints::is_missing(client, name).await.unwrap_or(false));
         }
-        let topic = client.topic_or_new(name, REQUEST_TIMEOUT).await;
-        let topic = later(topic.map_err(Exception::from))?;
-        self.lookup = Some(Instant::now() + PAUSE);
+        let topic = client.topic_with_auto_create(name, REQUEST_TIMEOUT).await;
+        let topic = none_if_retriable(topic.map_err(Exception::from))?;
+        self.lookup = Some(Instant::now() + RETRY_BACKOFF);
         let Some(topic) = topic else { return Ok(()) };
         if self.is_new == Some(true) {
             hints::created(client, name).await;

@@ -11,8 +11,10 @@ use tokio::{
 
 use crate::{
     admin::{text, topic_name},
-    client::{Client, To},
-    console_consumers::{CLOSE_TIMEOUT, JOIN, LEAVE, PAUSE, heartbeat_interval, is_fenced, member_id},
+    client::{Client, Destination},
+    console_consumers::{
+        CLOSE_TIMEOUT, JOIN, LEAVE, RETRY_BACKOFF, heartbeat_interval, is_fenced, member_id,
+    },
     exception::{Exception, Result},
 };
 
@@ -34,7 +36,7 @@ impl<'a> Member<'a> {
 
     /// Joins the group and sends heartbeats. Publishes each new assignment. Returns only after an error that
     /// is not retriable.
-    pub(super) async fn stay(&self, assign: &watch::Sender<Assignment>) -> Exception {
+    pub(super) async fn run_heartbeats(&self, assign: &watch::Sender<Assignment>) -> Exception {
         let publish = |new: Assignment| {
             if *assign.borrow() != new {
                 assign.send_replace(new);
@@ -59,9 +61,9 @@ impl<'a> Member<'a> {
                 Err(error) if is_fenced(&error) => {
                     epoch = JOIN;
                     publish(Assignment::new());
-                    PAUSE
+                    RETRY_BACKOFF
                 }
-                Err(error) if error.retriable => PAUSE,
+                Err(error) if error.retriable => RETRY_BACKOFF,
                 Err(error) => return error,
             };
             sleep(pause).await;
@@ -83,7 +85,7 @@ impl<'a> Member<'a> {
     async fn send(&self, request: &ShareGroupHeartbeatRequest) -> Result<ShareGroupHeartbeatResponse> {
         let request = |_| request.clone();
         self.client
-            .call("shareGroupHeartbeat", To::Group(self.group), request, |_, answer| {
+            .call("shareGroupHeartbeat", Destination::Group(self.group), request, |_, answer| {
                 Exception::check(answer.error_code, answer.error_message.as_deref())?;
                 Ok(answer)
             })

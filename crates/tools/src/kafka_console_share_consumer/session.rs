@@ -12,12 +12,12 @@ use ottla_codec::messages::{
 use ottla_types::{ErrorCode, NodeId, TopicId, TopicPartition};
 use tokio::time::sleep;
 
-use super::{acquired::Outcomes, member::Member};
+use super::{acquired::Acknowledgements, member::Member};
 use crate::{
     admin::text,
-    client::To,
+    client::Destination,
     console,
-    console_consumers::{MAX_BYTES, MAX_WAIT, PAUSE},
+    console_consumers::{MAX_BYTES, MAX_WAIT, RETRY_BACKOFF},
     exception::{Exception, Result},
 };
 
@@ -37,14 +37,14 @@ pub(super) struct Partitions {
 
 /// The number of records that a fetch acquires.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Amount {
+pub(super) struct AcquireLimit {
     pub(super) records: i32,
     /// False if the leader may round up to whole batches (KIP-1206).
     pub(super) is_exact: bool,
 }
 
 /// The records of one response.
-pub(super) struct Fetched {
+pub(super) struct FetchedRecords {
     pub(super) leader: NodeId,
     pub(super) partitions: Vec<(TopicPartition, PartitionData)>,
 }
@@ -57,14 +57,14 @@ pub(super) struct Session<'a> {
     epoch: i32,
     partitions: Partitions,
     /// Outcomes that the next request sends.
-    pub(super) outcomes: Outcomes,
+    pub(super) outcomes: Acknowledgements,
     /// True if the last fetch failed, possibly because the leader of a partition has changed.
     pub(super) has_failed: bool,
 }
 
 impl<'a> Session<'a> {
     pub(super) fn new(member: &'a Member<'a>, leader: NodeId) -> Self {
-        let outcomes = Outcomes::default();
+        let outcomes = Acknowledgements::default();
         Self { member, leader, epoch: OPEN, partitions: Partitions::default(), outcomes, has_failed: false }
     }
 
@@ -77,7 +77,7 @@ impl<'a> Session<'a> {
     ///
     /// # Errors
     /// An error that is not retriable.
-    pub(super) async fn next(&mut self, wanted: Partitions, amount: Amount) -> Result<Fetched> {
+    pub(super) async fn next(&mut self, wanted: Partitions, amount: AcquireLimit) -> Result<FetchedRecords> {
         if wanted != self.partitions {
             // The member holds no other records, so nothing is lost by starting a new session.
             self.close().await;
@@ -86,14 +86,14 @@ impl<'a> Session<'a> {
             self.acknowledge(self.epoch).await;
         }
         if std::mem::take(&mut self.has_failed) {
-            sleep(PAUSE).await;
+            sleep(RETRY_BACKOFF).await;
         }
-        let mut fetched = Fetched { leader: self.leader, partitions: Vec::new() };
+        let mut fetched = FetchedRecords { leader: self.leader, partitions: Vec::new() };
         if self.partitions.indexes.is_empty() {
             return Ok(fetched);
         }
         let found = self.fetch(amount).await;
-        self.epoch = if found.is_ok() { following(self.epoch) } else { OPEN };
+        self.epoch = if found.is_ok() { next_epoch(self.epoch) } else { OPEN };
         for partition in self.unless_retriable(found)? {
             let checked = check(partition.error_code, partition.error_message.as_deref());
             self.unless_retriable(checked)?;
@@ -123,7 +123,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    async fn fetch(&self, amount: Amount) -> Result<Vec<PartitionData>> {
+    async fn fetch(&self, amount: AcquireLimit) -> Result<Vec<PartitionData>> {
         let mut request = ShareFetchRequest::default()
             .with_group_id(Some(text(self.member.group).into()))
             .with_member_id(Some(text(&self.member.id)))
@@ -140,7 +140,10 @@ impl<'a> Session<'a> {
             let topic = FetchTopic::default().with_topic_id(self.partitions.topic.0);
             request.topics = vec![topic.with_partitions(partitions.collect())];
         }
-        let sent = self.member.client.once("shareFetch", To::Node(self.leader), TIMEOUT, |_| request.clone());
+        let sent = self
+            .member
+            .client
+            .once("shareFetch", Destination::Node(self.leader), TIMEOUT, |_| request.clone());
         let (_, answer) = sent.await?;
         check(answer.error_code, answer.error_message.as_deref())?;
         Ok(answer.responses.into_iter().flat_map(|topic| topic.partitions).collect())
@@ -158,11 +161,13 @@ impl<'a> Session<'a> {
             request.topics = vec![topic.with_partitions(partitions)];
         }
         let sent =
-            self.member.client.once("shareAcknowledge", To::Node(self.leader), TIMEOUT, |_| request.clone());
+            self.member
+                .client
+                .once("shareAcknowledge", Destination::Node(self.leader), TIMEOUT, |_| request.clone());
         let answer = sent.await.map_err(Exception::from).and_then(|(_, answer)| {
             check(answer.error_code, answer.error_message.as_deref()).map(|()| answer)
         });
-        self.epoch = if answer.is_ok() && epoch != CLOSE { following(epoch) } else { OPEN };
+        self.epoch = if answer.is_ok() && epoch != CLOSE { next_epoch(epoch) } else { OPEN };
         let stored = answer.and_then(|answer| {
             let mut partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
             partitions
@@ -180,7 +185,7 @@ impl<'a> Session<'a> {
 }
 
 /// Returns the epoch after this one.
-fn following(epoch: i32) -> i32 {
+fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 

@@ -2,10 +2,11 @@
 
 use super::group_ids;
 use crate::{
-    client::Client, console::Console, exception::Result, group_tools::show_deleted, java, options::Given,
+    client::Client, console::Console, exception::Result, group_tools::show_deleted, java,
+    options::ParsedOptions,
 };
 
-pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn groups(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let mut outcomes = Vec::new();
     for id in java::map_order(group_ids(client, given).await?, |id| id) {
         let outcome = client.delete_group(&id).await.map_err(Into::into);

@@ -6,17 +6,17 @@ use ottla_types::{SharedSort as _, TopicPartition};
 
 use super::group_ids;
 use crate::{
-    admin::{Committed, Group, Member, Spec, by_topic},
+    admin::{CommittedOffset, Group, Member, OffsetSpec, by_topic},
     client::Client,
     console::{self, Console},
     exception::{Exception, Result},
     group_tools::{or_dash, print_error},
     java,
-    options::Given,
+    options::ParsedOptions,
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let mut groups = BTreeMap::new();
     for id in group_ids(client, given).await? {
         let group = client.consumer_group(&id).await.map_err(Exception::from_future)?;
@@ -61,7 +61,7 @@ fn has_rows(group: &Group, rows: usize, console: &mut Console) -> Result<bool> {
 /// A partition for which a group has an offset or a member.
 struct Row<'a> {
     at: TopicPartition,
-    committed: Option<Committed>,
+    committed: Option<CommittedOffset>,
     end: Option<i64>,
     member: Option<&'a Member>,
 }
@@ -69,7 +69,7 @@ struct Row<'a> {
 /// Returns the rows of the offsets table. Assigned partitions come first, starting with the member that has
 /// the most partitions, and unassigned partitions come last.
 async fn offset_rows<'a>(client: &Client, group: &'a Group) -> Result<Vec<Row<'a>>> {
-    let wrapped = |error: Exception| error.in_execution().in_runtime();
+    let wrapped = |error: Exception| error.wrap_in_execution_exception().wrap_in_runtime_exception();
     let committed = client.committed(&group.id).await.map_err(|error| wrapped(error.into()))?;
     let mut members: Vec<&Member> =
         group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
@@ -108,7 +108,7 @@ async fn ends(client: &Client, partitions: &[TopicPartition]) -> Result<BTreeMap
         })
     };
     let led: Vec<TopicPartition> = partitions.iter().filter(has_leader).cloned().collect();
-    Ok(client.offsets(&led, Spec::LATEST).await?)
+    Ok(client.offsets(&led, OffsetSpec::LATEST).await?)
 }
 
 fn show_offsets(group: &Group, rows: &[Row<'_>], verbose: bool, console: &mut Console) -> Result<()> {
@@ -130,8 +130,8 @@ fn show_offsets(group: &Group, rows: &[Row<'_>], verbose: bool, console: &mut Co
     table.column("LAG", Width::Fixed(15), |row| or_dash(lag(row)));
     table.column("CONSUMER-ID", Width::AtLeast(15), |row| or_dash(row.member.map(|member| &member.id)));
     table.column("HOST", Width::AtLeast(15), |row| or_dash(row.member.map(|member| &member.host)));
-    table.column("CLIENT-ID", Width::Open, |row| or_dash(row.member.map(|member| &member.client_id)));
-    table.print_apart(console);
+    table.column("CLIENT-ID", Width::Unpadded, |row| or_dash(row.member.map(|member| &member.client_id)));
+    table.print_after_blank_line(console);
     Ok(())
 }
 
@@ -165,13 +165,13 @@ fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<(
         table.column("TARGET-EPOCH", Width::Fixed(15), |_| or_dash(group.epochs.map(|(_, target)| target)));
         table.column("TARGET-ASSIGNMENT", Width::AtLeast(20), |member| short(&member.target));
         if is_upgrading {
-            table.column("UPGRADED", Width::Open, |member| or_dash(member.upgraded));
+            table.column("UPGRADED", Width::Unpadded, |member| or_dash(member.upgraded));
         }
     } else {
         // Kafka's lines end with a space.
-        table.column("", Width::Open, |_| String::new());
+        table.column("", Width::Unpadded, |_| String::new());
     }
-    table.print_apart(console);
+    table.print_after_blank_line(console);
     Ok(())
 }
 
@@ -192,7 +192,7 @@ fn show_state(group: &Group, verbose: bool, console: &mut Console) -> Result<()>
         table.column("GROUP-EPOCH", Width::Fixed(15), |_| or_dash(epoch));
         table.column("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25), |_| or_dash(target));
     }
-    table.column("#MEMBERS", Width::Open, |group| group.members.len().to_string());
-    table.print_apart(console);
+    table.column("#MEMBERS", Width::Unpadded, |group| group.members.len().to_string());
+    table.print_after_blank_line(console);
     Ok(())
 }

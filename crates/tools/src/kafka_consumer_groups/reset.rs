@@ -7,12 +7,12 @@ use crate::{
     client::Client,
     console::Console,
     exception::{Exception, Exit},
-    group_tools::reset::{Offsets, Reset, WIDTHS, check_partitions, is_inactive, named, show},
+    group_tools::reset::{Offsets, Reset, WIDTHS, check_partitions, is_inactive, selected_partitions, show},
     java,
-    options::Given,
+    options::ParsedOptions,
 };
 
-pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
+pub(super) async fn reset(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let mut resets = Vec::new();
     for id in java::map_order(group_ids(client, given).await?, |id| id) {
         let state = client.consumer_group(&id).await.map(|group| group.state).map_err(Exception::from);
@@ -30,9 +30,9 @@ pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console)
 }
 
 /// Returns the partitions that `--all-topics` and `--topic` select.
-async fn scope(client: &Client, given: &Given, id: &str) -> Result<Vec<TopicPartition>, Exit> {
+async fn scope(client: &Client, given: &ParsedOptions, id: &str) -> Result<Vec<TopicPartition>, Exit> {
     if !given.has("all-topics") {
-        return named(client, given, "topic").await;
+        return selected_partitions(client, given, "topic").await;
     }
     let committed = client.committed(id).await.map_err(Exception::unchecked)?;
     Ok(committed.into_keys().collect())

@@ -18,7 +18,7 @@ use crate::exception::Exception;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decoder {
     /// Keys and values of users' topics.
-    Plain { key: Plain, value: Plain },
+    Plain { key: PrimitiveDecoder, value: PrimitiveDecoder },
     /// `__consumer_offsets`.
     Offsets,
     /// `__transaction_state`.
@@ -33,13 +33,13 @@ pub(super) enum Decoder {
 
 /// How to interpret the bytes of a key or value in a user's topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Plain {
+pub(super) enum PrimitiveDecoder {
     Text,
     Integer,
     Long,
 }
 
-impl Plain {
+impl PrimitiveDecoder {
     /// Returns the decoder with this class name, or `None` if there is none.
     pub(super) fn by_class(name: &str) -> Option<Self> {
         match name.strip_prefix("org.apache.kafka.tools.api.")? {
@@ -63,14 +63,14 @@ impl Plain {
 
 /// The fields of a record that decoders need.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Contents<'a> {
+pub(super) struct RecordContents<'a> {
     pub(super) offset: i64,
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
 }
 
 /// The formatted key and value of a record, each `None` if absent.
-pub(super) type Printed = (Option<String>, Option<String>);
+pub(super) type FormattedKeyValue = (Option<String>, Option<String>);
 
 impl Decoder {
     /// Formats the key and the value of a record. For a malformed record of an internal topic, an error
@@ -78,8 +78,8 @@ impl Decoder {
     ///
     /// # Errors
     /// Returns an error in the cases in which Kafka's tool also aborts.
-    pub(super) fn print(self, record: Contents<'_>) -> Result<Printed> {
-        let Contents { offset, key, value } = record;
+    pub(super) fn print(self, record: RecordContents<'_>) -> Result<FormattedKeyValue> {
+        let RecordContents { offset, key, value } = record;
         let names = match self {
             Self::Plain { key: keys, value: values } => {
                 let key = key.map(|key| keys.print(key)).transpose()?;
@@ -107,8 +107,8 @@ impl Decoder {
             Err(PrintError::Type(unknown)) => {
                 (Some(format!("Unknown record type {unknown} at offset {offset}, skipping.")), None)
             }
-            Err(PrintError::Other(fault)) => {
-                (Some(format!("Error at offset {offset}, skipping. {fault}")), None)
+            Err(PrintError::Other(error)) => {
+                (Some(format!("Error at offset {offset}, skipping. {error}")), None)
             }
         })
     }
@@ -116,14 +116,14 @@ impl Decoder {
 
 /// Prints a record of the metadata log, or returns the reason why it cannot be read.
 fn metadata(value: &[u8]) -> Result<String, String> {
-    let fault = |fault: DecodeError| match (fault, value) {
+    let error = |error: DecodeError| match (error, value) {
         (DecodeError::Head(_), [version @ (0 | 2..=0x7f), ..]) => format!(
             "Could not deserialize metadata record due to unknown frame version {version}(only frame version 1 is \
              supported)"
         ),
-        (fault, _) => fault.to_string(),
+        (error, _) => error.to_string(),
     };
-    let (name, version, data) = json::read_metadata(&Bytes::copy_from_slice(value)).map_err(fault)?;
+    let (name, version, data) = json::read_metadata(&Bytes::copy_from_slice(value)).map_err(error)?;
     Ok(format!(r#"{{"type":"{}","version":{version},"data":{data}}}"#, screaming(name)))
 }
 
@@ -150,7 +150,7 @@ fn coordinator(
     key: &[u8],
     value: Option<&[u8]>,
     names: fn(i16) -> Option<(&'static str, &'static str)>,
-) -> Result<Printed, PrintError> {
+) -> Result<FormattedKeyValue, PrintError> {
     let version = |bytes, half| {
         read_version(bytes)
             .map_err(|_| PrintError::Other(format!("Could not read version from {half}'s buffer.")))
@@ -158,9 +158,9 @@ fn coordinator(
     let record_type = version(key, "key")?;
     let (key_name, value_name) = names(record_type).ok_or(PrintError::Type(record_type))?;
     let read = |name, version, bytes: &[u8], shown, half| {
-        json::read(name, version, Bytes::copy_from_slice(&bytes[2..])).map_err(|fault| {
+        json::read(name, version, Bytes::copy_from_slice(&bytes[2..])).map_err(|error| {
             PrintError::Other(format!(
-                "Could not read record with version {shown} from {half}'s buffer due to: {fault}."
+                "Could not read record with version {shown} from {half}'s buffer due to: {error}."
             ))
         })
     };
@@ -169,8 +169,8 @@ fn coordinator(
     let Some(value) = value else { return Ok((Some(key), Some("<DELETE>".to_owned()))) };
     let version = version(value, "value")?;
     if !json::has_version(value_name, version) {
-        let fault = format!("Found an unknown record version {version} for {record_type} type");
-        return Err(PrintError::Other(fault));
+        let error = format!("Found an unknown record version {version} for {record_type} type");
+        return Err(PrintError::Other(error));
     }
     let mut data = read(value_name, version, value, version, "value")?;
     if value_name == "GroupMetadataValue" {

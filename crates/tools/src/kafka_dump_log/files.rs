@@ -6,7 +6,7 @@ use anyhow::{Context, Result, anyhow};
 
 use super::{
     Settings,
-    index::{self, Names},
+    index::{self, IndexPaths},
     log,
     problems::Problems,
     producers,
@@ -50,7 +50,7 @@ pub(super) fn dump(
                 log::dump(&path, &absolute, settings, &mut problems, out)?;
             }
             "index" | "timeindex" => {
-                let names = Names { path: &path, absolute: &absolute, base: base_offset(name)? };
+                let names = IndexPaths { path: &path, absolute: &absolute, base: base_offset(name)? };
                 let dump = if extension == "index" { index::dump_offsets } else { index::dump_times };
                 dump(&names, settings, &mut problems, out)?;
             }

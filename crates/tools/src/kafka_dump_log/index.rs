@@ -15,7 +15,7 @@ use super::{
 use crate::exception::Exception;
 
 /// The path of an index file, from which the paths of the segment's other files are derived.
-pub(super) struct Names<'a> {
+pub(super) struct IndexPaths<'a> {
     /// The path as the user wrote it.
     pub(super) path: &'a str,
     /// The absolute path.
@@ -24,7 +24,7 @@ pub(super) struct Names<'a> {
     pub(super) base: i64,
 }
 
-impl Names<'_> {
+impl IndexPaths<'_> {
     /// Returns the path of the file with another extension.
     fn beside(&self, extension: &str) -> String {
         let directory = self.absolute.rsplit_once('/').map_or("", |(directory, _)| directory);
@@ -79,12 +79,12 @@ fn used(entries: impl Iterator<Item = (i64, i64)>, base: i64) -> impl Iterator<I
 
 /// Prints an offset index (`.index`).
 pub(super) fn dump_offsets(
-    names: &Names<'_>,
+    names: &IndexPaths<'_>,
     settings: &Settings,
     problems: &mut Problems,
     out: &mut dyn Write,
 ) -> Result<()> {
-    let Names { path, absolute, base } = *names;
+    let IndexPaths { path, absolute, base } = *names;
     let log = Segment::open(&names.beside("log"))?;
     let entries = Entries::<8>::read(path)?;
     let Some(last) = entries.iter().next_back() else {
@@ -128,12 +128,12 @@ pub(super) fn dump_offsets(
 
 /// Prints a time index (`.timeindex`).
 pub(super) fn dump_times(
-    names: &Names<'_>,
+    names: &IndexPaths<'_>,
     settings: &Settings,
     problems: &mut Problems,
     out: &mut dyn Write,
 ) -> Result<()> {
-    let Names { path, absolute, base } = *names;
+    let IndexPaths { path, absolute, base } = *names;
     let log = Segment::open(&names.beside("log"))?;
     // Without an offset index, the search begins at the start of the log.
     let offsets = Entries::<8>::read(&names.beside("index")).unwrap_or(Entries(Vec::new()));
@@ -176,8 +176,8 @@ fn corrupt<T>(text: String) -> Result<T> {
 }
 
 /// Fails if a broker would not accept the time index.
-fn check_times(names: &Names<'_>, entries: &Entries<12>) -> Result<()> {
-    let Names { absolute, base, .. } = *names;
+fn check_times(names: &IndexPaths<'_>, entries: &Entries<12>) -> Result<()> {
+    let IndexPaths { absolute, base, .. } = *names;
     let mut all = entries.iter().map(|entry| time_entry(base, entry));
     let length = entries.0.len();
     let found = "Corrupt time index found, time index file";

@@ -84,14 +84,14 @@ impl Message {
             ensure!(size >= MIN_SIZE && whole <= rest.len(), "a compressed message has the size {size}");
             records.push(Self::parse(rest.split_to(whole))?);
         }
-        self.place(&mut records);
+        self.assign_absolute_offsets(&mut records);
         Ok(records)
     }
 
     /// Gives the inner messages their absolute offsets, and the wrapper's timestamp if it is `LogAppendTime`.
     /// In magic 1, inner offsets are relative and start at 0, and the wrapper has the absolute offset of the
     /// last inner message.
-    fn place(&self, records: &mut [Self]) {
+    fn assign_absolute_offsets(&self, records: &mut [Self]) {
         let last = records.last().map_or(0, |record| record.offset);
         for record in records {
             if self.magic > 0 {

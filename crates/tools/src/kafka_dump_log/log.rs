@@ -11,7 +11,7 @@ use ottla_records::{Batch, BatchHeader, Codec, RecordView, TimestampType};
 
 use super::{
     Settings,
-    decoder::Contents,
+    decoder::RecordContents,
     java_optional,
     legacy::Message,
     problems::Problems,
@@ -31,7 +31,7 @@ pub(super) fn dump(
 ) -> Result<()> {
     let segment = Segment::open(path)?;
     let end = settings.max_bytes.map_or(segment.size(), |limit| limit.min(segment.size()));
-    let mut records = Records { settings, problems, file: absolute, last_offset: -1, out };
+    let mut records = RecordPrinter { settings, problems, file: absolute, last_offset: -1, out };
     let mut position = 0;
     while let Some(entry) = segment.entry(position, end)? {
         match &entry {
@@ -41,7 +41,7 @@ pub(super) fn dump(
                     records.batch(batch).with_context(|| format!("{path}, position {position}"))?;
                 }
             }
-            Entry::Old(message) => {
+            Entry::Legacy(message) => {
                 message_line(message, position, records.out)?;
                 if settings.deep {
                     records.message(message).with_context(|| format!("{path}, position {position}"))?;
@@ -73,7 +73,7 @@ fn batch_line(batch: &Batch, position: u64, out: &mut dyn Write) -> Result<()> {
         header.is_transactional(),
         header.is_control(),
         java_optional(header.delete_horizon()),
-        Physical {
+        BatchSummary {
             position,
             timestamp_type: Some(header.timestamp_type()),
             timestamp: header.max_timestamp,
@@ -88,7 +88,7 @@ fn batch_line(batch: &Batch, position: u64, out: &mut dyn Write) -> Result<()> {
 }
 
 fn message_line(message: &Message, position: u64, out: &mut dyn Write) -> Result<()> {
-    let physical = Physical {
+    let physical = BatchSummary {
         position,
         timestamp_type: message.timestamp_type(),
         timestamp: message.timestamp,
@@ -103,7 +103,7 @@ fn message_line(message: &Message, position: u64, out: &mut dyn Write) -> Result
 }
 
 /// The end of a batch's line, which is the same for all formats.
-struct Physical {
+struct BatchSummary {
     position: u64,
     timestamp_type: Option<TimestampType>,
     timestamp: i64,
@@ -114,7 +114,7 @@ struct Physical {
     valid: bool,
 }
 
-impl std::fmt::Display for Physical {
+impl std::fmt::Display for BatchSummary {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { position, timestamp, size, magic, crc, valid, .. } = self;
         let kind = timestamp_name(self.timestamp_type);
@@ -136,7 +136,7 @@ const fn timestamp_name(kind: Option<TimestampType>) -> &'static str {
 }
 
 /// Prints the records of a file.
-struct Records<'a> {
+struct RecordPrinter<'a> {
     settings: &'a Settings,
     problems: &'a mut Problems,
     file: &'a str,
@@ -144,17 +144,21 @@ struct Records<'a> {
     out: &'a mut dyn Write,
 }
 
-impl Records<'_> {
+impl RecordPrinter<'_> {
     fn batch(&mut self, batch: &Batch) -> Result<()> {
         let header = &batch.header;
         let mut records = batch.records()?;
         while let Some(record) = records.try_next()? {
-            self.follow(record.offset);
+            self.check_for_gap(record.offset);
             if !self.settings.skip_metadata {
                 self.metadata(header, &record)?;
             }
             if !header.is_control() {
-                self.contents(Contents { offset: record.offset, key: record.key, value: record.value })?;
+                self.contents(RecordContents {
+                    offset: record.offset,
+                    key: record.key,
+                    value: record.value,
+                })?;
             }
             writeln!(self.out)?;
         }
@@ -167,7 +171,7 @@ impl Records<'_> {
             let Message { offset, timestamp, crc, .. } = record;
             let key = record.key.as_deref();
             let value = record.value.as_deref();
-            self.follow(offset);
+            self.check_for_gap(offset);
             if !self.settings.skip_metadata {
                 let keys = size(key);
                 let values = size(value);
@@ -178,14 +182,14 @@ impl Records<'_> {
                      isValid: {valid} crc: {crc}"
                 )?;
             }
-            self.contents(Contents { offset, key, value })?;
+            self.contents(RecordContents { offset, key, value })?;
             writeln!(self.out)?;
         }
         Ok(())
     }
 
     /// Records a gap if `offset` does not directly follow the previous offset.
-    fn follow(&mut self, offset: i64) {
+    fn check_for_gap(&mut self, offset: i64) {
         if offset != self.last_offset.wrapping_add(1) {
             self.problems.gaps.of(self.file).insert(self.last_offset, offset);
         }
@@ -237,7 +241,7 @@ impl Records<'_> {
         Ok(())
     }
 
-    fn contents(&mut self, record: Contents<'_>) -> Result<()> {
+    fn contents(&mut self, record: RecordContents<'_>) -> Result<()> {
         let Some(decoder) = self.settings.decoder else { return Ok(()) };
         let mut prefix = if self.settings.skip_metadata { "| " } else { " " };
         let (key, value) = decoder.print(record)?;

@@ -24,7 +24,7 @@ pub(super) fn dump_snapshot(path: &str, out: &mut dyn Write, err: &mut dyn Write
     let bytes = Bytes::from(fs::read(path).with_context(|| path.to_owned())?);
     let snapshot = match read_snapshot(&bytes) {
         Ok(snapshot) => snapshot,
-        Err(fault) => return Ok(writeln!(err, "{fault}")?),
+        Err(error) => return Ok(writeln!(err, "{error}")?),
     };
     for producer in snapshot.producer_entries {
         let ongoing = (producer.current_txn_first_offset >= 0).then_some(producer.current_txn_first_offset);
@@ -61,7 +61,7 @@ fn read_snapshot(bytes: &Bytes) -> Result<ProducerSnapshot> {
     }
     let snapshot = match ProducerSnapshot::decode(&mut bytes.slice(2..), version) {
         Ok(snapshot) => snapshot,
-        Err(fault) => bail!("{INVALID} {fault}"),
+        Err(error) => bail!("{INVALID} {error}"),
     };
     let computed = crc32c::crc32c(&bytes[ENTRIES_AT..]);
     if snapshot.crc != computed {
@@ -81,8 +81,8 @@ fn first_sequence(last: i32, delta: i32) -> i32 {
 pub(super) fn dump_aborted(path: &str, out: &mut dyn Write) -> Result<()> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
-        Err(fault) if fault.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(fault) => return Err(fault).with_context(|| path.to_owned()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        Err(error) => return Err(error).with_context(|| path.to_owned()),
     };
     for entry in bytes.as_chunks::<ABORTED>().0 {
         let version = read_version(entry)?;

@@ -1,14 +1,22 @@
 //! Prints the records of `__remote_log_metadata` as Kafka's tool does (KIP-1057).
 
 use bytes::Bytes;
-use ottla_tiered_core::{Change, Record, RemoteSegment, SegmentId, SegmentState};
+use ottla_tiered_core::{RemoteSegment, SegmentId, SegmentRecord, SegmentState, SegmentStateChange};
 use ottla_types::{TopicId, TopicPartitionId};
 
 /// Prints a value, or returns the reason why it cannot be read.
 pub(super) fn print(value: &[u8]) -> Result<String, String> {
-    match Record::decode(value).map_err(|fault| fault.to_string())? {
-        Some(Record::Added(segment)) => Ok(added(&segment)),
-        Some(Record::Changed(Change { id, topic, partition, state, custom, broker, at })) => Ok(format!(
+    match SegmentRecord::decode(value).map_err(|error| error.to_string())? {
+        Some(SegmentRecord::Added(segment)) => Ok(added(&segment)),
+        Some(SegmentRecord::Changed(SegmentStateChange {
+            id,
+            topic,
+            partition,
+            state,
+            custom,
+            broker,
+            at,
+        })) => Ok(format!(
             "RemoteLogSegmentMetadataUpdate{{remoteLogSegmentId={}, customMetadata={}, state={}, eventTimestampMs={}, \
              brokerId={broker}}}",
             segment_id(id, &topic, partition),

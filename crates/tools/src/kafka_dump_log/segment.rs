@@ -24,7 +24,7 @@ pub(super) struct Segment {
 /// A batch, or a message of a format before Kafka 0.11.
 pub(super) enum Entry {
     Batch(Batch),
-    Old(Message),
+    Legacy(Message),
 }
 
 impl Entry {
@@ -32,7 +32,7 @@ impl Entry {
     pub(super) fn size(&self) -> u64 {
         match self {
             Self::Batch(batch) => batch.bytes.len() as u64,
-            Self::Old(message) => message.size() as u64,
+            Self::Legacy(message) => message.size() as u64,
         }
     }
 
@@ -40,7 +40,7 @@ impl Entry {
     pub(super) fn last_offset(&self) -> i64 {
         match self {
             Self::Batch(batch) => batch.header.last_offset(),
-            Self::Old(message) => message.offset,
+            Self::Legacy(message) => message.offset,
         }
     }
 
@@ -51,7 +51,7 @@ impl Entry {
             Self::Batch(batch) => {
                 batch.entries()?.for_each(|_, entry| largest = largest.max(entry.timestamp))?;
             }
-            Self::Old(message) => {
+            Self::Legacy(message) => {
                 for record in message.records()? {
                     largest = largest.max(record.timestamp);
                 }
@@ -99,7 +99,7 @@ impl Segment {
         let bytes = Bytes::from(bytes);
         let place = || format!("{}, position {position}", self.path);
         Ok(Some(match head[16] {
-            0 | 1 => Entry::Old(Message::parse(bytes).with_context(place)?),
+            0 | 1 => Entry::Legacy(Message::parse(bytes).with_context(place)?),
             _ => Entry::Batch(Batch::parse(&bytes, 0).with_context(place)?),
         }))
     }

@@ -14,7 +14,7 @@ use super::*;
 
 const DECODERS: [Option<Decoder>; 6] = [
     None,
-    Some(Decoder::Plain { key: Plain::Text, value: Plain::Long }),
+    Some(Decoder::Plain { key: PrimitiveDecoder::Text, value: PrimitiveDecoder::Long }),
     Some(Decoder::Offsets),
     Some(Decoder::Transactions),
     Some(Decoder::ShareGroups),
@@ -43,7 +43,7 @@ fn dump(name: &str, contents: &[u8], settings: &Settings) -> (String, String, Op
     let mut err = Vec::new();
     let result = files::dump(&[&file(name)], settings, &mut out, &mut err);
     let text = |bytes| String::from_utf8(bytes).expect("text");
-    (text(out), text(err), result.err().map(|fault| format!("{fault:#}")))
+    (text(out), text(err), result.err().map(|error| format!("{error:#}")))
 }
 
 /// Returns a log with records of several kinds, one kind per batch.
@@ -76,11 +76,11 @@ fn log(codec: Codec) -> Vec<u8> {
 }
 
 #[test]
-fn prints_batches_before_a_damaged_end() {
-    let mut damaged = log(Codec::None);
-    damaged.truncate(damaged.len() - 1);
-    let (out, _, fault) = dump("00000000000000000000.log", &damaged, &settings(None));
-    assert_eq!(fault, None);
+fn prints_batches_before_a_corrupt_end() {
+    let mut corrupt = log(Codec::None);
+    corrupt.truncate(corrupt.len() - 1);
+    let (out, _, error) = dump("00000000000000000000.log", &corrupt, &settings(None));
+    assert_eq!(error, None);
     assert!(out.contains("Log starting offset: 0\nbaseOffset: 0 lastOffset: 1 count: 2 "), "{out}");
     let end = out.lines().last().unwrap_or_default();
     assert!(
@@ -91,16 +91,16 @@ fn prints_batches_before_a_damaged_end() {
 
 #[test]
 fn ends_with_an_error_when_a_size_is_impossible() {
-    let (_, _, fault) = dump("00000000000000000000.log", &[0; 64], &settings(None));
+    let (_, _, error) = dump("00000000000000000000.log", &[0; 64], &settings(None));
     let text = "Found record size 0 smaller than minimum record overhead (14) in file";
-    assert!(fault.as_ref().is_some_and(|fault| fault.contains(text)), "{fault:?}");
+    assert!(error.as_ref().is_some_and(|error| error.contains(text)), "{error:?}");
 }
 
 #[test]
 fn reports_index_entries_that_differ_from_the_log() {
     let entry = [0, 0, 0, 9, 0, 0, 0, 0];
-    let (out, err, fault) = dump("00000000000000000000.index", &entry, &settings(None));
-    assert!(out.ends_with("offset: 9 position: 0\n") && fault.is_none(), "{out} {fault:?}");
+    let (out, err, error) = dump("00000000000000000000.index", &entry, &settings(None));
+    assert!(out.ends_with("offset: 9 position: 0\n") && error.is_none(), "{out} {error:?}");
     assert!(err.contains("Index offset: 9, log offset: 1"), "{err}");
 }
 
@@ -113,12 +113,12 @@ proptest! {
         code in 0u8..5,
         decoder in 0..DECODERS.len(),
     ) {
-        let mut damaged = log(Codec::from_code(code).expect("in range"));
+        let mut corrupt = log(Codec::from_code(code).expect("in range"));
         for (at, byte) in changes {
-            let at = at.index(damaged.len());
-            damaged[at] = byte;
+            let at = at.index(corrupt.len());
+            corrupt[at] = byte;
         }
-        let _ = dump("00000000000000000000.log", &damaged, &settings(DECODERS[decoder]));
+        let _ = dump("00000000000000000000.log", &corrupt, &settings(DECODERS[decoder]));
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! The commands that need no cluster: the levels of a release, and the dependencies of a feature.
 
-use ottla_controller_core::{ELR_NEEDS, LATEST, Release, supported_features};
+use ottla_controller_core::{LATEST, MIN_RELEASE_FOR_ELR, Release, supported_features};
 use ottla_types::CollectTree as _;
 
 use super::{ELR_VERSION, Levels, METADATA_VERSION, parse_feature, parse_release};
-use crate::{console::Console, subcommands::Call};
+use crate::{console::Console, subcommands::ParsedCommand};
 
 const KRAFT_VERSION: &str = "kraft.version";
 /// First level of `metadata.version` whose release has dynamic voters: 3.9-IV0.
@@ -22,7 +22,7 @@ pub(super) fn levels_of(release: Release) -> Levels {
 }
 
 /// Prints the levels of a release.
-pub(super) fn version_mapping(call: &Call, console: &mut Console) -> Result<(), String> {
+pub(super) fn version_mapping(call: &ParsedCommand, console: &mut Console) -> Result<(), String> {
     let name = call.value("release-version").unwrap_or(LATEST.name);
     let release = parse_release(name)?;
     console.line(format_args!("{METADATA_VERSION}={} ({name})", release.level));
@@ -36,7 +36,7 @@ pub(super) fn version_mapping(call: &Call, console: &mut Console) -> Result<(), 
 }
 
 /// Prints the dependencies of each feature, up to the first unknown one.
-pub(super) fn dependencies(call: &Call, console: &mut Console) -> Result<(), String> {
+pub(super) fn dependencies(call: &ParsedCommand, console: &mut Console) -> Result<(), String> {
     for given in call.values("feature") {
         let (name, level) = parse_feature(given)?;
         console.line(dependencies_of(name, level)?);
@@ -55,7 +55,7 @@ fn dependencies_of(name: &str, level: i16) -> Result<String, String> {
         return Err(format!("No feature:{name} with feature level {level}"));
     }
     if name == ELR_VERSION && level > 0 {
-        let Release { level: needed, name: release, .. } = ELR_NEEDS;
+        let Release { level: needed, name: release, .. } = MIN_RELEASE_FOR_ELR;
         return Ok(format!("{name}={level} requires:\n    {METADATA_VERSION}={needed} ({release})"));
     }
     Ok(format!("{name}={level} has no dependencies."))

@@ -8,7 +8,7 @@ use ottla_types::TopicId;
 use super::describe::show_address;
 use crate::{
     admin::text,
-    client::{Client, Settings, To},
+    client::{Client, Destination, Settings},
     console::Console,
     exception::{Exception, Result},
     java,
@@ -38,10 +38,10 @@ pub(super) async fn add(
                 .with_listeners(listeners.clone())
                 .with_timeout_ms(30_000)
         };
-        let answer = client.call("addRaftVoter", To::Controller, request, |_, answer| {
+        let answer = client.call("addRaftVoter", Destination::Controller, request, |_, answer| {
             Exception::check(answer.error_code, answer.error_message.as_deref())
         });
-        answer.await.map_err(Exception::in_execution)?;
+        answer.await.map_err(Exception::wrap_in_execution_exception)?;
     }
     let listeners: Vec<_> = listeners
         .iter()
@@ -129,9 +129,9 @@ pub(super) async fn remove(
     if id < 0 {
         return Err(Exception::terse(format!("Invalid negative --controller-id: {id}")));
     }
-    let directory: TopicId = directory.parse().map_err(|fault| {
+    let directory: TopicId = directory.parse().map_err(|error| {
         Exception::terse(format!(
-            "Failed to parse --controller-directory-id: Input string `{directory}`: {fault}"
+            "Failed to parse --controller-directory-id: Input string `{directory}`: {error}"
         ))
     })?;
     if !dry_run {
@@ -139,10 +139,10 @@ pub(super) async fn remove(
             let request = RemoveRaftVoterRequest::default().with_cluster_id(None);
             request.with_voter_id(id).with_voter_directory_id(directory.0)
         };
-        let answer = client.call("removeRaftVoter", To::Controller, request, |_, answer| {
+        let answer = client.call("removeRaftVoter", Destination::Controller, request, |_, answer| {
             Exception::check(answer.error_code, answer.error_message.as_deref())
         });
-        answer.await.map_err(Exception::in_execution)?;
+        answer.await.map_err(Exception::wrap_in_execution_exception)?;
     }
     // Kafka prints two spaces after the verb.
     let done = if dry_run { "DRY RUN of removing " } else { "Removed " };

@@ -14,7 +14,7 @@ use crate::{
     console::Console,
     exception::{Exception, Result},
     java,
-    options::Given,
+    options::ParsedOptions,
     partition_file,
     random::random,
 };
@@ -23,7 +23,7 @@ use crate::{
 ///
 /// # Errors
 /// A list is malformed, a topic does not exist, or there are too few brokers.
-pub(super) async fn generate(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn generate(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let topics = partition_file::topics(given.value("topics-to-move-json-file")?.unwrap_or_default())?;
     let ids = java::split(given.value("broker-list")?.unwrap_or_default(), ',');
     let ids = ids.into_iter().map(java::parse_int).collect::<Result<Vec<_>, _>>()?;

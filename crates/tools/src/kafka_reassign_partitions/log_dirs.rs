@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The current and future log directories of replicas.
 #[derive(Debug, Default)]
-pub(super) struct Places {
+pub(super) struct ReplicaLogDirs {
     /// Log directories of the current replicas, which serve requests. Replicas in offline directories are
     /// omitted.
     pub current: Dirs,
@@ -33,7 +33,7 @@ pub(super) struct Places {
     pub future: Dirs,
 }
 
-impl Places {
+impl ReplicaLogDirs {
     /// Queries the brokers for the log directories of these replicas.
     ///
     /// # Errors
@@ -113,7 +113,7 @@ pub(super) async fn current(client: &Client, assignment: &Assignment) -> Result<
     let all =
         assignment.iter().flat_map(|(at, ids)| ids.iter().map(|&broker| Replica { broker, at: at.clone() }));
     let replicas: Vec<_> = all.filter(|replica| running.contains(&replica.broker)).collect();
-    Ok(Places::of(client, &replicas).await?.current)
+    Ok(ReplicaLogDirs::of(client, &replicas).await?.current)
 }
 
 /// Starts moves between log directories. Waits up to `timeout` for the brokers to create their new replicas.

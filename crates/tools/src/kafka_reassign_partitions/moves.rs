@@ -6,7 +6,7 @@ use ottla_types::CollectTree as _;
 
 use super::{
     commas, failed,
-    log_dirs::{self, Places},
+    log_dirs::{self, ReplicaLogDirs},
     plan::{Assignment, Dirs, Plan, to_json},
     plural, requests, throttles,
 };
@@ -15,14 +15,14 @@ use crate::{
     console::Console,
     exception::{Exception, Result},
     java,
-    options::Given,
+    options::ParsedOptions,
 };
 
 /// The option that forbids changing the replication factor.
 pub(super) const SAME_FACTOR: &str = "disallow-replication-factor-change";
 
 /// Returns how long to wait for moves between log directories to start.
-fn timeout(given: &Given) -> Result<Duration> {
+fn timeout(given: &ParsedOptions) -> Result<Duration> {
     let millis: i64 = given.number("timeout")?.unwrap_or(10_000);
     Ok(Duration::from_millis(millis.try_into().unwrap_or(0)))
 }
@@ -31,7 +31,7 @@ fn timeout(given: &Given) -> Result<Duration> {
 ///
 /// # Errors
 /// The plan does not match the cluster, other reassignments are in progress, or the cluster returns an error.
-pub(super) async fn execute(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn execute(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let limit = |name| given.number::<i64>(name).map(|rate| rate.filter(|rate| *rate >= 0));
     let rate = limit("throttle")?;
     let dir_rate = limit("replica-alter-log-dirs-throttle")?;
@@ -47,7 +47,7 @@ pub(super) async fn execute(client: &Client, given: &Given, console: &mut Consol
              flag can also be used to change the throttle by resubmitting the current reassignment.",
         ));
     }
-    let now = replaced(client, &wanted).await?;
+    let now = current_assignment(client, &wanted).await?;
     let rollback = to_json(&now, &log_dirs::current(client, &now).await?);
     console.line(format_args!("Current partition replica assignment\n\n{rollback}\n"));
     console.line("Save this to use as the --reassignment-json-file option during rollback");
@@ -80,7 +80,7 @@ pub(super) async fn execute(client: &Client, given: &Given, console: &mut Consol
 
 /// Returns the current replicas of the partitions in `wanted`. Fails unless all brokers in `wanted` are live
 /// and all its partitions exist.
-async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment> {
+async fn current_assignment(client: &Client, wanted: &Assignment) -> Result<Assignment> {
     let brokers = requests::brokers(client).await?;
     if let Some(id) = wanted.values().flatten().filter(|id| !brokers.contains(id)).min() {
         return Err(failed(format!("Unknown broker id {id}")));
@@ -99,7 +99,7 @@ async fn replaced(client: &Client, wanted: &Assignment) -> Result<Assignment> {
 ///
 /// # Errors
 /// The plan is malformed, or the cluster returns an error.
-pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn verify(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let plan = Plan::read(given)?;
     let wanted = plan.assignment();
     let running = requests::running(client).await?;
@@ -123,7 +123,7 @@ pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console
         }
     }
     console.flush();
-    let places = Places::of(client, plan.dirs.keys()).await?;
+    let places = ReplicaLogDirs::of(client, plan.dirs.keys()).await?;
     let lines: Vec<_> = plan.dirs.iter().map(|(replica, dir)| places.progress(replica, dir)).collect();
     console.line(lines.join("\n"));
     let is_done = running.is_empty() && plan.dirs.keys().all(|replica| places.is_settled(replica));
@@ -137,7 +137,7 @@ pub(super) async fn verify(client: &Client, given: &Given, console: &mut Console
 ///
 /// # Errors
 /// The plan is malformed, or the cluster returns an error.
-pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn cancel(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let timeout = timeout(given)?;
     let plan = Plan::read(given)?;
     let wanted = plan.assignment();
@@ -161,7 +161,7 @@ pub(super) async fn cancel(client: &Client, given: &Given, console: &mut Console
     }
     console.flush();
     // Moving a replica to its current log directory cancels the move that is in progress.
-    let Places { current, future } = Places::of(client, plan.dirs.keys()).await?;
+    let ReplicaLogDirs { current, future } = ReplicaLogDirs::of(client, plan.dirs.keys()).await?;
     let back: Dirs = current.into_iter().filter(|(replica, _)| future.contains_key(replica)).collect_tree();
     if back.is_empty() {
         // Kafka's tool prints no newline here.

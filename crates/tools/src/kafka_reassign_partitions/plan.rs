@@ -13,8 +13,8 @@ use super::{PLAN, commas, failed};
 use crate::{
     exception::Result,
     java,
-    options::Given,
-    partition_file::{self, Target},
+    options::ParsedOptions,
+    partition_file::{self, TargetAssignment},
 };
 
 /// The value in `log_dirs` that lets the broker choose the log directory.
@@ -44,7 +44,7 @@ impl fmt::Display for Replica {
 #[derive(Debug)]
 pub(super) struct Plan {
     /// The entries of the file, which may name a partition twice.
-    pub targets: Vec<Target>,
+    pub targets: Vec<TargetAssignment>,
     /// The replicas for which the file names a log directory.
     pub dirs: Dirs,
 }
@@ -54,10 +54,10 @@ impl Plan {
     ///
     /// # Errors
     /// The file cannot be read, or is malformed.
-    pub(super) fn read(given: &Given) -> Result<Self> {
+    pub(super) fn read(given: &ParsedOptions) -> Result<Self> {
         let targets = partition_file::targets(given.value(PLAN)?.unwrap_or_default())?;
         let mut dirs = Dirs::new();
-        for Target { at, replicas, log_dirs } in &targets {
+        for TargetAssignment { partition: at, replicas, log_dirs } in &targets {
             let Some(log_dirs) = log_dirs else { continue };
             if log_dirs.len() != replicas.len() {
                 let log_dirs = log_dirs.join(", ");
@@ -74,7 +74,7 @@ impl Plan {
 
     /// Returns the target assignment. If a partition is listed more than once, its last entry wins.
     pub(super) fn assignment(&self) -> Assignment {
-        self.targets.iter().map(|target| (target.at.clone(), target.replicas.clone())).collect_tree()
+        self.targets.iter().map(|target| (target.partition.clone(), target.replicas.clone())).collect_tree()
     }
 
     /// Checks that the plan can be started.
@@ -88,14 +88,15 @@ impl Plan {
         if self.targets.iter().any(|target| target.replicas.is_empty()) {
             return Err(failed("Partition replica list cannot be empty"));
         }
-        let twice = repeated(self.targets.iter().map(|target| &target.at), |at| java::partition_hash(at));
+        let twice =
+            repeated(self.targets.iter().map(|target| &target.partition), |at| java::partition_hash(at));
         if !twice.is_empty() {
             let twice = commas(twice);
             return Err(failed(format!(
                 "Partition reassignment contains duplicate topic partitions: {twice}"
             )));
         }
-        let wrong = self.targets.iter().filter_map(|Target { at, replicas, .. }| {
+        let wrong = self.targets.iter().filter_map(|TargetAssignment { partition: at, replicas, .. }| {
             let twice = repeated(replicas, |id| **id);
             (!twice.is_empty()).then(|| format!("{at} contains multiple entries for {}", commas(twice)))
         });

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
-use ottla_client::{Error, Reassignment, Refuse};
+use ottla_client::{Error, Reassignment, ReassignmentCheck};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
 use super::plan::Assignment;
@@ -68,7 +68,7 @@ pub(super) async fn existing_replicas(client: &Client, topics: BTreeSet<&str>) -
 
 /// Returns the exception for a topic or partition that does not exist.
 pub(super) fn unknown(text: &str) -> Exception {
-    Exception::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(text)).in_execution()
+    Exception::from_code(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(text)).wrap_in_execution_exception()
 }
 
 /// Starts reassignments. An empty replica list cancels the partition's reassignment. With `same_factor`, the
@@ -76,7 +76,7 @@ pub(super) fn unknown(text: &str) -> Exception {
 /// that has failed.
 pub(super) async fn reassign(client: &Client, wanted: &Assignment, same_factor: bool) -> Vec<String> {
     let for_all = |error: Error| wanted.keys().map(|at| (at.clone(), Err(error.clone()))).collect();
-    let refuse = if same_factor { Refuse::OtherFactor } else { Refuse::Invalid };
+    let refuse = if same_factor { ReassignmentCheck::OtherFactor } else { ReassignmentCheck::Invalid };
     let outcomes = client.reassign(wanted, refuse).await.unwrap_or_else(for_all);
     let errors: BTreeMap<_, _> =
         outcomes.into_iter().filter_map(|(at, it)| Some((at, it.err()?))).collect_tree();

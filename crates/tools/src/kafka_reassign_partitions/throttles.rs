@@ -27,7 +27,7 @@ const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replica
 const DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The brokers that send a partition, and those that receive it.
-type Sides = [BTreeSet<NodeId>; 2];
+type SendersAndReceivers = [BTreeSet<NodeId>; 2];
 
 /// Returns the senders and receivers of both running and requested moves. Replicas that a running move is
 /// adding cannot be senders yet.
@@ -35,7 +35,7 @@ fn sides<'a>(
     running: &'a Moves,
     wanted: &'a Assignment,
     now: &Assignment,
-) -> BTreeMap<&'a TopicPartition, Sides> {
+) -> BTreeMap<&'a TopicPartition, SendersAndReceivers> {
     let set = |ids: &[NodeId]| ids.iter().copied().collect::<BTreeSet<_>>();
     let mut all = BTreeMap::new();
     for (at, one) in running {
@@ -51,7 +51,7 @@ fn sides<'a>(
 }
 
 /// Returns the values of [`REPLICAS`] for each topic.
-fn lists<'a>(sides: &BTreeMap<&'a TopicPartition, Sides>) -> BTreeMap<&'a str, [String; 2]> {
+fn lists<'a>(sides: &BTreeMap<&'a TopicPartition, SendersAndReceivers>) -> BTreeMap<&'a str, [String; 2]> {
     let mut topics: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
     for (at, sides) in sides {
         for (list, brokers) in topics.entry(&at.topic).or_default().iter_mut().zip(sides) {

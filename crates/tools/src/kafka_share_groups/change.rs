@@ -11,15 +11,15 @@ use crate::{
     exception::{Exception, Exit, Result},
     group_tools::{
         print_error,
-        reset::{Reset, WIDTHS, check_partitions, named, show},
+        reset::{Reset, WIDTHS, check_partitions, selected_partitions, show},
         show_deleted,
     },
     java,
-    options::Given,
+    options::ParsedOptions,
     table::{Table, Width},
 };
 
-pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn delete(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let ids: BTreeSet<String> = SHARE.ids(client, given).await?.into_iter().collect();
     // Check the group type first, because DeleteGroups would also delete groups of other types.
     let listed = SHARE.all(client).await?;
@@ -39,7 +39,11 @@ pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console
     Ok(())
 }
 
-pub(super) async fn delete_offsets(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn delete_offsets(
+    client: &Client,
+    given: &ParsedOptions,
+    console: &mut Console,
+) -> Result<()> {
     let id = given.value("group")?.unwrap_or_default();
     let mut topics = given.values("topic");
     topics.sort_unstable();
@@ -56,19 +60,26 @@ pub(super) async fn delete_offsets(client: &Client, given: &Given, console: &mut
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::NON_EMPTY_GROUP => print_error(console, first),
             ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {}
-            _ => print_error(console, format_args!("Encounter some unknown error: {}", first.full())),
+            _ => print_error(
+                console,
+                format_args!("Encounter some unknown error: {}", first.with_class_name()),
+            ),
         }
     }
     let mut table = Table::new(topics);
     table.column("TOPIC", Width::AtLeast(15), |&topic| topic.to_owned());
-    table.column("STATUS", Width::Open, |&topic| {
+    table.column("STATUS", Width::Unpadded, |&topic| {
         error_of(topic).map_or_else(|| "Successful".into(), |error| format!("Error: {error}"))
     });
-    table.print_apart(console);
+    table.print_after_blank_line(console);
     Ok(())
 }
 
-pub(super) async fn reset_offsets(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
+pub(super) async fn reset_offsets(
+    client: &Client,
+    given: &ParsedOptions,
+    console: &mut Console,
+) -> Result<(), Exit> {
     let id = given.value("group")?.unwrap_or_default();
     match client.share_group(id).await.map_err(Exception::from) {
         Ok(group) if ["Empty", "Dead"].contains(&group.group_state.as_str()) => {}
@@ -77,7 +88,7 @@ pub(super) async fn reset_offsets(client: &Client, given: &Given, console: &mut 
         Err(error) => return Err(Exit::refused(format!("{error}\n"))),
     }
     let partitions = match given.has("topic") {
-        true => named(client, given, "topic").await?,
+        true => selected_partitions(client, given, "topic").await?,
         false => client.share_progress(id).await?.into_keys().collect(),
     };
     check_partitions(client, &partitions).await?;

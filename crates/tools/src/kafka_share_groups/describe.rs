@@ -7,17 +7,17 @@ use ottla_types::{SharedSort as _, TopicPartition};
 
 use super::SHARE;
 use crate::{
-    admin::{Progress, ShareGroup},
+    admin::{ShareGroup, SharePartitionProgress},
     client::{Client, Node},
     console::{self, Console},
     exception::{Exception, Result},
     group_tools::{or_dash, print_error},
     java,
-    options::Given,
+    options::ParsedOptions,
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     // Nothing is printed if one of the groups does not exist.
     let mut groups = BTreeMap::new();
     for id in SHARE.ids(client, given).await? {
@@ -29,12 +29,12 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
         if given.has("members") {
             mention_inactive(id, group, console);
             if !group.members.is_empty() {
-                members(id, group, verbose).print_apart(console);
+                members(id, group, verbose).print_after_blank_line(console);
             }
         } else if given.has("state") {
             mention_inactive(id, group, console);
             let coordinator = client.coordinator(id).await.map_err(Exception::from_future)?;
-            state(group, &coordinator, verbose).print_apart(console);
+            state(group, &coordinator, verbose).print_after_blank_line(console);
         } else {
             let progress = client.share_progress(id).await.map_err(Exception::unchecked)?;
             if progress.is_empty() {
@@ -55,7 +55,12 @@ fn mention_inactive(id: &str, group: &ShareGroup, console: &mut Console) {
     }
 }
 
-fn show_offsets(id: &str, rows: &BTreeMap<TopicPartition, Progress>, verbose: bool, console: &mut Console) {
+fn show_offsets(
+    id: &str,
+    rows: &BTreeMap<TopicPartition, SharePartitionProgress>,
+    verbose: bool,
+    console: &mut Console,
+) {
     let mut table = Table::new(rows);
     table.column("GROUP", Width::AtLeast(15), |_| id.to_owned());
     table.column("TOPIC", Width::AtLeast(15), |(at, _)| at.topic.to_string());
@@ -64,8 +69,8 @@ fn show_offsets(id: &str, rows: &BTreeMap<TopicPartition, Progress>, verbose: bo
         table.column("LEADER-EPOCH", Width::Fixed(13), |(_, progress)| or_dash(progress.leader_epoch));
     }
     table.column("START-OFFSET", Width::Fixed(13), |(_, progress)| or_dash(progress.start_offset));
-    table.column("LAG", Width::Open, |(_, progress)| or_dash(progress.lag));
-    table.print_apart(console);
+    table.column("LAG", Width::Unpadded, |(_, progress)| or_dash(progress.lag));
+    table.print_after_blank_line(console);
 }
 
 fn state<'a>(group: &'a ShareGroup, coordinator: &Node, verbose: bool) -> Table<&'a ShareGroup> {
@@ -78,7 +83,7 @@ fn state<'a>(group: &'a ShareGroup, coordinator: &Node, verbose: bool) -> Table<
         table.column("GROUP-EPOCH", Width::Fixed(12), |group| group.group_epoch.to_string());
         table.column("ASSIGNMENT-EPOCH", Width::Fixed(17), |group| group.assignment_epoch.to_string());
     }
-    table.column("#MEMBERS", Width::Open, |group| group.members.len().to_string());
+    table.column("#MEMBERS", Width::Unpadded, |group| group.members.len().to_string());
     table
 }
 
@@ -97,7 +102,7 @@ fn members<'a>(id: &str, group: &'a ShareGroup, verbose: bool) -> Table<&'a Memb
     if verbose {
         table.column("MEMBER-EPOCH", Width::Fixed(13), |member| member.member_epoch.to_string());
     }
-    table.column("ASSIGNMENT", Width::Open, |member| assignment(member));
+    table.column("ASSIGNMENT", Width::Unpadded, |member| assignment(member));
     table
 }
 

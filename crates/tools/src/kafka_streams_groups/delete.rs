@@ -12,10 +12,10 @@ use crate::{
     exception::{Exception, Result},
     group_tools::print_error,
     java,
-    options::Given,
+    options::ParsedOptions,
 };
 
-pub(super) async fn groups(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn groups(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let ids: BTreeSet<String> = STREAMS.ids(client, given).await?.into_iter().collect();
     let listed = STREAMS.all(client).await?;
     let mut deleted = Vec::new();
@@ -126,7 +126,7 @@ fn show_groups(deleted: &[String], failed: &[(String, Exception)], console: &mut
     }
     print_error(console, "Deletion of some streams groups failed:");
     for (id, error) in failed {
-        console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.full()));
+        console.line(format_args!("* Group '{id}' could not be deleted due to: {}", error.with_class_name()));
     }
     if !deleted.is_empty() {
         console.line(format_args!("\nThese streams groups were deleted successfully: '{ids}'."));
@@ -140,7 +140,7 @@ fn show_topics(outcomes: &[(String, Result<()>)], console: &mut Console) {
             let Err(error) = outcome else { continue };
             console.line(format_args!(
                 "* Internal topics of the streams group '{id}' could not be deleted due to: {}",
-                error.full()
+                error.with_class_name()
             ));
         }
     } else if !outcomes.is_empty() {

@@ -7,17 +7,17 @@ use ottla_types::TopicPartition;
 
 use super::STREAMS;
 use crate::{
-    admin::{Spec, StreamsGroup},
+    admin::{OffsetSpec, StreamsGroup},
     client::{Client, Node},
     console::Console,
     exception::{Exception, Result},
     group_tools::{or_dash, print_error},
     java,
-    options::Given,
+    options::ParsedOptions,
     table::{Table, Width},
 };
 
-pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let verbose = given.has("verbose");
     for id in STREAMS.ids(client, given).await? {
         let group = client.streams_group(&id).await.map_err(Exception::from_future)?;
@@ -34,7 +34,10 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
         } else if given.has("members") {
             members(&group, verbose).print(console);
         } else {
-            offsets(client, &group, verbose).await.map_err(Exception::in_execution)?.print(console);
+            offsets(client, &group, verbose)
+                .await
+                .map_err(Exception::wrap_in_execution_exception)?
+                .print(console);
         }
     }
     Ok(())
@@ -50,7 +53,7 @@ fn state<'a>(group: &'a StreamsGroup, coordinator: &Node, verbose: bool) -> Tabl
         table.column("GROUP-EPOCH", Width::Fixed(15), |group| group.epoch.to_string());
         table.column("TARGET-ASSIGNMENT-EPOCH", Width::Fixed(25), |group| group.target_epoch.to_string());
     }
-    table.column("#MEMBERS", Width::Open, |group| group.members.len().to_string());
+    table.column("#MEMBERS", Width::Unpadded, |group| group.members.len().to_string());
     table
 }
 
@@ -73,7 +76,7 @@ fn members(group: &StreamsGroup, verbose: bool) -> Table<&Member> {
     }
     table.column("PROCESS", Width::AtLeast(15), |member| member.process_id.to_string());
     table.column("CLIENT-ID", Width::AtLeast(15), |member| member.client_id.to_string());
-    table.column("ASSIGNMENTS", Width::Open, |member| {
+    table.column("ASSIGNMENTS", Width::Unpadded, |member| {
         let target = if verbose { tasks(&member.target_assignment, "TARGET-") } else { String::new() };
         tasks(&member.assignment, "") + &target
     });
@@ -116,8 +119,8 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
 
 async fn offsets(client: &Client, group: &StreamsGroup, verbose: bool) -> Result<Table<TopicPartition>> {
     let partitions = active_partitions(group);
-    let starts = client.offsets(&partitions, Spec::EARLIEST).await?;
-    let ends = client.offsets(&partitions, Spec::LATEST).await?;
+    let starts = client.offsets(&partitions, OffsetSpec::EARLIEST).await?;
+    let ends = client.offsets(&partitions, OffsetSpec::LATEST).await?;
     let committed = client.committed(&group.id).await?;
     let commit = |at: &TopicPartition| committed.get(at).copied().flatten();
     let offset = |at: &TopicPartition| commit(at).map(|commit| commit.offset);
@@ -132,7 +135,7 @@ async fn offsets(client: &Client, group: &StreamsGroup, verbose: bool) -> Result
         });
         table.column("LOG-END-OFFSET", Width::Fixed(15), |at| or_dash(ends.get(at)));
     }
-    table.column("OFFSET-LAG", if verbose { Width::Fixed(15) } else { Width::Open }, |at| {
+    table.column("OFFSET-LAG", if verbose { Width::Fixed(15) } else { Width::Unpadded }, |at| {
         // If a partition has no committed offset, its whole log counts as lag.
         let next = offset(at).or_else(|| starts.get(at).copied());
         or_dash(next.zip(ends.get(at).copied()).map(|(next, end)| end - next))

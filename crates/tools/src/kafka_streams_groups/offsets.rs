@@ -9,14 +9,14 @@ use crate::{
     exception::{Exception, Exit, Result},
     group_tools::{
         delete_offsets, print_error,
-        reset::{Offsets, Reset, check_partitions, is_inactive, named, show},
+        reset::{Offsets, Reset, check_partitions, is_inactive, selected_partitions, show},
     },
     java,
-    options::Given,
+    options::ParsedOptions,
     table::Width,
 };
 
-pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn delete(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let id = given.value("group")?.unwrap_or_default();
     if !given.has("all-input-topics") {
         return delete_offsets(client, id, &given.values("input-topic"), console).await;
@@ -27,7 +27,7 @@ pub(super) async fn delete(client: &Client, given: &Given, console: &mut Console
     delete_offsets(client, id, &values, console).await
 }
 
-pub(super) async fn reset(client: &Client, given: &Given, console: &mut Console) -> Result<(), Exit> {
+pub(super) async fn reset(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let mut resets = Vec::new();
     for id in java::map_order(STREAMS.ids(client, given).await?, |id| id) {
         let state = client.streams_group(&id).await.map(|group| group.state).map_err(Exception::from);
@@ -57,14 +57,14 @@ async fn committed_inputs(client: &Client, id: &str) -> Result<Vec<TopicPartitio
 /// offset for one of them, it prints an error and returns an empty list.
 async fn scope(
     client: &Client,
-    given: &Given,
+    given: &ParsedOptions,
     id: &str,
     console: &mut Console,
 ) -> Result<Vec<TopicPartition>, Exit> {
     if given.has("all-input-topics") {
         return Ok(committed_inputs(client, id).await?);
     }
-    let partitions = named(client, given, "input-topic").await?;
+    let partitions = selected_partitions(client, given, "input-topic").await?;
     check_partitions(client, &partitions).await?;
     let committed = client.committed(id).await.map_err(Exception::unchecked)?;
     if partitions.iter().all(|at| committed.contains_key(at)) {
@@ -75,7 +75,7 @@ async fn scope(
 }
 
 /// Deletes the internal topics that the options select. A failure is only printed.
-async fn delete_topics(client: &Client, given: &Given, id: &str, console: &mut Console) {
+async fn delete_topics(client: &Client, given: &ParsedOptions, id: &str, console: &mut Console) {
     let topics = match given.has("delete-all-internal-topics") {
         true => internal_topics(client, id, console).await,
         false => given.values("delete-internal-topic").into_iter().map(str::to_owned).collect(),

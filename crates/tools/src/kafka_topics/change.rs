@@ -14,13 +14,13 @@ use crate::{
     console::Console,
     exception::{Exception, Result, failed},
     java,
-    options::Given,
+    options::ParsedOptions,
 };
 
 /// Milliseconds that the controller may take for a change.
 const TIMEOUT: i32 = 30_000;
 
-pub(super) async fn create(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn create(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let name = given.value("topic")?.unwrap_or_default();
     let topic = new_topic(given, name)?;
     if name.contains(['.', '_']) {
@@ -41,7 +41,7 @@ pub(super) async fn create(client: &Client, given: &Given, console: &mut Console
     Ok(())
 }
 
-fn new_topic(given: &Given, name: &str) -> Result<CreatableTopic> {
+fn new_topic(given: &ParsedOptions, name: &str) -> Result<CreatableTopic> {
     let partitions: Option<i32> = given.number("partitions")?;
     let factor: Option<i32> = given.number("replication-factor")?;
     let assignments = assignments(given)?;
@@ -91,7 +91,7 @@ fn configs(values: &[&str]) -> Result<Vec<(String, String)>> {
 }
 
 /// Parses `--replica-assignment`: the brokers of each partition.
-fn assignments(given: &Given) -> Result<Vec<Vec<NodeId>>> {
+fn assignments(given: &ParsedOptions) -> Result<Vec<Vec<NodeId>>> {
     let Some(text) = given.value("replica-assignment")?.filter(|text| !text.is_empty()) else {
         return Ok(Vec::new());
     };
@@ -122,7 +122,7 @@ fn assignments(given: &Given) -> Result<Vec<Vec<NodeId>>> {
     Ok(all)
 }
 
-pub(super) async fn alter(client: &Client, given: &Given) -> Result<()> {
+pub(super) async fn alter(client: &Client, given: &ParsedOptions) -> Result<()> {
     let count: i32 = given.number("partitions")?.unwrap_or_default();
     let assignments = assignments(given)?;
     configs(&given.values("config"))?;
@@ -148,7 +148,7 @@ pub(super) async fn alter(client: &Client, given: &Given) -> Result<()> {
     Ok(client.create_partitions(topics, TIMEOUT).await?)
 }
 
-pub(super) async fn delete(client: &Client, given: &Given) -> Result<()> {
+pub(super) async fn delete(client: &Client, given: &ParsedOptions) -> Result<()> {
     let topics = selected(client, given).await?;
     ensure_found(given, !topics.is_empty())?;
     if topics.is_empty() {

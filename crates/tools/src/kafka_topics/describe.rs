@@ -8,25 +8,25 @@ use ottla_types::{ErrorCode, NodeId, TopicPartition, java_string_hash};
 use super::{REPORTS, ensure_found, selected, topic_id};
 use crate::{
     admin::{Config, ConfigScope, Partition, Resource, Topic, in_printed_order},
-    client::{Client, To},
+    client::{Client, Destination},
     console::Console,
     exception::{Exception, Result},
     java,
-    options::Given,
+    options::ParsedOptions,
 };
 
 /// Default of `--partition-size-limit-per-response`.
-const LIMIT: i32 = 2000;
+const PARTITIONS_PER_RESPONSE: i32 = 2000;
 
 /// Replicas that are being added and removed, by topic and partition.
 type Moves = BTreeMap<TopicPartition, Reassignment>;
 
-pub(super) async fn describe(client: &Client, given: &Given, console: &mut Console) -> Result<()> {
+pub(super) async fn describe(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<()> {
     let mut topics = wanted(client, given).await?;
-    let source = asked_broker(client).await?;
+    let source = current_broker_address(client).await?;
     let mut cluster = client.cluster().await?;
     let moves = moves(client).await?;
-    if asked_broker(client).await? != source {
+    if current_broker_address(client).await? != source {
         // The client has switched brokers. The first one may have fenced itself, in which case its metadata
         // was stale, so fetch the metadata again.
         topics = wanted(client, given).await?;
@@ -37,22 +37,22 @@ pub(super) async fn describe(client: &Client, given: &Given, console: &mut Conso
     let configs = in_printed_order(client.configs(&resources, false).await?);
     let live: Vec<NodeId> = cluster.nodes.iter().map(|node| node.id).collect();
     for (topic, config) in topics.iter().zip(&configs) {
-        show(&View { given, topic, config, live: &live, moves: &moves }, console);
+        show(&TopicView { given, topic, config, live: &live, moves: &moves }, console);
     }
     Ok(())
 }
 
 /// Returns the host and port of the broker to which the client currently sends requests that any broker can
 /// serve.
-async fn asked_broker(client: &Client) -> Result<Option<(String, u16)>> {
-    Ok(client.peer(To::Any).await?.map(|peer| {
+async fn current_broker_address(client: &Client) -> Result<Option<(String, u16)>> {
+    Ok(client.peer(Destination::Any).await?.map(|peer| {
         let (host, port) = peer.address();
         (host.to_owned(), port)
     }))
 }
 
 /// Returns the selected topics in the order in which Kafka's tool prints them.
-async fn wanted(client: &Client, given: &Given) -> Result<Vec<Topic>> {
+async fn wanted(client: &Client, given: &ParsedOptions) -> Result<Vec<Topic>> {
     if let Some(id) = topic_id(given)? {
         if client.topics().await?.iter().any(|topic| topic.id == id) {
             return Ok(vec![client.topic_by_id(id).await?]);
@@ -67,7 +67,7 @@ async fn wanted(client: &Client, given: &Given) -> Result<Vec<Topic>> {
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let limit = given.number("partition-size-limit-per-response")?.unwrap_or(LIMIT);
+    let limit = given.number("partition-size-limit-per-response")?.unwrap_or(PARTITIONS_PER_RESPONSE);
     let mut topics = client.describe_topics(&names, limit).await?;
     // In Kafka's tool, the topics pass through three hash maps with these capacities, which determine their
     // order.
@@ -92,19 +92,19 @@ async fn moves(client: &Client) -> Result<Moves> {
 }
 
 /// A topic with the context that determines which of its lines are printed.
-struct View<'a> {
-    given: &'a Given,
+struct TopicView<'a> {
+    given: &'a ParsedOptions,
     topic: &'a Topic,
     config: &'a Config,
     live: &'a [NodeId],
     moves: &'a Moves,
 }
 
-fn show(view: &View<'_>, console: &mut Console) {
-    let View { given, topic, config, .. } = view;
+fn show(view: &TopicView<'_>, console: &mut Console) {
+    let TopicView { given, topic, config, .. } = view;
     let all = !REPORTS.iter().any(|report| given.has(report));
     let overrides = given.has("topics-with-overrides");
-    if all && (!overrides || config.set().next().is_some()) {
+    if all && (!overrides || config.explicit_entries().next().is_some()) {
         console.line(view.headline());
     }
     if !overrides {
@@ -116,7 +116,7 @@ fn show(view: &View<'_>, console: &mut Console) {
     }
 }
 
-impl View<'_> {
+impl TopicView<'_> {
     fn headline(&self) -> String {
         let Topic { name, id, partitions, .. } = self.topic;
         let id = if id.is_zero() { String::new() } else { format!("\tTopicId: {id}") };
@@ -124,7 +124,7 @@ impl View<'_> {
         let factor = partitions.first().map_or(0, |first| self.factor(first));
         let configs: Vec<_> = self
             .config
-            .set()
+            .explicit_entries()
             .map(|entry| format!("{}={}", &*entry.name, entry.value.as_deref().unwrap_or("null")))
             .collect();
         let configs = configs.join(",");

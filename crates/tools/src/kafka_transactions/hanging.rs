@@ -13,7 +13,7 @@ use crate::{
     client::Client,
     console::Console,
     exception::{Exception, Exit},
-    subcommands::Call,
+    subcommands::ParsedCommand,
     table,
 };
 
@@ -22,7 +22,7 @@ const MINUTE: i64 = 60_000;
 /// Maximum number of partitions in one request.
 const BATCH: usize = 500;
 
-pub(super) async fn find(client: &Client, call: &Call, console: &mut Console) -> Result<(), Exit> {
+pub(super) async fn find(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     let broker = number(call, "broker-id")?;
     let topic = call.value("topic");
     if topic.is_none() && broker.is_none() {

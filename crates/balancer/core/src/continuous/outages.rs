@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::{
     Overrides,
-    state::{StateKey, Unreadable, Write},
+    state::{StateKey, StateWrite, UnreadableState},
 };
 use ottla_types::{Millis, NodeId};
 use serde::{Deserialize, Serialize};
@@ -53,7 +53,7 @@ impl Outages {
     ///
     /// # Errors
     /// The stored value is unreadable.
-    pub fn write(defaults: &Overrides, starts: &OutageStarts) -> Result<Write, Unreadable> {
+    pub fn write(defaults: &Overrides, starts: &OutageStarts) -> Result<StateWrite, UnreadableState> {
         KEY.write(defaults, (!starts.is_empty()).then_some(starts))
     }
 
@@ -64,12 +64,12 @@ impl Outages {
 
 /// The time at which this balancer has first seen each outage, by kind and broker.
 #[derive(Debug, Default)]
-pub(super) struct Seen(BTreeMap<(OutageKind, NodeId), Millis>);
+pub(super) struct ObservedOutages(BTreeMap<(OutageKind, NodeId), Millis>);
 
-impl Seen {
+impl ObservedOutages {
     /// Adds the brokers and log directories whose outage has exceeded the timeout to `goals`. Returns the
     /// start times to store, if they have changed.
-    pub(super) fn give_up(
+    pub(super) fn mark_timed_out(
         &mut self,
         cluster: &Cluster,
         policy: &Policy,

@@ -38,7 +38,7 @@ impl Move {
 
     /// True if the move makes a copy of the log, even of an empty one.
     #[must_use]
-    pub fn copies(&self) -> bool {
+    pub fn copies_data(&self) -> bool {
         self.adding().next().is_some() || !self.dirs.is_empty()
     }
 

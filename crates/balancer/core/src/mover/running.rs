@@ -2,7 +2,7 @@
 
 use ottla_types::{Millis, NodeId};
 
-use super::{End, target::other_target};
+use super::{PlanEnd, target::other_target};
 use crate::{Actions, Broker, Cluster, Dir, Goals, Move, Partition, Reason, Topic, throttle};
 
 /// Time for which a snapshot may still show an earlier state, in milliseconds, because a broker's metadata
@@ -14,7 +14,7 @@ const CREATION_MS: i64 = 10_000;
 
 /// A move that was started.
 #[derive(Debug)]
-pub(super) struct Running {
+pub(super) struct RunningMove {
     pub(super) planned: Move,
     /// True if the last step has started it.
     pub(super) is_new: bool,
@@ -32,13 +32,13 @@ pub(super) struct Running {
 
 /// The state of a move according to a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum MoveStatus {
     Runs,
     /// It waits for a lost replica, which no broker can replace.
     Stuck,
     /// The snapshot does not show the move, but may be stale.
-    Doubtful,
-    Ended(End),
+    NotVisible,
+    Ended(PlanEnd),
 }
 
 /// True if a broker must be drained, because it is leaving or cordoned.
@@ -56,7 +56,7 @@ pub(super) fn is_stranded(cluster: &Cluster, goals: &Goals, partition: &Partitio
 /// Returns a partition's reassignment if the mover should adopt it. That is the case if the balancer's
 /// throttle list names it, and also if another tool started it and it waits for a lost replica, because it
 /// would otherwise pause all moves forever.
-pub(super) fn left_over(
+pub(super) fn adoptable_move(
     cluster: &Cluster,
     goals: &Goals,
     topic: &Topic,
@@ -75,14 +75,14 @@ fn dir_of<'a>(cluster: &'a Cluster, partition: &Partition, broker: NodeId) -> Op
 
 /// Returns the log directories that replicas are moving out of, but could stay in if the move is cancelled,
 /// each with its broker.
-fn way_back<'a>(cluster: &'a Cluster, partition: &Partition) -> impl Iterator<Item = (NodeId, &'a Dir)> {
+fn rollback_dirs<'a>(cluster: &'a Cluster, partition: &Partition) -> impl Iterator<Item = (NodeId, &'a Dir)> {
     let moving = partition.replicas.iter().filter(|replica| replica.future.is_some());
     let dirs =
         moving.filter_map(move |replica| Some((replica.broker, dir_of(cluster, partition, replica.broker)?)));
     dirs.filter(|(_, dir)| !dir.cordoned)
 }
 
-impl Running {
+impl RunningMove {
     /// True if the snapshot shows this move, and it cannot complete.
     pub(super) fn is_blocked(&self, cluster: &Cluster) -> bool {
         let same = |now: &&Partition| now.target().eq(self.planned.to.iter().copied());
@@ -90,7 +90,7 @@ impl Running {
     }
 
     /// Adopts a move that is already running.
-    pub(super) fn found(planned: Move, now: Millis) -> Self {
+    pub(super) fn adopted(planned: Move, now: Millis) -> Self {
         Self {
             planned,
             is_new: false,
@@ -114,7 +114,7 @@ impl Running {
             };
             list.push((planned.name(), Some(planned.to.clone())));
         }
-        Self { is_new: true, was_seen: false, ..Self::found(planned, now) }
+        Self { is_new: true, was_seen: false, ..Self::adopted(planned, now) }
     }
 
     pub(super) fn bytes_left(&self, cluster: &Cluster) -> u64 {
@@ -132,11 +132,11 @@ impl Running {
         stops: bool,
         now: Millis,
         actions: &mut Actions,
-    ) -> Verdict {
+    ) -> MoveStatus {
         self.is_new = false;
-        let Some(partition) = self.planned.find(cluster) else { return Verdict::Ended(End::Done) };
+        let Some(partition) = self.planned.find(cluster) else { return MoveStatus::Ended(PlanEnd::Done) };
         if is_stranded(cluster, goals, partition) {
-            return Verdict::Ended(End::Outdated);
+            return MoveStatus::Ended(PlanEnd::Outdated);
         }
         let Move { from, to, .. } = &self.planned;
         let has_target = partition.target().eq(to.iter().copied());
@@ -155,18 +155,20 @@ impl Running {
             {
                 self.was_seen = true;
                 actions.elections.push(self.planned.name());
-                return Verdict::Runs;
+                return MoveStatus::Runs;
             }
-            return Verdict::Ended(End::Done);
+            return MoveStatus::Ended(PlanEnd::Done);
         }
         // The order is ignored, because a cancelled reassignment leaves the old replicas in a different
         // order.
         let is_undone =
             partition.replicas.len() == from.len() && partition.brokers().all(|it| from.contains(&it));
         match (self.is_cancelled, is_early) {
-            (false, true) => Verdict::Doubtful,
-            (false, false) if is_undone && self.planned.copies() => Verdict::Ended(End::Cancelled),
-            _ => Verdict::Ended(End::Outdated),
+            (false, true) => MoveStatus::NotVisible,
+            (false, false) if is_undone && self.planned.copies_data() => {
+                MoveStatus::Ended(PlanEnd::Cancelled)
+            }
+            _ => MoveStatus::Ended(PlanEnd::Outdated),
         }
     }
 
@@ -179,13 +181,13 @@ impl Running {
         stops: bool,
         now: Millis,
         actions: &mut Actions,
-    ) -> Verdict {
+    ) -> MoveStatus {
         let Some((topic, partition)) = cluster.partition(&self.planned.topic, self.planned.index) else {
-            return Verdict::Runs;
+            return MoveStatus::Runs;
         };
         let is_new = |id: &NodeId| partition.adding.contains(id);
         let may_appear =
-            |id: &NodeId| is_new(id) && cluster.runs(*id) && now < self.targeted.plus(CREATION_MS);
+            |id: &NodeId| is_new(id) && cluster.is_running(*id) && now < self.targeted.plus(CREATION_MS);
         let is_stuck =
             cluster.lost(goals, partition).any(|id| self.planned.to.contains(&id) && !may_appear(&id));
         let must_leave = partition.target().any(|id| is_new(&id) && leaves(cluster, goals, id));
@@ -193,25 +195,27 @@ impl Running {
         let has_copy = partition.replicas.iter().any(|it| it.in_sync && is_new(&it.broker));
         // Whether the move replaces a failed replica is read from the snapshot and not from this mover's
         // goals, because another command may have started it.
-        let restores =
-            partition.replicas.iter().any(|it| partition.removing.contains(&it.broker) && !cluster.works(it));
+        let restores = partition
+            .replicas
+            .iter()
+            .any(|it| partition.removing.contains(&it.broker) && !cluster.is_healthy(it));
         let is_useless =
-            if is_stuck { partition.is_reassigned() && !has_copy && !restores } else { must_leave };
-        let lacks_old = partition.replicas.iter().any(|it| !is_new(&it.broker) && !cluster.works(it));
+            if is_stuck { partition.is_reassigning() && !has_copy && !restores } else { must_leave };
+        let lacks_old = partition.replicas.iter().any(|it| !is_new(&it.broker) && !cluster.is_healthy(it));
         let must_end = is_useless || (stops && !(lacks_old && has_copy));
         if must_end && self.may_cancel(cluster, goals, topic, partition) {
             self.cancel(cluster, goals, partition, actions);
         } else if stops {
-            return Verdict::Ended(End::Stopped);
+            return MoveStatus::Ended(PlanEnd::Stopped);
         } else if is_stuck {
             let Some(to) = other_target(cluster, goals, topic, partition) else {
-                return if partition.is_reassigned() { Verdict::Stuck } else { Verdict::Runs };
+                return if partition.is_reassigning() { MoveStatus::Stuck } else { MoveStatus::Runs };
             };
             actions.reassignments.push((self.planned.name(), Some(to.clone())));
             self.planned.to = to;
             self.targeted = now;
         }
-        Verdict::Runs
+        MoveStatus::Runs
     }
 
     /// True if the move changes the replication factor, and this mover was asked for that.
@@ -223,8 +227,8 @@ impl Running {
     /// satisfy `min.insync.replicas`, or if the replica is leaving a cordoned log directory, because the
     /// broker refuses to keep it there.
     fn may_cancel(&self, cluster: &Cluster, goals: &Goals, topic: &Topic, partition: &Partition) -> bool {
-        if !partition.is_reassigned() {
-            return way_back(cluster, partition).next().is_some();
+        if !partition.is_reassigning() {
+            return rollback_dirs(cluster, partition).next().is_some();
         }
         // After a change of target, the replicas that the earlier target added count as old ones, so a
         // cancellation would keep them.
@@ -234,7 +238,8 @@ impl Running {
         // An unresponsive broker may be down or merely slow, so assume the worst: a new replica on it counts
         // as one that the cancellation loses, and an old replica on it does not count as one that stays.
         let in_sync = || partition.replicas.iter().filter(|it| it.in_sync);
-        let stay = in_sync().filter(|it| cluster.runs(it.broker) && !partition.adding.contains(&it.broker));
+        let stay =
+            in_sync().filter(|it| cluster.is_running(it.broker) && !partition.adding.contains(&it.broker));
         let lost = in_sync().filter(|it| partition.adding.contains(&it.broker)).count();
         let stay = stay.count();
         stay >= topic.min_in_sync.min(partition.target().count()).min(stay + lost).max(1)
@@ -242,11 +247,11 @@ impl Running {
 
     fn cancel(&mut self, cluster: &Cluster, goals: &Goals, partition: &Partition, actions: &mut Actions) {
         self.is_cancelled = true;
-        if partition.is_reassigned() {
+        if partition.is_reassigning() {
             let list = if self.resizes(goals) { &mut actions.resizes } else { &mut actions.reassignments };
             list.push((self.planned.name(), None));
         }
-        let back = way_back(cluster, partition);
+        let back = rollback_dirs(cluster, partition);
         actions.dirs.extend(back.map(|(broker, dir)| (broker, self.planned.name(), dir.path.clone())));
     }
 }

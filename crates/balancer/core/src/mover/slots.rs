@@ -51,7 +51,7 @@ impl<'a> Slots<'a> {
         let is_urgent = planned.is_urgent(self.cluster, self.goals);
         // An old replica on a broker that is down delays the completion of a reassignment, but not the copy
         // to the new replica.
-        let may_be_down = |id| is_urgent && planned.from.contains(&id) && planned.copies();
+        let may_be_down = |id| is_urgent && planned.from.contains(&id) && planned.copies_data();
         // The controller rejects a target that includes a cordoned broker, even if that broker already has
         // the replica.
         let takes = |id: &NodeId| {
@@ -60,12 +60,12 @@ impl<'a> Slots<'a> {
         if planned.from != planned.to && !planned.to.iter().all(takes) {
             return false;
         }
-        if !planned.copies() {
+        if !planned.copies_data() {
             return self.leader_changes < LEADER_CHANGES;
         }
         let Some(partition) = planned.find(self.cluster) else { return false };
         let weights = if is_urgent { &self.urgent } else { &self.weights };
-        let copies = self.cluster.copies(partition);
+        let copies = self.cluster.healthy_replicas(partition);
         let claimed =
             |id| if self.claims.get(&id).is_some_and(|of| *of < copies) { EMPTY_PER_MOVE } else { 0 };
         let has_slot = |id| weights.get(&id).unwrap_or(&0) + claimed(id) + weight(planned) <= self.capacity;
@@ -80,7 +80,7 @@ impl<'a> Slots<'a> {
         let has_room = |id| {
             self.destination(planned, id).is_some_and(|dir| {
                 let bytes = self.incoming.get(&(id, &dir.path)).unwrap_or(&0).saturating_add(partition.bytes);
-                let room = u64::try_from(dir.room(self.goals.disk_limit_percent));
+                let room = u64::try_from(dir.bytes_below_limit(self.goals.disk_limit_percent));
                 !dir.cordoned && !dir.offline && (bytes == 0 || room.is_ok_and(|room| bytes <= room))
             })
         };
@@ -94,9 +94,9 @@ impl<'a> Slots<'a> {
 
     /// Accounts for a running move.
     pub(super) fn occupy(&mut self, planned: &Move) {
-        self.leader_changes += usize::from(!planned.copies());
+        self.leader_changes += usize::from(!planned.copies_data());
         let Some(partition) = planned.find(self.cluster) else { return };
-        let fetches = |id| self.cluster.runs(id) && partition.replica(id).is_none_or(|it| !it.in_sync);
+        let fetches = |id| self.cluster.is_running(id) && partition.replica(id).is_none_or(|it| !it.in_sync);
         let is_copying = partition.leader >= 0 && planned.adding().any(fetches);
         let delays_urgent = is_copying && planned.is_urgent(self.cluster, self.goals);
         for id in self.busy(planned) {

@@ -15,7 +15,7 @@ pub(super) fn other_target(
     partition: &Partition,
 ) -> Option<Vec<NodeId>> {
     let has_room = |dir: &Dir| {
-        let room = u64::try_from(dir.room(goals.disk_limit_percent));
+        let room = u64::try_from(dir.bytes_below_limit(goals.disk_limit_percent));
         !dir.cordoned && !dir.offline && room.is_ok_and(|room| partition.bytes <= room)
     };
     let takes = |broker: &Broker| {
@@ -40,7 +40,7 @@ pub(super) fn other_target(
                 (in_rack, partition.replica(broker.id).is_none(), broker.has_offline_dir())
             });
         next.extend(best.map(|broker| broker.id));
-        if best.is_some() && !(goals.keeps_racks && cluster.gives_up_racks(topic, &old, &next)) {
+        if best.is_some() && !(goals.keeps_racks && cluster.reduces_rack_diversity(topic, &old, &next)) {
             to = next;
         }
     }

@@ -7,18 +7,18 @@ use ottla_types::NodeId;
 
 use super::Mover;
 use crate::{
-    Broker, Cluster, Rates, Resource, Setting, Throttled,
+    Broker, Cluster, ConfigChange, Resource, ThrottleRates, ThrottledReplicas,
     throttle::{self, Entries},
 };
 
 impl Mover {
     /// Returns the changes that throttle the running moves, and no others.
-    pub(super) fn throttles(&mut self, cluster: &Cluster, throttle: Option<u64>) -> Vec<Setting> {
+    pub(super) fn throttles(&mut self, cluster: &Cluster, throttle: Option<u64>) -> Vec<ConfigChange> {
         let mut lists: BTreeMap<&str, [Entries; 2]> = BTreeMap::new();
         // A throttle also counts the bytes that producers write, so their traffic is added to the rate.
         // Otherwise a move might never catch up.
         let mut traffic: BTreeMap<NodeId, u64> = BTreeMap::new();
-        for planned in self.running.values().map(|run| &run.planned).filter(|planned| planned.copies()) {
+        for planned in self.running.values().map(|run| &run.planned).filter(|planned| planned.copies_data()) {
             let Some(partition) = planned.find(cluster) else { continue };
             if planned.adding().next().is_some() {
                 let [sending, fetching] = lists.entry(&planned.topic).or_default();
@@ -34,10 +34,10 @@ impl Mover {
         let none = Default::default();
         for topic in &cluster.topics {
             let own = lists.get(&*topic.name).unwrap_or(&none);
-            for ((key, list), own) in Throttled::KEYS.into_iter().zip(&topic.throttled.0).zip(own) {
+            for ((key, list), own) in ThrottledReplicas::KEYS.into_iter().zip(&topic.throttled.0).zip(own) {
                 if let Some(list) = throttle::replaced(list, own) {
                     let value = (!list.is_empty()).then_some(list);
-                    settings.push(Setting { resource: Resource::Topic(topic.name.clone()), key, value });
+                    settings.push(ConfigChange { resource: Resource::Topic(topic.name.clone()), key, value });
                 }
             }
         }
@@ -63,7 +63,7 @@ impl Mover {
 
     /// Sets a broker's throttle rate. A mover overwrites an existing rate only once for each new value, so
     /// that two movers with different limits do not keep overwriting each other.
-    fn limit(&mut self, broker: &Broker, wanted: Option<u64>, settings: &mut Vec<Setting>) {
+    fn limit(&mut self, broker: &Broker, wanted: Option<u64>, settings: &mut Vec<ConfigChange>) {
         let is_near = |set: &&Option<u64>| match (**set, wanted) {
             (Some(set), Some(wanted)) => set.abs_diff(wanted) <= wanted / 5,
             (set, wanted) => set == wanted,
@@ -75,11 +75,11 @@ impl Mover {
 }
 
 /// Sets the rates that a broker lacks. With `replaces`, also changes those that the balancer has set.
-fn set_rates(broker: &Broker, rate: Option<u64>, replaces: bool, settings: &mut Vec<Setting>) {
-    for (key, old) in Rates::KEYS.into_iter().zip(broker.rates.0) {
+fn set_rates(broker: &Broker, rate: Option<u64>, replaces: bool, settings: &mut Vec<ConfigChange>) {
+    for (key, old) in ThrottleRates::KEYS.into_iter().zip(broker.rates.0) {
         if old != rate && old.is_none_or(|old| replaces && throttle::is_own_rate(old)) {
             let value = rate.map(|rate| rate.to_string());
-            settings.push(Setting { resource: Resource::Broker(broker.id), key, value });
+            settings.push(ConfigChange { resource: Resource::Broker(broker.id), key, value });
         }
     }
 }

@@ -101,7 +101,9 @@ impl Model<'_> {
                 }
                 rest.retain(|(bin, _)| group.iter().all(|(member, _)| member != bin));
                 let percent = goals.disk_limit_percent;
-                let mut room = i128::from(group.iter().map(|(_, dir)| dir.room(percent)).min().unwrap_or(0));
+                let mut room = i128::from(
+                    group.iter().map(|(_, dir)| dir.bytes_below_limit(percent)).min().unwrap_or(0),
+                );
                 let mut freed = 0;
                 for (bin, dir) in group {
                     room -= usage[bin].added;

@@ -12,11 +12,11 @@ use super::{
     model::{Model, Withheld},
     report, required,
 };
-use crate::{Broker, Cluster, Factor, Goals, Move, Partition, Plan, Problem, Reason, Replica, Topic};
+use crate::{Broker, Cluster, FactorChange, Goals, Move, Partition, Plan, Problem, Reason, Replica, Topic};
 
 /// Plans the moves that change a topic's replication factor. Partitions that are already moving are left to a
 /// later plan, unless the lower factor allows their move to complete.
-pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &Factor, withheld: &Withheld) -> Plan {
+pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &FactorChange, withheld: &Withheld) -> Plan {
     let before = cluster.loads();
     let mut unchanged = Plan { after: before.clone(), before, ..Plan::default() };
     let Some(at) = cluster.topics.iter().position(|topic| topic.name == factor.topic) else {
@@ -26,7 +26,7 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &Factor, withheld: 
     let differs = |one: &&Partition| match one.is_moving() {
         true => {
             cluster.is_blocked(one)
-                && cluster.copies(one) >= factor.replicas
+                && cluster.healthy_replicas(one) >= factor.replicas
                 && one.target().count() > factor.replicas
         }
         false => one.replicas.len() != factor.replicas,
@@ -45,7 +45,7 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &Factor, withheld: 
     }
     // Dead brokers are treated as leaving, because a reassignment that keeps one would never complete.
     let brokers = wanted.topics[at].partitions.iter().flat_map(Partition::brokers);
-    let goals = Goals { leaving: brokers.filter(|id| !cluster.runs(*id)).collect(), ..goals.clone() };
+    let goals = Goals { leaving: brokers.filter(|id| !cluster.is_running(*id)).collect(), ..goals.clone() };
     let in_scope = |of: &Topic, one: &Partition| of.id == topic.id && changed.contains_key(&one.index);
     let mut model = Model::new(&wanted, &goals, Some(&in_scope), withheld);
     required::evict(&mut model);
@@ -68,12 +68,12 @@ pub(super) fn plan(cluster: &Cluster, goals: &Goals, factor: &Factor, withheld: 
 fn obstacle(
     cluster: &Cluster,
     topic: &Topic,
-    factor: &Factor,
+    factor: &FactorChange,
     changed: &BTreeMap<i32, &Partition>,
 ) -> Option<Problem> {
     let minimum = topic.min_in_sync.max(1);
     let brokers = cluster.brokers.iter().filter(|broker| broker.running && !broker.is_cordoned()).count();
-    let offline = changed.values().filter(|one| !cluster.runs(one.leader)).count();
+    let offline = changed.values().filter(|one| !cluster.is_running(one.leader)).count();
     let topic = topic.name.clone();
     if changed.is_empty() {
         None
@@ -98,7 +98,7 @@ fn resize(cluster: &Cluster, partition: &mut Partition, factor: usize, counts: &
             let is_cordoned = cluster.broker(id).is_some_and(Broker::is_cordoned);
             let in_rack =
                 partition.brokers().filter(|other| cluster.rack(*other) == cluster.rack(id)).count();
-            let health = (!replica.in_sync, !cluster.runs(id), replica.dir.is_none());
+            let health = (!replica.in_sync, !cluster.is_running(id), replica.dir.is_none());
             (health, is_cordoned, in_rack, id != partition.leader, counts.get(&id).copied())
         };
         let ranked = partition.replicas.iter().map(rank).zip(0..);

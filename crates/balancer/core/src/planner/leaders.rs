@@ -9,7 +9,7 @@ use std::{
 use super::{
     level::{Units, level},
     model::Model,
-    weights::{Offer, Scale, is_harmless},
+    weights::{Scale, SwapCandidate, is_harmless},
 };
 use crate::Reason;
 
@@ -20,7 +20,7 @@ struct Leaders<'m, 'a> {
     model: &'m mut Model<'a>,
     /// For each pair of a leading broker and another broker, the slots on the latter that could take over a
     /// leadership. Some entries may be stale.
-    heirs: Vec<BTreeMap<usize, Vec<usize>>>,
+    successors: Vec<BTreeMap<usize, Vec<usize>>>,
     /// Maximum number of copies that one change may add to the plan. `None` forbids swaps altogether.
     budget: Option<i8>,
     /// Pairs of brokers for which no swap was found. They are tried again in the next round.
@@ -37,8 +37,8 @@ pub(super) fn even(model: &mut Model<'_>) {
     }
     let heirs = vec![BTreeMap::new(); model.nodes.len()];
     let scale = Scale::of(model, &open);
-    let mut leaders = Leaders { model, heirs, budget: None, blocked: BTreeSet::new(), scale };
-    (0..leaders.model.parts.len()).for_each(|part| leaders.list_heirs(part));
+    let mut leaders = Leaders { model, successors: heirs, budget: None, blocked: BTreeSet::new(), scale };
+    (0..leaders.model.partitions.len()).for_each(|part| leaders.list_heirs(part));
     for budget in [None, Some(0), Some(1), Some(2)] {
         leaders.budget = budget;
         leaders.blocked.clear();
@@ -55,18 +55,18 @@ fn is_heir(model: &Model<'_>, slot: usize, from: usize, to: usize) -> bool {
 impl Leaders<'_, '_> {
     fn list_heirs(&mut self, part: usize) {
         let model = &*self.model;
-        let Some(lead) = model.parts[part].lead else { return };
+        let Some(lead) = model.partitions[part].lead else { return };
         if !model.is_free(part) {
             return;
         }
-        for slot in model.parts[part].slots.clone().filter(|&slot| slot != lead) {
-            self.heirs[model.slots[lead].node].entry(model.slots[slot].node).or_default().push(slot);
+        for slot in model.partitions[part].slots.clone().filter(|&slot| slot != lead) {
+            self.successors[model.slots[lead].node].entry(model.slots[slot].node).or_default().push(slot);
         }
     }
 
     /// Returns up to `wanted` slots that can take over a leadership, and removes stale entries.
     fn heirs(&mut self, from: usize, to: usize, wanted: usize) -> &[usize] {
-        let Some(slots) = self.heirs[from].get_mut(&to) else { return &[] };
+        let Some(slots) = self.successors[from].get_mut(&to) else { return &[] };
         let mut valid = 0;
         while valid < slots.len().min(wanted) {
             if is_heir(self.model, slots[valid], from, to) {
@@ -90,7 +90,7 @@ impl Leaders<'_, '_> {
         };
         let mut outs = offers(from, to, true);
         let mut backs = offers(to, from, false);
-        backs.extend((model.bins[from].count > model.bins[to].count).then_some(Offer::NOTHING));
+        backs.extend((model.bins[from].count > model.bins[to].count).then_some(SwapCandidate::NOTHING));
         for offers in [&mut outs, &mut backs] {
             offers.sort_by_key(|offer| (offer.cost, offer.slot.map(|slot| model.part(slot).bytes)));
         }

@@ -41,8 +41,8 @@ pub(super) struct Model<'a> {
     /// All brokers, at the same indexes as in `nodes`, followed by all log directories.
     pub(super) bins: Vec<Bin<'a>>,
     pub(super) disks: Vec<Disk>,
-    pub(super) topics: Vec<Spread>,
-    pub(super) parts: Vec<Part<'a>>,
+    pub(super) topics: Vec<TopicSpread>,
+    pub(super) partitions: Vec<PartitionState<'a>>,
     pub(super) slots: Vec<Slot>,
     /// The brokers that accept replicas.
     pub(super) open: Vec<usize>,
@@ -91,14 +91,14 @@ pub(super) struct Bin<'a> {
 }
 
 /// The spread of a topic over brokers.
-pub(super) struct Spread {
+pub(super) struct TopicSpread {
     pub(super) slots: Range<usize>,
     /// Replicas and leaders on each broker. Empty for a small topic.
     pub(super) counts: Vec<[u32; 2]>,
 }
 
 /// A partition.
-pub(super) struct Part<'a> {
+pub(super) struct PartitionState<'a> {
     pub(super) source: (&'a Topic, &'a Partition),
     pub(super) topic: usize,
     pub(super) slots: Range<usize>,
@@ -115,7 +115,7 @@ pub(super) struct Part<'a> {
     /// True if it is in [`Withheld`].
     pub(super) keeps_racks: bool,
     /// Number of in-sync replicas on running brokers before the first step.
-    pub(super) copies: usize,
+    pub(super) healthy_replicas: usize,
     pub(super) pinned: bool,
     pub(super) reason: Reason,
 }
@@ -128,12 +128,12 @@ pub(super) struct Slot {
     /// Bin of its log directory, if known.
     pub(super) dir: Option<usize>,
     pub(super) movable: bool,
-    pub(super) home: Home,
+    pub(super) home: OriginalReplica,
 }
 
 /// The location and state of a replica before the first step.
 #[derive(Clone, Copy)]
-pub(super) struct Home {
+pub(super) struct OriginalReplica {
     pub(super) node: usize,
     pub(super) dir: Option<usize>,
     pub(super) bytes: u64,
@@ -156,7 +156,7 @@ impl<'a> Model<'a> {
             topic.partitions.iter().for_each(|one| model.add_partition(topic, one, &inputs));
             let slots = start..model.slots.len();
             let width = if slots.len() * BROKERS_PER_REPLICA < brokers.len() { 0 } else { brokers.len() };
-            model.topics.push(Spread { slots, counts: vec![[0; 2]; width] });
+            model.topics.push(TopicSpread { slots, counts: vec![[0; 2]; width] });
         }
         model.count_all();
         model.add_disks(cluster, &positions, goals);
@@ -193,7 +193,7 @@ impl<'a> Model<'a> {
 
     fn add_partition(&mut self, topic: &'a Topic, partition: &'a Partition, inputs: &Inputs<'_>) {
         let Inputs { cluster, goals, scope, positions, .. } = *inputs;
-        let part = self.parts.len();
+        let part = self.partitions.len();
         let start = self.slots.len();
         let mut lead = None;
         let mut fixed = partition.is_moving();
@@ -209,14 +209,15 @@ impl<'a> Model<'a> {
             lead = lead.or((leads && running).then_some(self.slots.len()));
             let dir = replica.future.map(|(dir, _)| dir).or(replica.dir).and_then(|at| dirs.clone().nth(at));
             let lost = cluster.is_lost(goals, partition, replica);
-            let home = Home { node, dir, bytes: replica.bytes, in_sync: replica.in_sync || leads, lost };
+            let home =
+                OriginalReplica { node, dir, bytes: replica.bytes, in_sync: replica.in_sync || leads, lost };
             let movable = ((closed || lost) && in_scope) || (running && self.all_goals);
             self.slots.push(Slot { part, node, dir, movable, home });
         }
         fixed |= lead.is_none();
         self.slots[start..].iter_mut().for_each(|slot| slot.movable &= !fixed);
         let slots = start..self.slots.len();
-        self.parts.push(Part {
+        self.partitions.push(PartitionState {
             source: (topic, partition),
             topic: self.topics.len(),
             slots: slots.clone(),
@@ -227,15 +228,15 @@ impl<'a> Model<'a> {
             fixed,
             in_scope,
             keeps_racks: inputs.withheld.contains(&(topic.id, partition.index)),
-            copies: cluster.copies(partition),
+            healthy_replicas: cluster.healthy_replicas(partition),
             pinned: goals.pinned.contains(&(topic.id, partition.index)),
             reason: Reason::Leaders,
         });
-        let will_lead = partition.is_reassigned() || (self.is_free(part) && self.can_lead(start));
+        let will_lead = partition.is_reassigning() || (self.is_free(part) && self.can_lead(start));
         if will_lead && !slots.is_empty() {
             lead = Some(start);
         }
-        self.parts[part].lead = lead;
-        self.parts[part].first_lead = lead.map(|slot| self.slots[slot].node);
+        self.partitions[part].lead = lead;
+        self.partitions[part].first_lead = lead.map(|slot| self.slots[slot].node);
     }
 }

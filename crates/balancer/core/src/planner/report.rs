@@ -5,14 +5,17 @@ use std::collections::BTreeSet;
 use ottla_types::NodeId;
 
 use super::{
-    model::{Model, Node, Part},
+    model::{Model, Node, PartitionState},
     required::must_leave,
 };
 use crate::{Cluster, Load, Move, Plan, Problem, Reason};
 
 pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
-    let mut moves: Vec<_> =
-        model.parts.iter().filter_map(|part| Some((change(model, part)?, part.copies))).collect();
+    let mut moves: Vec<_> = model
+        .partitions
+        .iter()
+        .filter_map(|part| Some((change(model, part)?, part.healthy_replicas)))
+        .collect();
     moves.sort_by_key(|(one, copies)| (one.reason, *copies));
     let moves = moves.into_iter().map(|(one, _)| one).collect();
     let before = cluster.loads();
@@ -54,7 +57,7 @@ fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
 }
 
 /// Returns the move of a partition, if it needs one.
-fn change(model: &Model<'_>, part: &Part<'_>) -> Option<Move> {
+fn change(model: &Model<'_>, part: &PartitionState<'_>) -> Option<Move> {
     let (topic, partition) = part.source;
     let lead = if part.fixed { return None } else { model.slots[part.lead?].node };
     let copies: Vec<_> = part.slots.clone().filter(|&slot| model.is_copy(slot)).collect();
@@ -64,7 +67,7 @@ fn change(model: &Model<'_>, part: &Part<'_>) -> Option<Move> {
     }
     let from: Vec<_> = partition.brokers().collect();
     let mut to: Vec<_> = part.slots.clone().map(|slot| model.nodes[model.slots[slot].node].id).collect();
-    if !model.is_held(part.slots.start) || to != from {
+    if !model.has_closed_slot(part.slots.start) || to != from {
         to.sort_by_key(|&id| (id != leader, from.iter().position(|&old| old == id).unwrap_or(usize::MAX)));
     }
     debug_assert_eq!(to.len(), from.len(), "a move keeps the replication factor");
@@ -103,7 +106,8 @@ fn problems(model: &Model<'_>) -> Vec<Problem> {
     let mut too_few = Vec::new();
     let mut no_room = Vec::new();
     let mut offline = Vec::new();
-    for part in model.parts.iter().filter(|part| part.slots.clone().any(|slot| must_leave(model, slot))) {
+    for part in model.partitions.iter().filter(|part| part.slots.clone().any(|slot| must_leave(model, slot)))
+    {
         let slots = &model.slots[part.slots.clone()];
         let others = model.open.iter().filter(|&&node| slots.iter().all(|slot| slot.node != node));
         let closed = part.slots.clone().filter(|&slot| model.is_closed(slot)).count();
@@ -115,8 +119,9 @@ fn problems(model: &Model<'_>) -> Vec<Problem> {
             no_room.push(part);
         }
     }
-    let name = |part: &Part<'_>| part.source.0.name.clone();
-    let has_lost = |part: &Part<'_>, node| model.home(part.slots.start, node).is_some_and(|home| home.lost);
+    let name = |part: &PartitionState<'_>| part.source.0.name.clone();
+    let has_lost =
+        |part: &PartitionState<'_>, node| model.home(part.slots.start, node).is_some_and(|home| home.lost);
     let mut problems = Vec::new();
     problems.extend(too_few.iter().max_by_key(|part| part.slots.len()).map(|part| Problem::TooFewBrokers {
         partitions: too_few.len(),

@@ -23,14 +23,14 @@ pub(super) fn evict(model: &mut Model<'_>) {
         all.filter(|&slot| model.slots[slot].movable && must_leave(model, slot)).collect();
     slots.sort_by_key(|&slot| {
         let part = model.part(slot);
-        (if model.slots[slot].home.lost { part.copies } else { usize::MAX }, Reverse(part.bytes))
+        (if model.slots[slot].home.lost { part.healthy_replicas } else { usize::MAX }, Reverse(part.bytes))
     });
     for slot in slots {
         leave_closed_brokers(model, slot);
         if must_leave(model, slot)
             && !model.is_closed(slot)
             && !model.relocate(slot, model.slots[slot].node, Fill::ToLimit, Reason::Leaving)
-            && !model.is_held(slot)
+            && !model.has_closed_slot(slot)
             && let Some(to) = best_broker(model, slot, Fill::ToLimit, most_in_rack(model, slot))
         {
             model.relocate(slot, to, Fill::ToLimit, Reason::Leaving);
@@ -69,12 +69,12 @@ fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
 /// Moves replicas from racks with several of them to racks with at least two fewer.
 pub(super) fn spread_over_racks(model: &mut Model<'_>) {
     let racks: BTreeSet<_> = model.open.iter().map(|&node| model.nodes[node].rack).collect();
-    for part in 0..model.parts.len() {
+    for part in 0..model.partitions.len() {
         loop {
-            let steps = model.parts[part].slots.clone().filter_map(|slot| {
+            let steps = model.partitions[part].slots.clone().filter_map(|slot| {
                 let Slot { node, movable, .. } = model.slots[slot];
                 let others = model.others_in_rack(slot, model.rack(slot));
-                let most = (others > 0 && movable && !model.is_held(slot)).then(|| others - 1)?;
+                let most = (others > 0 && movable && !model.has_closed_slot(slot)).then(|| others - 1)?;
                 racks.iter().find(|&&rack| model.others_in_rack(slot, rack) <= most)?;
                 let to = best_broker(model, slot, Fill::ToLimit, most)?;
                 Some((Reverse((others, model.is_copy(slot), model.bins[node].count)), slot, to))
@@ -112,7 +112,7 @@ fn move_off_disk(model: &mut Model<'_>, slot: usize, fill: Fill) -> bool {
     let Slot { node, dir, .. } = model.slots[slot];
     let dirs = model.dirs_with_room(slot, node, fill).filter(|&to| model.disk(Some(to)) != model.disk(dir));
     let nearby = dirs.min_by_key(|&to| model.bins[to].count);
-    let most = (!model.is_held(slot)).then(|| model.others_in_rack(slot, model.rack(slot)));
+    let most = (!model.has_closed_slot(slot)).then(|| model.others_in_rack(slot, model.rack(slot)));
     let to = nearby.or_else(|| best_broker(model, slot, fill, most?));
     to.is_some_and(|to| model.relocate(slot, to, fill, Reason::Disk))
 }

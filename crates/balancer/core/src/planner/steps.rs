@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{
     disks::Fill,
-    model::{Home, Model, Part, Slot},
+    model::{Model, OriginalReplica, PartitionState, Slot},
 };
 use crate::Reason;
 
@@ -14,8 +14,8 @@ fn scatter(number: usize) -> u32 {
 }
 
 impl<'a> Model<'a> {
-    pub(super) fn part(&self, slot: usize) -> &Part<'a> {
-        &self.parts[self.slots[slot].part]
+    pub(super) fn part(&self, slot: usize) -> &PartitionState<'a> {
+        &self.partitions[self.slots[slot].part]
     }
 
     /// Returns all slots of a slot's partition.
@@ -24,7 +24,7 @@ impl<'a> Model<'a> {
     }
 
     /// Returns the replica that the slot's partition had on a broker before the first step.
-    pub(super) fn home(&self, slot: usize, node: usize) -> Option<Home> {
+    pub(super) fn home(&self, slot: usize, node: usize) -> Option<OriginalReplica> {
         self.siblings(slot).iter().map(|one| one.home).find(|home| home.node == node)
     }
 
@@ -42,7 +42,7 @@ impl<'a> Model<'a> {
 
     /// True if a partition may be changed to balance the load.
     pub(super) fn is_free(&self, part: usize) -> bool {
-        let Part { fixed, ref slots, .. } = self.parts[part];
+        let PartitionState { fixed, ref slots, .. } = self.partitions[part];
         !fixed && slots.clone().all(|slot| self.bins[self.slots[slot].node].open && !self.is_closed(slot))
     }
 
@@ -55,11 +55,11 @@ impl<'a> Model<'a> {
 
     /// Returns a partition's closed slots. While it has any, only its log directories may change.
     pub(super) fn closed_slots(&self, part: usize) -> impl Iterator<Item = usize> {
-        self.parts[part].slots.clone().filter(|&slot| self.is_closed(slot))
+        self.partitions[part].slots.clone().filter(|&slot| self.is_closed(slot))
     }
 
     /// True if the slot's partition has a closed slot.
-    pub(super) fn is_held(&self, slot: usize) -> bool {
+    pub(super) fn has_closed_slot(&self, slot: usize) -> bool {
         self.closed_slots(self.slots[slot].part).next().is_some()
     }
 
@@ -158,20 +158,21 @@ impl<'a> Model<'a> {
             self.dirs_with_room(slot, to, fill).min_by_key(key)
         };
         let Some(dir) = best(Fill::ToMargin).or_else(|| best(fill)) else { return false };
-        let mut slots = self.parts[part].slots.clone();
+        let mut slots = self.partitions[part].slots.clone();
         let was_moved = slots.clone().any(|one| self.is_copy(one));
-        self.parts[part].reason = if was_moved { reason.min(self.parts[part].reason) } else { reason };
+        self.partitions[part].reason =
+            if was_moved { reason.min(self.partitions[part].reason) } else { reason };
         let changes_broker = self.slots[slot].node != node;
-        self.enter(slot, -1);
+        self.account_for(slot, -1);
         // If the plan moves a replica back to its broker and its original log directory is unknown, it stays
         // in that directory.
         let dir = (former != Some(None)).then_some(dir);
         self.slots[slot].node = node;
         self.slots[slot].dir = dir;
-        self.enter(slot, 1);
+        self.account_for(slot, 1);
         self.steps += 1;
         self.eager = true;
-        if !changes_broker && self.is_held(slot) {
+        if !changes_broker && self.has_closed_slot(slot) {
             // The replicas of this partition cannot be reordered, and every move ends with the election of
             // the first one.
             if self.slots[slots.start].home.in_sync && self.nodes[self.slots[slots.start].node].running {
@@ -199,7 +200,7 @@ impl<'a> Model<'a> {
 
     /// Makes a slot the leader of its partition.
     pub(super) fn elect(&mut self, slot: usize) {
-        if let Some(former) = self.parts[self.slots[slot].part].lead.replace(slot) {
+        if let Some(former) = self.partitions[self.slots[slot].part].lead.replace(slot) {
             self.count_leader(former, -1);
         }
         self.count_leader(slot, 1);
@@ -222,10 +223,10 @@ impl<'a> Model<'a> {
     }
 
     /// Adds a movable slot to the counts of its current location (`sign` is 1), or removes it from them (-1).
-    fn enter(&mut self, slot: usize, sign: isize) {
+    fn account_for(&mut self, slot: usize, sign: isize) {
         let Slot { part, node, dir, .. } = self.slots[slot];
         self.count(slot, sign);
-        self.parts[part].slots.clone().for_each(|one| self.count_barred(one, sign));
+        self.partitions[part].slots.clone().for_each(|one| self.count_barred(one, sign));
         if let Some(disk) = self.disk(dir) {
             self.disks[disk].room -= sign as i128 * i128::from(self.stored(slot));
         }
@@ -240,7 +241,7 @@ impl<'a> Model<'a> {
 
     fn count(&mut self, slot: usize, sign: isize) {
         let Slot { part, node, dir, .. } = self.slots[slot];
-        let Part { topic, weight, ref slots, .. } = self.parts[part];
+        let PartitionState { topic, weight, ref slots, .. } = self.partitions[part];
         for bin in [node].into_iter().chain(dir) {
             let bin = &mut self.bins[bin];
             bin.count = bin.count.wrapping_add_signed(sign);

@@ -28,7 +28,7 @@ pub(super) struct Scale([f64; 2]);
 
 /// A slot that may move to a certain bin.
 #[derive(Clone, Copy)]
-pub(super) struct Offer {
+pub(super) struct SwapCandidate {
     /// `None` stands for a move without a swap.
     pub(super) slot: Option<usize>,
     /// See [`Model::cost`].
@@ -39,7 +39,7 @@ pub(super) struct Offer {
     keeps_topic: bool,
 }
 
-impl Offer {
+impl SwapCandidate {
     pub(super) const NOTHING: Self =
         Self { slot: None, cost: 0, weight: [0.0; 2], topic: None, keeps_topic: true };
 
@@ -62,13 +62,13 @@ impl Scale {
         [0, 1].map(|kind| (model.bins[from].weight[kind] - model.bins[to].weight[kind]) / self.0[kind])
     }
 
-    pub(super) fn offer(&self, model: &Model<'_>, slot: usize, to: usize) -> Offer {
+    pub(super) fn offer(&self, model: &Model<'_>, slot: usize, to: usize) -> SwapCandidate {
         let part = model.part(slot);
         let from = model.slots[slot].node;
         let onto = model.bins[to].node;
         let [here, there] = [from, onto].map(|node| model.of_topic(part.topic, node)[0]);
         let mean = (model.topics[part.topic].slots.len() / model.open.len()) as i64;
-        Offer {
+        SwapCandidate {
             slot: Some(slot),
             cost: model.cost(slot, to),
             weight: [0, 1].map(|kind| part.weight[kind] / self.0[kind]),
@@ -78,7 +78,7 @@ impl Scale {
     }
 
     /// Returns by how much a swap lowers the sum of squares, and the weight that it moves.
-    pub(super) fn gain(gap: [f64; 2], out: &Offer, back: &Offer) -> (f64, f64) {
+    pub(super) fn gain(gap: [f64; 2], out: &SwapCandidate, back: &SwapCandidate) -> (f64, f64) {
         let net = [0, 1].map(|kind| out.weight[kind] - back.weight[kind]);
         let moved = out.weight[0] + out.weight[1] + back.weight[0] + back.weight[1];
         (net[0] * (gap[0] - net[0]) + net[1] * (gap[1] - net[1]), moved)
@@ -86,7 +86,12 @@ impl Scale {
 }
 
 /// True if a swap that is made for another goal does not trigger further swaps for bytes or traffic.
-pub(super) fn is_harmless(model: &Model<'_>, gap: [f64; 2], out: &Offer, back: &Offer) -> bool {
+pub(super) fn is_harmless(
+    model: &Model<'_>,
+    gap: [f64; 2],
+    out: &SwapCandidate,
+    back: &SwapCandidate,
+) -> bool {
     let (gain, moved) = Scale::gain(gap, out, back);
     let after = [0, 1].map(|kind| gap[kind] - 2.0 * (out.weight[kind] - back.weight[kind]));
     let stays_even = after.iter().all(|gap| gap.abs() <= TOLERANCE / if model.eager { 2.0 } else { 8.0 });
@@ -146,7 +151,8 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
         let gap = scale.gap(model, from, to);
         let Some((_, reason)) = excess(model, gap) else { break };
         let min_gain = MIN_GAIN + drift(model, gap);
-        let nothing = (model.bins[from].count > model.bins[to].count).then_some((None, &Offer::NOTHING));
+        let nothing =
+            (model.bins[from].count > model.bins[to].count).then_some((None, &SwapCandidate::NOTHING));
         let backs = light.iter().enumerate().take(COMPARED).map(|(at, back)| (Some(at), back)).chain(nothing);
         let worthy = backs.filter(|(_, back)| out.suits(back)).filter_map(|(at, back)| {
             let (gain, moved) = Scale::gain(gap, &out, back);
@@ -155,12 +161,12 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
         let Some((_, at)) = worthy.max_by(|a, b| a.0.total_cmp(&b.0)) else { continue };
         // The offers are checked again, because earlier swaps have changed the free space and the topics'
         // counts.
-        let renew = |offer: Offer, to| match offer.slot {
+        let renew = |offer: SwapCandidate, to| match offer.slot {
             Some(slot) => model.allows(slot, to).then(|| scale.offer(model, slot, to)),
             None => Some(offer),
         };
         let Some(out) = renew(out, to) else { continue };
-        if let Some(back) = renew(at.map_or(Offer::NOTHING, |at| light.remove(at)), from)
+        if let Some(back) = renew(at.map_or(SwapCandidate::NOTHING, |at| light.remove(at)), from)
             && let Some(slot) = out.slot
             && out.suits(&back)
         {
@@ -171,11 +177,11 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
 }
 
 /// Returns the slots that may move. Slots that narrow the gap most, or widen it least, are first.
-fn offers(model: &Model<'_>, scale: &Scale, from: usize, to: usize) -> Vec<Offer> {
+fn offers(model: &Model<'_>, scale: &Scale, from: usize, to: usize) -> Vec<SwapCandidate> {
     let gap = scale.gap(model, from, to);
     let slots = model.candidates(from, to).filter(|&slot| !model.part(slot).pinned);
     let mut offers: Vec<_> = slots.map(|slot| scale.offer(model, slot, to)).collect();
-    let effect = |offer: &Offer| offer.weight[0] * gap[0] + offer.weight[1] * gap[1];
+    let effect = |offer: &SwapCandidate| offer.weight[0] * gap[0] + offer.weight[1] * gap[1];
     offers.sort_unstable_by(|a, b| effect(b).total_cmp(&effect(a)).then(a.slot.cmp(&b.slot)));
     offers
 }

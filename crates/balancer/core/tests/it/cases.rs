@@ -5,7 +5,7 @@ use ottla_balancer_core::{Cluster, Goals, Problem, Reason, plan};
 use crate::{
     oracle::{leaders, topic_spreads},
     random::drift,
-    world::{Dice, MIB, add_placed, add_topic, apply, broker},
+    world::{MIB, Rng, add_placed, add_topic, apply, broker},
 };
 
 fn brokers(count: i32, dirs: usize) -> Cluster {
@@ -107,7 +107,7 @@ fn leaves_room_for_growth_when_it_relieves_a_disk() {
     let planned = plan(&cluster, &Goals::default());
     assert_eq!(planned.moves.iter().filter(|one| one.reason == Reason::Disk).count(), 9);
     let mut after = apply(&cluster, &planned);
-    drift(&mut Dice(1), &mut after);
+    drift(&mut Rng(1), &mut after);
     assert_eq!(plan(&after, &Goals::default()).moves, []);
 }
 

@@ -1,7 +1,8 @@
 //! A model of a cluster that answers the balancer's requests, by the rules of the real controller.
 
 use ottla_balancer_core::{
-    Actions, Cluster, OutageStarts, Partition, Rates, Replica, Resource, Setting, Throttled,
+    Actions, Cluster, ConfigChange, OutageStarts, Partition, Replica, Resource, ThrottleRates,
+    ThrottledReplicas,
 };
 use ottla_types::{NodeId, TopicPartition};
 
@@ -14,7 +15,7 @@ pub(crate) struct Controller {
 
 impl Controller {
     /// Returns the cluster as admin requests show it. Free bytes in the model exclude those of replicas.
-    pub(crate) fn survey(&self) -> Cluster {
+    pub(crate) fn snapshot(&self) -> Cluster {
         let mut cluster = self.cluster.clone();
         let partitions = cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         for replica in partitions.flat_map(|partition| &mut partition.replicas) {
@@ -64,16 +65,16 @@ impl Controller {
         }
     }
 
-    pub(crate) fn set(&mut self, Setting { resource, key, value }: &Setting) {
+    pub(crate) fn set(&mut self, ConfigChange { resource, key, value }: &ConfigChange) {
         let position = |keys: &[&str]| keys.iter().position(|one| one == key).unwrap();
         match resource {
             Resource::Topic(name) => {
                 let topic = self.cluster.topics.iter_mut().find(|topic| topic.name == *name).unwrap();
-                topic.throttled.0[position(&Throttled::KEYS)] = value.clone().unwrap_or_default();
+                topic.throttled.0[position(&ThrottledReplicas::KEYS)] = value.clone().unwrap_or_default();
             }
             Resource::Broker(id) => {
                 let rate = value.as_ref().map(|rate| rate.parse().unwrap());
-                self.cluster.brokers[*id as usize].rates.0[position(&Rates::KEYS)] = rate;
+                self.cluster.brokers[*id as usize].rates.0[position(&ThrottleRates::KEYS)] = rate;
             }
         }
     }

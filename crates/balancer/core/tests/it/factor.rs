@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use ottla_balancer_core::{Cluster, Factor, Goals, Plan, Problem, plan};
+use ottla_balancer_core::{Cluster, FactorChange, Goals, Plan, Problem, plan};
 
 use crate::{
-    faults::{racked, racks_of},
+    failures::{racked, racks_of},
     properties::for_seeds,
     random::{healthy, troubled, unequal},
 };
 
 /// Plans the factor for the first topic.
 fn resized(cluster: &Cluster, replicas: usize) -> Plan {
-    let factor = Some(Factor { topic: cluster.topics[0].name.clone(), replicas });
+    let factor = Some(FactorChange { topic: cluster.topics[0].name.clone(), replicas });
     plan(cluster, &Goals { factor, ..Goals::default() })
 }
 
@@ -44,7 +44,7 @@ fn keeps_in_sync_replicas_when_cluster_is_troubled() {
     for_seeds(|dice| {
         let (cluster, _) = troubled(dice, false);
         let factor = 1 + dice.below(3);
-        let takes = |id: i32| cluster.runs(id) && !cluster.brokers[id as usize].is_cordoned();
+        let takes = |id: i32| cluster.is_running(id) && !cluster.brokers[id as usize].is_cordoned();
         for one in resized(&cluster, factor).moves {
             assert_eq!(one.topic_id, cluster.topics[0].id);
             assert_eq!(BTreeSet::from_iter(one.to.iter().filter(|id| takes(**id))).len(), factor, "{one:?}");

@@ -2,13 +2,13 @@
 
 use ottla_balancer_core::plan;
 
-use crate::{properties::for_seeds, random::troubled, world::Dice};
+use crate::{properties::for_seeds, random::troubled, world::Rng};
 
-fn size(dice: &mut Dice) -> u64 {
+fn size(dice: &mut Rng) -> u64 {
     dice.pick(&[0, 1, 1 << 53, u64::MAX / 2, u64::MAX])
 }
 
-fn id(dice: &mut Dice) -> i32 {
+fn id(dice: &mut Rng) -> i32 {
     dice.pick(&[i32::MIN, -1, 0, 1, 2, 99, i32::MAX])
 }
 

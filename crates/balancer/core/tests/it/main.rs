@@ -3,7 +3,7 @@
 mod cases;
 mod controller;
 mod factor;
-mod faults;
+mod failures;
 mod hostile;
 mod oracle;
 mod properties;

@@ -8,14 +8,14 @@ use crate::{
     oracle::{self, above_limit, accepts, crowding, leaders, replicas, spread},
     random::{drift, healthy, troubled, unequal},
     size::sized,
-    world::{Dice, MIB, add_placed, apply, broker, bytes_on},
+    world::{MIB, Rng, add_placed, apply, broker, bytes_on},
 };
 
 /// Runs a check with many seeds. The output of a failed test ends with the seed.
-pub(crate) fn for_seeds(mut check: impl FnMut(&mut Dice)) {
+pub(crate) fn for_seeds(mut check: impl FnMut(&mut Rng)) {
     for seed in 0..sized(200, 5000) {
         println!("seed {seed}");
-        check(&mut Dice(seed));
+        check(&mut Rng(seed));
     }
 }
 
@@ -53,7 +53,7 @@ fn moves_only_allowed_replicas_when_troubled() {
             let leaves = |id: &i32| goals.leaving.contains(id);
             // A drain keeps a dead broker only if it has used all others.
             let uses_all = cluster.brokers.iter().all(|it| !accepts(it, &goals) || one.to.contains(&it.id));
-            let may_stay = |id| goals.only_leaving && !cluster.runs(id) && (tight || uses_all);
+            let may_stay = |id| goals.only_leaving && !cluster.is_running(id) && (tight || uses_all);
             assert!(one.from == one.to || one.to.iter().all(|id| !leaves(id) || may_stay(*id)), "{one:?}");
             for id in one.from.iter().filter(|id| !one.to.contains(id)) {
                 let must_go = !accepts(&cluster.brokers[*id as usize], &goals) && one.from.iter().any(leaves);

@@ -2,14 +2,10 @@
 
 use ottla_balancer_core::{Cluster, Goals};
 
-use crate::world::{Dice, MIB, add_placed, broker};
+use crate::world::{MIB, Rng, add_placed, broker};
 
 /// Returns healthy brokers with replicas at random places. `load` returns bytes and traffic.
-pub(crate) fn healthy(
-    dice: &mut Dice,
-    racks: usize,
-    mut load: impl FnMut(&mut Dice) -> (u64, u64),
-) -> Cluster {
+pub(crate) fn healthy(dice: &mut Rng, racks: usize, mut load: impl FnMut(&mut Rng) -> (u64, u64)) -> Cluster {
     let count = 2 + dice.below(6);
     let dirs = dice.pick(&[1, 1, 2, 3]);
     let mut cluster = Cluster::default();
@@ -34,13 +30,13 @@ pub(crate) fn healthy(
     cluster
 }
 
-pub(crate) fn unequal(dice: &mut Dice) -> (u64, u64) {
+pub(crate) fn unequal(dice: &mut Rng) -> (u64, u64) {
     let bytes = (MIB << dice.below(11)) * dice.below(8) as u64;
     (bytes, if dice.one_in(2) { 0 } else { 10_000 << dice.below(10) })
 }
 
 /// Shrinks the disks, so that some are above the limit and others near it. All have different sizes.
-pub(crate) fn tighten_disks(dice: &mut Dice, cluster: &mut Cluster) {
+pub(crate) fn tighten_disks(dice: &mut Rng, cluster: &mut Cluster) {
     for (at, dir) in cluster.brokers.iter_mut().flat_map(|broker| &mut broker.dirs).enumerate() {
         let used = dir.total_bytes - dir.free_bytes + 1000 * MIB;
         dir.total_bytes = used * 100 / dice.pick(&[10, 30, 50, 70, 80, 84, 90, 99]) / MIB * MIB + at as u64;
@@ -49,7 +45,7 @@ pub(crate) fn tighten_disks(dice: &mut Dice, cluster: &mut Cluster) {
 }
 
 /// Returns a cluster with failures, cordons and running moves, and goals for it.
-pub(crate) fn troubled(dice: &mut Dice, tight: bool) -> (Cluster, Goals) {
+pub(crate) fn troubled(dice: &mut Rng, tight: bool) -> (Cluster, Goals) {
     let racks = dice.below(5);
     let mut cluster = healthy(dice, racks, unequal);
     if tight {
@@ -87,7 +83,7 @@ pub(crate) fn troubled(dice: &mut Dice, tight: bool) -> (Cluster, Goals) {
 }
 
 /// Changes each partition's bytes and traffic by up to 3 %.
-pub(crate) fn drift(dice: &mut Dice, cluster: &mut Cluster) {
+pub(crate) fn drift(dice: &mut Rng, cluster: &mut Cluster) {
     for partition in cluster.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         partition.bytes = partition.bytes * (97 + dice.below(7) as u64) / 100;
         partition.traffic = partition.traffic * (97 + dice.below(7) as u64) / 100;

@@ -8,8 +8,8 @@ use std::{error::Error, path::Path};
 
 use goldenscript::{Command, Context, Runner};
 use ottla_balancer_core::{
-    Actions, Cluster, Continuous, Factor, Goals, Limits, Move, Mover, OutageKind, Outages, Policy, Rates,
-    Reason, Resource, Setting, Throttled, plan,
+    Actions, Cluster, ConfigChange, ContinuousBalancer, FactorChange, Goals, Move, MoveLimits, Mover,
+    OutageKind, Outages, Policy, Reason, Resource, ThrottleRates, ThrottledReplicas, plan,
 };
 use ottla_types::{Millis, NodeId, TopicPartition};
 use test_each_file::test_each_path;
@@ -36,25 +36,25 @@ const DISK_BYTES: u64 = 1000 * MIB;
 struct Script {
     controller: Controller,
     mover: Mover,
-    continuous: Continuous,
+    continuous: ContinuousBalancer,
     policy: Policy,
     goals: Goals,
     /// Moves for the next `begin`.
     moves: Vec<Move>,
     /// The cluster snapshot of the last step.
-    survey: Cluster,
+    snapshot: Cluster,
     now: Millis,
 }
 
 impl Default for Script {
     fn default() -> Self {
-        let limits = Limits { throttle: Some(1_000_000), moves_per_broker: 4 };
+        let limits = MoveLimits { throttle: Some(1_000_000), moves_per_broker: 4 };
         let interval_ms = 10_000;
         let broker_timeout_ms = 900_000;
         Self {
             controller: Controller::default(),
             mover: Mover::default(),
-            continuous: Continuous::default(),
+            continuous: ContinuousBalancer::default(),
             policy: Policy {
                 enabled: true,
                 interval_ms,
@@ -65,7 +65,7 @@ impl Default for Script {
             },
             goals: Goals::default(),
             moves: Vec::new(),
-            survey: Cluster::default(),
+            snapshot: Cluster::default(),
             now: Millis(0),
         }
     }
@@ -152,11 +152,13 @@ impl Script {
     fn disturb(&mut self, name: &str, words: &[&str]) -> Outcome<bool> {
         let controller = &mut self.controller;
         let mut set = |resource, key, value: &str| {
-            controller.set(&Setting { resource, key, value: Some(value.to_owned()) });
+            controller.set(&ConfigChange { resource, key, value: Some(value.to_owned()) });
         };
         match (name, words) {
-            ("throttle", [topic, list]) => set(Resource::Topic((*topic).into()), Throttled::KEYS[1], list),
-            ("rate", [id, rate]) => set(Resource::Broker(id.parse()?), Rates::KEYS[1], rate),
+            ("throttle", [topic, list]) => {
+                set(Resource::Topic((*topic).into()), ThrottledReplicas::KEYS[1], list)
+            }
+            ("rate", [id, rate]) => set(Resource::Broker(id.parse()?), ThrottleRates::KEYS[1], rate),
             ("finish", []) => controller.names().iter().for_each(|name| controller.catch_up(name)),
             ("finish", [name]) => controller.catch_up(&parse_name(name)?),
             ("lag", [name, id]) => controller.fall_behind(&parse_name(name)?, id.parse()?),
@@ -190,8 +192,9 @@ impl Script {
             ("move", [name, to, dir @ ..]) => self.add_move(&parse_name(name)?, parse_ids(to), dir)?,
             ("begin", []) => self.mover.begin(std::mem::take(&mut self.moves)),
             ("factor", [topic, replicas]) => {
-                self.goals.factor = Some(Factor { topic: (*topic).into(), replicas: replicas.parse()? });
-                self.mover.begin(plan(&self.controller.survey(), &self.goals).moves);
+                self.goals.factor =
+                    Some(FactorChange { topic: (*topic).into(), replicas: replicas.parse()? });
+                self.mover.begin(plan(&self.controller.snapshot(), &self.goals).moves);
             }
             ("allow_fewer_racks", []) => self.policy.keeps_racks = false,
             ("stop", []) => self.mover.stop(),
@@ -201,7 +204,7 @@ impl Script {
             // limits [moves=4] [throttle=0, which is none]
             ("limits", []) => {
                 let throttle = Some(number("throttle", 0)?).filter(|&rate| rate > 0);
-                self.policy.limits = Limits { throttle, moves_per_broker: number("moves", 4)? as usize };
+                self.policy.limits = MoveLimits { throttle, moves_per_broker: number("moves", 4)? as usize };
             }
             _ => return Err(format!("unknown command: {name} {words:?}").into()),
         }
@@ -231,16 +234,16 @@ impl Script {
         }
         self.now = self.now.plus(number("after", 1)? as i64 * 1000);
         if !words.contains(&"stale") {
-            self.survey = self.controller.survey();
+            self.snapshot = self.controller.snapshot();
         }
         let (actions, state): (Actions, _) = if is_tick {
             let outages = Outages { stored: self.controller.outages.clone(), wall: self.now };
-            let report = self.continuous.step(&self.survey, &self.policy, &outages, self.now);
+            let report = self.continuous.step(&self.snapshot, &self.policy, &outages, self.now);
             self.controller.outages = report.outages.clone().unwrap_or(outages.stored);
             (report.actions.clone(), text::report(&report))
         } else {
             let (actions, progress) =
-                self.mover.step(&self.survey, &self.goals, self.policy.limits, self.now);
+                self.mover.step(&self.snapshot, &self.goals, self.policy.limits, self.now);
             (actions, vec![text::progress(&progress)])
         };
         if !words.contains(&"lost") {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use ottla_balancer_core::{Broker, Cluster, Dir, Partition, Plan, Replica, Throttled, Topic};
+use ottla_balancer_core::{Broker, Cluster, Dir, Partition, Plan, Replica, ThrottledReplicas, Topic};
 use ottla_types::TopicId;
 
 pub(crate) const MIB: u64 = 1 << 20;
 
 /// Random numbers from a seed (SplitMix64).
-pub(crate) struct Dice(pub(crate) u64);
+pub(crate) struct Rng(pub(crate) u64);
 
-impl Dice {
+impl Rng {
     pub(crate) fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -58,7 +58,13 @@ pub(crate) fn add_placed(cluster: &mut Cluster, placed: impl IntoIterator<Item =
     let mut id = TopicId::ZERO;
     id.0 = (number as u128 + 2).to_be_bytes().to_vec().try_into().unwrap();
     let name = format!("topic{number:05}").into();
-    cluster.topics.push(Topic { name, id, min_in_sync: 1, throttled: Throttled::default(), partitions });
+    cluster.topics.push(Topic {
+        name,
+        id,
+        min_in_sync: 1,
+        throttled: ThrottledReplicas::default(),
+        partitions,
+    });
 }
 
 /// Adds a topic in stripes over all brokers, much as Kafka does. `load` returns bytes and traffic.

@@ -12,7 +12,7 @@ enum Answer {
     Refused,
 }
 
-impl Machine for Counter {
+impl StateMachine for Counter {
     type State = i64;
     type SoftState = Option<Millis>;
     type Command = i64;
@@ -26,7 +26,7 @@ impl Machine for Counter {
         state: &i64,
         _: &mut Option<Millis>,
         _: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         by: i64,
     ) -> Decision<i64, Answer> {
         match state + by {
@@ -55,7 +55,7 @@ impl Machine for Counter {
 
 fn draft(machine: &mut Replicated<Counter>, token: u64, by: i64) -> Option<Vec<i64>> {
     let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 4 };
-    let decision = machine.draft(&mut ctx, Token(token), by)?;
+    let decision = machine.draft(&mut ctx, RequestToken(token), by)?;
     let records = decision.records.clone();
     machine.accept(decision);
     machine.hold_audit();
@@ -72,11 +72,11 @@ fn answers_in_order_when_earlier_records_are_committed() {
     assert_eq!(draft(&mut machine, 3, -5), Some(vec![-5]), "uncommitted records count for later decisions");
     assert_eq!(machine.poll_answer(), None);
     machine.commit(&5);
-    assert_eq!(machine.poll_answer(), Some((Token(1), Answer::Is(5))));
-    assert_eq!(machine.poll_answer(), Some((Token(2), Answer::Refused)));
+    assert_eq!(machine.poll_answer(), Some((RequestToken(1), Answer::Is(5))));
+    assert_eq!(machine.poll_answer(), Some((RequestToken(2), Answer::Refused)));
     assert_eq!(machine.poll_answer(), None);
     machine.commit(&-5);
-    assert_eq!(machine.poll_answer(), Some((Token(3), Answer::Is(0))));
+    assert_eq!(machine.poll_answer(), Some((RequestToken(3), Answer::Is(0))));
     assert_eq!(*machine.committed(), 0);
 }
 
@@ -109,7 +109,7 @@ fn drops_uncommitted_records_when_leadership_is_lost() {
     assert_eq!(machine.deadline(), None);
     machine.lead(Millis(0));
     draft(&mut machine, 3, 0);
-    assert_eq!(machine.poll_answer(), Some((Token(3), Answer::Is(5))));
+    assert_eq!(machine.poll_answer(), Some((RequestToken(3), Answer::Is(5))));
     assert_eq!(machine.due(Millis(99)), Vec::<i64>::new());
     assert_eq!(machine.due(Millis(100)), vec![1]);
 }

@@ -9,7 +9,7 @@ use ottla_types::is_protected_topic;
 use super::harm::Harm;
 use crate::{
     cluster,
-    contents::Contents,
+    contents::OffsetRanges,
     html::{self, count},
     request::{Request, Result},
 };
@@ -31,8 +31,8 @@ pub(super) async fn describe(request: &Request, resource: &Resource, key: &str, 
 
 fn effect(harm: Harm) -> String {
     match harm {
-        Harm::Age(ms) => format!("Records older than {} are deleted for good.", Unit::Time(1).show(ms)),
-        Harm::Size(bytes) => format!("Each partition keeps only its newest {}.", Unit::Bytes.show(bytes)),
+        Harm::Age(ms) => format!("Records older than {} are deleted for good.", Unit::Time(1).format(ms)),
+        Harm::Size(bytes) => format!("Each partition keeps only its newest {}.", Unit::Bytes.format(bytes)),
         Harm::Retention => "Retention deletes old records for good, even the last one of a key.".into(),
         Harm::Compaction => {
             "Compaction keeps only the newest record of each key, and deletes all records without a key."
@@ -68,7 +68,7 @@ async fn measure(request: &Request, resource: &Resource, key: &str, harm: Harm) 
     if topics.iter().map(|(topic, _)| topic.partitions.len()).sum::<usize>() > MAX_PARTITIONS {
         return Ok(sentences.join(" ") + " There are too many partitions to count their records.");
     }
-    let contents = Contents::of(request.client(), topics.iter().map(|(topic, _)| topic)).await;
+    let contents = OffsetRanges::of(request.client(), topics.iter().map(|(topic, _)| topic)).await;
     match (harm, &topics[..]) {
         (Harm::Age(ms), _) => sentences.push(by_age(request, &contents, ms).await),
         (Harm::Size(bytes), [(topic, _)]) => sentences.push(by_size(request, topic, bytes).await?),
@@ -112,9 +112,9 @@ async fn affected(request: &Request, resource: &Resource, key: &str) -> Result<V
         .collect())
 }
 
-async fn by_age(request: &Request, contents: &Contents, ms: u64) -> String {
+async fn by_age(request: &Request, contents: &OffsetRanges, ms: u64) -> String {
     let old = contents.before(request.client(), request.now().saturating_sub_unsigned(ms)).await;
-    format!("Older than {} now: {} of {}.", Unit::Time(1).show(ms), old.number(), contents.records())
+    format!("Older than {} now: {} of {}.", Unit::Time(1).format(ms), old.number(), contents.records())
 }
 
 async fn by_size(request: &Request, topic: &Topic, limit: u64) -> Result<String> {
@@ -124,7 +124,7 @@ async fn by_size(request: &Request, topic: &Topic, limit: u64) -> Result<String>
     // The bucket's size is known only for the whole topic, and includes segments that are still local.
     let remote = tiered / local.len().max(1) as u64;
     let beyond = local.iter().map(|bytes| remote.max(*bytes).saturating_sub(limit)).sum();
-    Ok(format!("Beyond {} now, and then deleted: about {}.", Unit::Bytes.show(limit), html::size(beyond)))
+    Ok(format!("Beyond {} now, and then deleted: about {}.", Unit::Bytes.format(limit), html::size(beyond)))
 }
 
 /// Returns the local bytes of each partition, and the topic's bytes in the bucket, if all are known.

@@ -1,21 +1,21 @@
 //! The part of a group's page that only share groups have.
 
 use maud::{Markup, html};
-use ottla_report::Queue;
+use ottla_report::SharePartitionReport;
 
-use super::Facts;
+use super::GroupDetails;
 use crate::{
     html::{self, count, number},
-    records::Source,
+    records::PartitionSource,
     request::Request,
 };
 
 /// Returns the record counts of a share group, its blocking key, and a link to its dead letters.
-pub(super) async fn show(request: &Request, facts: &Facts) -> Markup {
-    let loaded = facts.reports.all().flat_map(|it| &it.queues).filter(|it| it.load_error.is_none());
-    let queues: Vec<&Queue> = loaded.collect();
-    let sum = |of: fn(&Queue) -> i64| {
-        let bound = if facts.judged.is_lag_whole { "" } else { "≥ " };
+pub(super) async fn show(request: &Request, details: &GroupDetails) -> Markup {
+    let loaded = details.reports.all().flat_map(|it| &it.queues).filter(|it| it.load_error.is_none());
+    let queues: Vec<&SharePartitionReport> = loaded.collect();
+    let sum = |of: fn(&SharePartitionReport) -> i64| {
+        let bound = if details.diagnosis.is_lag_complete { "" } else { "≥ " };
         format!("{bound}{}", number(queues.iter().map(|it| of(it)).sum::<i64>()))
     };
     html! {
@@ -25,7 +25,7 @@ pub(super) async fn show(request: &Request, facts: &Facts) -> Markup {
             ("Waiting for their key", sum(|it| it.waiting_for_key)),
             ("Waiting for a dead letter", sum(|it| it.waiting_for_dead_letter)),
         ]))
-        @if let Some(key) = blocking_key(request, facts, &queues).await { (key) }
+        @if let Some(key) = blocking_key(request, details, &queues).await { (key) }
         @if let Some(topic) = queues.iter().find_map(|it| it.dead_letter_topic.as_deref()) {
             p { a href=(html::url("/topics/records", &[("topic", topic)])) { "Dead letters in " (topic) } }
         } @else if queues.first().is_some_and(|it| !it.hides_dead_letters) {
@@ -36,14 +36,18 @@ pub(super) async fn show(request: &Request, facts: &Facts) -> Markup {
 
 /// Describes the key that holds back the most records, preferring keys whose record has failed. Returns
 /// `None` if there is none, or if the user may not read it.
-async fn blocking_key(request: &Request, facts: &Facts, queues: &[&Queue]) -> Option<Markup> {
+async fn blocking_key(
+    request: &Request,
+    details: &GroupDetails,
+    queues: &[&SharePartitionReport],
+) -> Option<Markup> {
     let blocked = queues.iter().filter_map(|queue| Some((queue, queue.blocking_key?)));
     let (queue, head) = blocked.max_by_key(|(_, head)| (head.has_failed, head.waiting))?;
-    let position = facts
+    let position = details
         .positions
         .iter()
         .find(|it| *it.at.topic == queue.topic && it.at.partition == queue.partition)?;
-    let source = Source {
+    let source = PartitionSource {
         request,
         topic: &queue.topic,
         partition: queue.partition,

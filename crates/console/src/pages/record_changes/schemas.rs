@@ -2,12 +2,12 @@
 
 use maud::{Markup, html};
 use ottla_records::RecordView;
-use ottla_schema_format::envelope::{SchemaId, head};
+use ottla_schema_format::envelope::{SchemaId, encode_prefix};
 
 use super::{MAX_EDITED, Record};
 use crate::{
     html,
-    records::{Decoder, Part, show::indented},
+    records::{Decoder, KeyOrValue, show::indented},
     registry::{Registry, parse_guid},
     request::{PageError, Request, Result},
 };
@@ -17,7 +17,7 @@ const MAX_INPUT: usize = 4096;
 
 /// The inputs that choose the schema of a key or value. An empty subject stands for plain text.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Choice {
+pub(super) struct SchemaSelection {
     subject: String,
     version: String,
     message: String,
@@ -26,30 +26,36 @@ pub(super) struct Choice {
 
 /// The initial form values for a key or value.
 #[derive(Default)]
-pub(super) struct First {
+pub(super) struct InitialValues {
     /// The key or value of the original record, as JSON.
     pub json: Option<String>,
     id: Option<SchemaId>,
-    choice: Choice,
+    choice: SchemaSelection,
 }
 
-impl First {
+impl InitialValues {
     /// Takes the key or value of the original record, if it can be decoded and fits into the form.
-    pub(super) fn of(decoder: Option<&Decoder<'_>>, part: Part, record: &RecordView<'_>) -> Option<Self> {
+    pub(super) fn of(
+        decoder: Option<&Decoder<'_>>,
+        part: KeyOrValue,
+        record: &RecordView<'_>,
+    ) -> Option<Self> {
         let data = part.envelope(record)?;
         let decoded = decoder?.decode(part, &data).ok()?;
-        let json = if part == Part::Key { decoded.json } else { indented(&decoded.json, MAX_EDITED + 1) };
+        let json =
+            if part == KeyOrValue::Key { decoded.json } else { indented(&decoded.json, MAX_EDITED + 1) };
         let message = decoded.message.unwrap_or_default();
-        let choice = Choice { message, is_in_header: data.in_header.is_some(), ..Choice::default() };
+        let choice =
+            SchemaSelection { message, is_in_header: data.in_header.is_some(), ..SchemaSelection::default() };
         (json.len() <= MAX_EDITED).then_some(Self { json: Some(json), id: Some(data.id), choice })
     }
 
     /// Preselects the subject and version of the original record's schema or, for a new record, the topic's
     /// default subject if it exists.
-    pub(super) async fn complete(&mut self, request: &Request, registry: &Registry<'_>, part: Part) {
+    pub(super) async fn complete(&mut self, request: &Request, registry: &Registry<'_>, part: KeyOrValue) {
         let usual = part.subject(request.text("topic"));
         if let Some(id) = self.id {
-            match registry.first_use(id, &usual).await {
+            match registry.find_version(id, &usual).await {
                 Ok(found) => {
                     self.choice.subject = found.subject;
                     self.choice.version = found.version.to_string();
@@ -57,8 +63,8 @@ impl First {
                 Err(_) => *self = Self::default(),
             }
         } else if !request.is_post
-            && request.given("copy").is_none()
-            && let Ok(subject) = registry.enter(&usual).await
+            && request.param("copy").is_none()
+            && let Ok(subject) = registry.authorize_subject(&usual).await
             && registry.versions(&subject).await.is_ok()
         {
             self.choice.subject = usual;
@@ -70,9 +76,10 @@ impl First {
     }
 
     /// Returns the inputs for the schema.
-    pub(super) fn inputs(&self, request: &Request, part: Part) -> Markup {
-        let sent = Choice::sent(request, part);
-        let Choice { subject, version, message, is_in_header } = sent.as_ref().unwrap_or(&self.choice);
+    pub(super) fn inputs(&self, request: &Request, part: KeyOrValue) -> Markup {
+        let sent = SchemaSelection::sent(request, part);
+        let SchemaSelection { subject, version, message, is_in_header } =
+            sent.as_ref().unwrap_or(&self.choice);
         let input = |label: &str, end: &str, value: &str, hint: &str| {
             html! { label.field {
                 span { (label) }
@@ -102,13 +109,13 @@ impl First {
         &self,
         request: &Request,
         registry: &Registry<'_>,
-        part: Part,
+        part: KeyOrValue,
         original: Option<Vec<u8>>,
         record: &mut Record,
     ) -> Result<()> {
-        let typed = if part == Part::Key { &mut record.key } else { &mut record.value };
-        let choice = Choice::sent(request, part).unwrap_or_default();
-        if request.given(part.name()).is_none() {
+        let typed = if part == KeyOrValue::Key { &mut record.key } else { &mut record.value };
+        let choice = SchemaSelection::sent(request, part).unwrap_or_default();
+        if request.param(part.name()).is_none() {
             return Ok(());
         }
         // Keep the original bytes, because a round trip through JSON loses the fields that a Protobuf schema
@@ -127,9 +134,9 @@ impl First {
         }
         let (Some(bytes), false) = (typed, choice.subject.is_empty()) else { return Ok(()) };
         let (id, payload) =
-            choice.encode(registry, &String::from_utf8_lossy(bytes)).await.map_err(|fault| PageError {
-                text: format!("The {} cannot be written. {}", part.name(), fault.text),
-                ..fault
+            choice.encode(registry, &String::from_utf8_lossy(bytes)).await.map_err(|error| PageError {
+                text: format!("The {} cannot be written. {}", part.name(), error.text),
+                ..error
             })?;
         if choice.is_in_header {
             record.headers.push((part.header().into(), Some(id)));
@@ -141,14 +148,14 @@ impl First {
     }
 }
 
-fn name(part: Part, end: &str) -> String {
+fn name(part: KeyOrValue, end: &str) -> String {
     format!("{}_{end}", part.name())
 }
 
-impl Choice {
+impl SchemaSelection {
     /// Returns `None` if the request has no such inputs.
-    fn sent(request: &Request, part: Part) -> Option<Self> {
-        let text = |end| Some(format!("{:.MAX_INPUT$}", request.given(&name(part, end))?));
+    fn sent(request: &Request, part: KeyOrValue) -> Option<Self> {
+        let text = |end| Some(format!("{:.MAX_INPUT$}", request.param(&name(part, end))?));
         Some(Self {
             subject: text("subject")?,
             version: text("version").unwrap_or_default(),
@@ -163,14 +170,15 @@ impl Choice {
             "" | "latest" => None,
             text => Some(text.parse().map_err(|_| PageError::invalid("Enter a number as the version."))?),
         };
-        let version = registry.version(&registry.enter(&self.subject).await?, number).await?;
+        let version = registry.version(&registry.authorize_subject(&self.subject).await?, number).await?;
         let id = match self.is_in_header {
             true => version.at.guid.as_deref().and_then(parse_guid),
             false => Some(SchemaId::Id(version.at.id)),
         };
-        let id = id.ok_or_else(|| PageError::invalid("This registry has no GUIDs. Uncheck the header box."))?;
+        let id =
+            id.ok_or_else(|| PageError::invalid("This registry has no GUIDs. Uncheck the header box."))?;
         let encoded = registry.parse(&version).await?.encode(self.message.trim(), json);
         let (indexes, payload) = encoded.map_err(|why| PageError::invalid(why.0))?;
-        Ok((head(id, &indexes), payload))
+        Ok((encode_prefix(id, &indexes), payload))
     }
 }

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     change::{Change, MAX_COMMAND},
     html::{self, Tone, quoted},
-    registry::{Draft, MAX_MESSAGE, Registry, Subject, Verdict, Version},
+    registry::{CompatibilityResult, MAX_MESSAGE, Registry, SchemaDefinition, Subject, Version},
     request::{PageError, Reply, Request, Result},
 };
 
@@ -38,13 +38,13 @@ impl Form {
         }
         Ok(Self {
             subject: request.text("subject").into(),
-            format: request.or("format", "AVRO").into(),
+            format: request.param_or("format", "AVRO").into(),
             text,
             references: request.text("references").trim().into(),
         })
     }
 
-    fn fill(&mut self, schema: &Draft) -> Result<()> {
+    fn fill(&mut self, schema: &SchemaDefinition) -> Result<()> {
         self.format = schema.format().into();
         self.text = pretty(schema);
         let lines = schema.references().iter().filter_map(|it| serde_json::to_string(it).ok());
@@ -52,13 +52,13 @@ impl Form {
         if self.text.len() > MAX_TEXT || self.references.len() > MAX_INPUT { Err(too_long()) } else { Ok(()) }
     }
 
-    fn draft(&self) -> Result<Draft> {
+    fn draft(&self) -> Result<SchemaDefinition> {
         let references = serde_json::Deserializer::from_str(&self.references).into_iter();
         let references: Vec<_> = references.collect::<Result<_, _>>().map_err(|error| {
             PageError::invalid(format!("The references are malformed: {error}. Follow the example."))
         })?;
         let references = (!references.is_empty()).then_some(references);
-        Ok(Draft { format: Some(self.format.clone()), text: self.text.clone(), references })
+        Ok(SchemaDefinition { format: Some(self.format.clone()), text: self.text.clone(), references })
     }
 
     fn inputs(&self) -> Markup {
@@ -104,7 +104,7 @@ fn too_long() -> PageError {
 /// Returns the latest version, unless the subject is new.
 async fn latest(registry: &Registry<'_>, subject: &Subject) -> Result<Option<Version>> {
     match registry.version(subject, None).await {
-        Err(fault) if fault.status == StatusCode::NOT_FOUND => Ok(None),
+        Err(error) if error.status == StatusCode::NOT_FOUND => Ok(None),
         found => found.map(Some),
     }
 }
@@ -118,15 +118,15 @@ pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
     if request.is_post {
         outcome = result(request, &registry, &form).await;
     } else if !form.subject.is_empty()
-        && let Some(latest) = latest(&registry, &registry.enter(&form.subject).await?).await?
+        && let Some(latest) = latest(&registry, &registry.authorize_subject(&form.subject).await?).await?
     {
         form.fill(&latest.schema)?;
     }
-    let status = outcome.as_ref().map_or_else(|fault| fault.status, |_| StatusCode::OK);
+    let status = outcome.as_ref().map_or_else(|error| error.status, |_| StatusCode::OK);
     let body = html! {
         h1 { "Try a schema" }
         div.narrow {
-            (outcome.unwrap_or_else(|fault| html::alert(Tone::Bad, &html! { (fault.text) })))
+            (outcome.unwrap_or_else(|error| html::alert(Tone::Bad, &html! { (error.text) })))
             @if request.is_post { h2 { "Try again" } }
             form.card method="post" action="/schemas/try" {
                 input type="hidden" name="token" value=(request.token);
@@ -143,13 +143,13 @@ pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
 }
 
 async fn result(request: &Request, registry: &Registry<'_>, form: &Form) -> Result<Markup> {
-    let subject = registry.enter(&form.subject).await?;
+    let subject = registry.authorize_subject(&form.subject).await?;
     let draft = form.draft()?;
     let latest = latest(registry, &subject).await?;
-    let Verdict { is_compatible, messages } = match registry.check(&subject, &draft).await {
+    let CompatibilityResult { is_compatible, messages } = match registry.check(&subject, &draft).await {
         // Other registries return 404 instead of checking a schema for a new subject.
-        Err(fault) if fault.status == StatusCode::NOT_FOUND && latest.is_none() => {
-            Verdict { is_compatible: true, messages: None }
+        Err(error) if error.status == StatusCode::NOT_FOUND && latest.is_none() => {
+            CompatibilityResult { is_compatible: true, messages: None }
         }
         verdict => verdict?,
     };
@@ -178,10 +178,10 @@ async fn result(request: &Request, registry: &Registry<'_>, form: &Form) -> Resu
 pub(crate) async fn register(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
     let form = Form::sent(request)?;
-    let subject = registry.enter(&form.subject).await?;
+    let subject = registry.authorize_subject(&form.subject).await?;
     let name = &subject.name;
     let draft = form.draft();
-    let command = match draft.as_ref().map(Draft::body) {
+    let command = match draft.as_ref().map(SchemaDefinition::body) {
         Ok(body) if body.len() <= MAX_COMMAND => {
             format!("curl {} --json {}", quoted(&(registry.url() + &subject.versions_path())), quoted(&body))
         }
@@ -200,5 +200,5 @@ pub(crate) async fn register(request: &Request) -> Result<Reply> {
         let id = registry.register(&subject, &draft?).await?;
         Ok(format!("Registered the schema with the id {id} in the subject {name}."))
     };
-    change.offer_and_tell(request, make).await
+    change.show_or_apply_with_message(request, make).await
 }

@@ -8,8 +8,8 @@ use maud::{Markup, html};
 use super::{subject_url, topic_in};
 use crate::{
     html::{self, Tone},
-    records::show::{Shown, indented},
-    registry::{Draft, Reference, Registry, Version},
+    records::show::{RenderedBytes, indented},
+    registry::{Reference, Registry, SchemaDefinition, Version},
     request::{Reply, Request, Result},
 };
 
@@ -25,16 +25,16 @@ pub(super) const FORMATS: [(&str, &str); 3] =
 
 /// Pretty-prints a schema. A long one is truncated slightly beyond [`MAX_TEXT`], so that callers can tell
 /// that it is too long.
-pub(super) fn pretty(schema: &Draft) -> String {
+pub(super) fn pretty(schema: &SchemaDefinition) -> String {
     let text = &schema.text[..schema.text.ceil_char_boundary(MAX_TEXT + 1)];
     if schema.format() == "PROTOBUF" { text.into() } else { indented(&schema.text, MAX_TEXT + 1) }
 }
 
 /// Returns the difference between the formats, the references and the texts of two schemas.
-pub(super) fn difference(old: &Draft, new: &Draft) -> Markup {
+pub(super) fn difference(old: &SchemaDefinition, new: &SchemaDefinition) -> Markup {
     let texts = [old, new].map(pretty);
-    let is_cut = texts.iter().any(|text| text.len() > MAX_TEXT);
-    let lines = |schema: &Draft, text: &str| {
+    let is_truncated = texts.iter().any(|text| text.len() > MAX_TEXT);
+    let lines = |schema: &SchemaDefinition, text: &str| {
         let mut lines = format!("Format: {}\n", schema.format());
         for Reference { name, subject, version } in schema.references() {
             let _ = writeln!(lines, "Reference {name:.200}: version {version} of {subject:.200}");
@@ -42,18 +42,18 @@ pub(super) fn difference(old: &Draft, new: &Draft) -> Markup {
         lines + text
     };
     html! {
-        @if is_cut { p.hint { "Only the first " (html::size(MAX_TEXT as u64)) " are compared." } }
+        @if is_truncated { p.hint { "Only the first " (html::size(MAX_TEXT as u64)) " are compared." } }
         (html::difference(&lines(old, &texts[0]), &lines(new, &texts[1])))
     }
 }
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
-    let subject = registry.enter(request.text("subject")).await?;
+    let subject = registry.authorize_subject(request.text("subject")).await?;
     let shown = registry.version(&subject, request.number("version")?).await?;
     let numbers = match registry.versions(&subject).await {
         // A record may link to a subject that is soft-deleted.
-        Err(fault) if fault.status == StatusCode::NOT_FOUND => Vec::new(),
+        Err(error) if error.status == StatusCode::NOT_FOUND => Vec::new(),
         numbers => numbers?,
     };
     let before = numbers.iter().rfind(|number| **number < shown.at.version).copied();
@@ -105,7 +105,8 @@ fn choices(request: &Request, numbers: &[i32], shown: i32) -> Markup {
 }
 
 fn version(Version { at, schema }: &Version) -> Markup {
-    let Shown { content, is_cut, .. } = Shown::of(schema.text.as_bytes(), "", TEXT_ROOM);
+    let RenderedBytes { content, is_truncated, .. } =
+        RenderedBytes::of(schema.text.as_bytes(), "", TEXT_ROOM);
     let references = html! {
         @for Reference { name, subject, version } in schema.references_of(&at.subject) {
             tr {
@@ -121,7 +122,7 @@ fn version(Version { at, schema }: &Version) -> Markup {
             "Id " (at.id)
             @if let Some(guid) = &at.guid { " · GUID " code { (guid) } }
             @if let Some(topic) = topic_in(&at.subject) { " · Topic " (html::topic_link(&topic)) }
-            @if is_cut { " · only the beginning" }
+            @if is_truncated { " · only the beginning" }
         }
         pre.card.data tabindex="0" role="region" aria-label="Schema" { "\n" (content) }
         @if !schema.references().is_empty() {

@@ -25,7 +25,7 @@ const STEPS_PER_ACL: usize = 16;
 const STEPS_PER_REPEAT: usize = 64;
 
 /// The ACLs that a request deletes.
-pub(super) struct Found {
+pub(super) struct MatchedAcls {
     /// Their ids, sorted.
     pub(super) ids: Vec<Uuid>,
     /// The matching ACLs of each filter. As in Kafka, several filters can list the same ACL.
@@ -39,14 +39,14 @@ pub(super) struct Found {
 pub(super) fn find(
     acls: &BTreeMap<Uuid, AccessControlEntryRecord>,
     filters: &[AclFilter<'_>],
-) -> Result<Found, ApiError> {
+) -> Result<MatchedAcls, ApiError> {
     let mut by_texts: BTreeMap<[Option<&str>; 3], Vec<usize>> = BTreeMap::new();
     for (at, filter) in filters.iter().enumerate().filter(|(_, filter)| filter_problem(filter).is_none()) {
-        by_texts.entry(filter.exact_texts()).or_default().push(at);
+        by_texts.entry(filter.exact_fields()).or_default().push(at);
     }
     // The combinations of the three fields that the filters specify, of which there are at most eight.
     let shapes: BTreeSet<[bool; 3]> = by_texts.keys().map(|texts| texts.map(|text| text.is_some())).collect();
-    let mut found = Found { ids: Vec::new(), by_filter: vec![Vec::new(); filters.len()] };
+    let mut found = MatchedAcls { ids: Vec::new(), by_filter: vec![Vec::new(); filters.len()] };
     let mut left = MAX_STEPS + STEPS_PER_ACL * acls.len();
     for (id, acl) in acls {
         let texts = [acl.resource_name.as_str(), acl.principal.as_str(), acl.host.as_str()];

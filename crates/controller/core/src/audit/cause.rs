@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_codec::messages::BrokerHeartbeatRequest;
 use ottla_metadata::Image;
-use ottla_security_core::{Principal, relay::Relay};
+use ottla_security_core::{Principal, relay::RelaySender};
 use ottla_types::NodeId;
 
 use super::{Escaped, Event};
@@ -13,7 +13,7 @@ use crate::{Command, State};
 
 /// The client that sent a request. For a forwarded request this is the client, not the forwarding broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asker {
+pub struct RequestSender {
     /// Identity of the client.
     pub principal: Principal,
     /// Address of the client.
@@ -22,7 +22,7 @@ pub struct Asker {
     pub client_id: String,
     /// The senders that relayed the request from the client to the controller. Only the last one has
     /// authenticated with the controller.
-    pub relays: Vec<Relay>,
+    pub relays: Vec<RelaySender>,
 }
 
 #[derive(Clone, Copy)]
@@ -30,13 +30,13 @@ enum Reason {
     /// The controller acted on its own, such as on a timer.
     Rule(&'static str),
     /// The controller detected something about a broker.
-    Noticed(NodeId, &'static str),
+    BrokerObserved(NodeId, &'static str),
     /// A broker's message about itself.
     Broker(NodeId, &'static str),
     /// A heartbeat that asks for no change of its broker's state.
     PlainHeartbeat(NodeId),
     /// A leader's AlterPartition request.
-    InSync(NodeId),
+    AlterPartition(NodeId),
     /// A request of the API with this name.
     Request(&'static str),
 }
@@ -44,33 +44,35 @@ enum Reason {
 /// The part of a command that the audit log needs. Building it does not allocate, so heartbeats stay cheap.
 pub(crate) struct Cause {
     reason: Reason,
-    asker: Option<Arc<Asker>>,
+    asker: Option<Arc<RequestSender>>,
 }
 
 impl Cause {
     /// Returns the cause of a command. `image` is the metadata before the decision.
     pub(crate) fn of(image: &Image, command: &Command) -> Self {
         let reason = match command {
-            Command::Requested(asker, command) => {
+            Command::WithSender(asker, command) => {
                 return Self { asker: Some(Arc::clone(asker)), ..Self::of(image, command) };
             }
             Command::Metered(_, command) => return Self::of(image, command),
             Command::Activate if image.features.is_empty() => Reason::Rule("the cluster is new"),
             Command::Activate | Command::RemoveExpiredTokens => Reason::Rule("tokens have expired"),
-            Command::Balance => Reason::Rule("auto.leader.rebalance.enable is on"),
+            Command::ElectPreferredLeaders => Reason::Rule("auto.leader.rebalance.enable is on"),
             Command::ElectLeaderless => Reason::Rule("the periodic check of offline partitions"),
-            Command::Recover => Reason::Rule("the replicas have reported their logs"),
+            Command::UncleanRecovery => Reason::Rule("the replicas have reported their logs"),
             Command::WriteNoOp => Reason::Rule("the metadata log is idle"),
             Command::FenceStale(id) => {
-                Reason::Noticed(*id, "sent no heartbeat within broker.session.timeout.ms")
+                Reason::BrokerObserved(*id, "sent no heartbeat within broker.session.timeout.ms")
             }
-            Command::BrokerLost { id, .. } => Reason::Noticed(*id, "has stopped or refuses connections"),
+            Command::BrokerLost { id, .. } => {
+                Reason::BrokerObserved(*id, "has stopped or refuses connections")
+            }
             Command::RegisterBroker(request) => Reason::Broker(request.broker_id.0, "has started"),
             Command::BrokerHeartbeat(request) => heartbeat_reason(image, request),
             Command::AssignReplicasToDirs(request) => {
                 Reason::Broker(request.broker_id.0, "reported the log dirs of its replicas")
             }
-            Command::AlterPartition(request) => Reason::InSync(request.broker_id.0),
+            Command::AlterPartition(request) => Reason::AlterPartition(request.broker_id.0),
             Command::AllocateProducerIds(_) => Reason::Request("AllocateProducerIds"),
             Command::UnregisterBroker(_) => Reason::Request("UnregisterBroker"),
             Command::RegisterController(_) => Reason::Request("ControllerRegistration"),
@@ -96,14 +98,14 @@ impl Cause {
         Self { reason, asker: None }
     }
 
-    pub(super) fn asker(&self) -> Option<&Asker> {
+    pub(super) fn sender(&self) -> Option<&RequestSender> {
         self.asker.as_deref()
     }
 
     /// True if the command is a leader's AlterPartition request, which confirms that the new ISR members are
     /// in sync.
     pub(super) fn is_from_leader(&self) -> bool {
-        matches!(self.reason, Reason::InSync(_))
+        matches!(self.reason, Reason::AlterPartition(_))
     }
 
     /// Returns the reason for one kind of change. It depends on `event`, because a single heartbeat can cause
@@ -120,8 +122,8 @@ impl Cause {
                 format!("followers cannot reach broker {id}")
             }
             (Reason::PlainHeartbeat(id), _) => format!("broker {id} sent a heartbeat"),
-            (Reason::Broker(id, text) | Reason::Noticed(id, text), _) => format!("broker {id} {text}"),
-            (Reason::InSync(id), _) => format!("leader {id} reported its in-sync replicas"),
+            (Reason::Broker(id, text) | Reason::BrokerObserved(id, text), _) => format!("broker {id} {text}"),
+            (Reason::AlterPartition(id), _) => format!("leader {id} reported its in-sync replicas"),
             (Reason::Rule(text), _) => text.to_owned(),
             (Reason::Request(api), _) => format!("{api} request"),
         }
@@ -129,10 +131,10 @@ impl Cause {
 
     /// Returns the requester's name. Requests from the controller's own process have no principal.
     pub(super) fn principal(&self, state: &State) -> String {
-        match (self.asker(), self.reason) {
+        match (self.sender(), self.reason) {
             (Some(asker), _) => Escaped(asker.principal.as_str()).to_string(),
-            (None, Reason::Rule(_) | Reason::Noticed(..)) => "the controller".to_owned(),
-            (None, Reason::Broker(id, _) | Reason::PlainHeartbeat(id) | Reason::InSync(id)) => {
+            (None, Reason::Rule(_) | Reason::BrokerObserved(..)) => "the controller".to_owned(),
+            (None, Reason::Broker(id, _) | Reason::PlainHeartbeat(id) | Reason::AlterPartition(id)) => {
                 format!("node {id}")
             }
             (None, Reason::Request(_)) => format!("node {}", state.settings.node_id),

@@ -4,7 +4,7 @@
 pub(super) const PARTITION: &str = "partition";
 
 /// The wording of a line. The noun for the changed objects goes between `before` and `after`.
-pub(super) struct Words {
+pub(super) struct EventWording {
     /// Name of the event in JSON. `docs/logging.md` lists these names.
     pub(super) name: &'static str,
     pub(super) before: &'static str,
@@ -22,9 +22,9 @@ macro_rules! events {
         }
 
         impl Event {
-            pub(super) fn words(self) -> Words {
+            pub(super) fn words(self) -> EventWording {
                 match self {
-                    $(Self::$event => Words { name: $name, before: $before, noun: $noun, after: $after },)*
+                    $(Self::$event => EventWording { name: $name, before: $before, noun: $noun, after: $after },)*
                 }
             }
         }
@@ -75,7 +75,7 @@ events! {
 impl Event {
     /// True if the log must name every changed object, because a client could otherwise hide one change among
     /// many others.
-    pub(super) fn names_all(self) -> bool {
+    pub(super) fn lists_every_object(self) -> bool {
         matches!(
             self,
             Self::TopicDeleted

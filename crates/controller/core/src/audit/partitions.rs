@@ -3,30 +3,30 @@
 use std::collections::BTreeMap;
 
 use ottla_codec::persisted::metadata::MetadataRecord;
-use ottla_metadata::{Fact, Image, Partition};
+use ottla_metadata::{Image, MetadataEntry, Partition};
 use ottla_types::{NodeId, TopicId, show_id};
 use uuid::Uuid;
 
-use super::{Cause, Changes, Event, Safe};
+use super::{Cause, ChangesByEvent, Event, QuotedIfNeeded};
 use crate::{
     directories::is_reserved,
     reassign::{is_moving, without},
 };
 
 /// Describes new topics, and partitions that were added to existing topics.
-pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes) {
+pub(super) fn describe_new(image: &Image, records: &[MetadataEntry], changes: &mut ChangesByEvent) {
     // The number of new partitions of each topic, and their replication factor.
     let mut added: BTreeMap<Uuid, (usize, usize)> = BTreeMap::new();
-    for record in facts.iter().filter_map(Fact::record) {
+    for record in records.iter().filter_map(MetadataEntry::record) {
         if let MetadataRecord::Partition(partition) = record
             && image.partition_by_id(TopicId(partition.topic_id), partition.partition_id).is_none()
         {
             added.entry(partition.topic_id).or_insert((0, partition.replicas.len())).0 += 1;
         }
     }
-    for record in facts.iter().filter_map(Fact::record) {
+    for record in records.iter().filter_map(MetadataEntry::record) {
         if let MetadataRecord::Topic(topic) = record {
-            let name = Safe(&topic.name);
+            let name = QuotedIfNeeded(&topic.name);
             let (count, factor) = added.remove(&topic.topic_id).unwrap_or((0, 0));
             let text = format_args!("{name} (partitions {count}, replication factor {factor})");
             changes.add(Event::TopicCreated, text);
@@ -34,7 +34,7 @@ pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes)
     }
     for (id, (count, _)) in added {
         let Some(topic) = image.topic_by_id(TopicId(id)) else { continue };
-        let name = Safe(&topic.name);
+        let name = QuotedIfNeeded(&topic.name);
         let before = topic.partitions.len();
         changes.add(Event::TopicGrown, format_args!("{name} ({before} -> {})", before + count));
     }
@@ -42,9 +42,14 @@ pub(super) fn describe_new(image: &Image, facts: &[Fact], changes: &mut Changes)
 
 /// Describes changed partitions. A decision can have several records for one partition, in which case only
 /// their net effect is described.
-pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], changes: &mut Changes) {
+pub(super) fn describe_changed(
+    image: &Image,
+    cause: &Cause,
+    records: &[MetadataEntry],
+    changes: &mut ChangesByEvent,
+) {
     let mut changed: BTreeMap<(&str, i32), (&Partition, Partition)> = BTreeMap::new();
-    for record in facts.iter().filter_map(Fact::record) {
+    for record in records.iter().filter_map(MetadataEntry::record) {
         if let MetadataRecord::PartitionChange(change) = record
             && let Some(topic) = image.topic_by_id(TopicId(change.topic_id))
             && let Some(old) = topic.partition(change.partition_id)
@@ -54,8 +59,8 @@ pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], cha
         }
     }
     for ((topic, index), (old, new)) in &changed {
-        let topic = Safe(topic);
-        if old.is_cancelled() && new.replicas.len() < old.replicas.len() {
+        let topic = QuotedIfNeeded(topic);
+        if old.is_reassignment_canceled() && new.replicas.len() < old.replicas.len() {
             // The cancellation was logged when it was requested.
         } else if let Some(event) = reassignment(old, new) {
             // A cancellation is shown as starting from the reassignment's target, and the other events as
@@ -66,7 +71,7 @@ pub(super) fn describe_changed(image: &Image, cause: &Cause, facts: &[Fact], cha
             };
             let to = without(&new.replicas, &new.removing_replicas);
             changes.add(event, format_args!("{topic}-{index} ({from:?} -> {to:?})"));
-        } else if let Some(event) = in_sync(old, new) {
+        } else if let Some(event) = isr_event(old, new) {
             changes.add(event, format_args!("{topic}-{index} ({:?} -> {:?})", old.isr, new.isr));
         }
         for (node, from, to) in dir_moves(old, new) {
@@ -116,7 +121,7 @@ fn election(cause: &Cause, old: &Partition, new: &Partition) -> Option<Event> {
 }
 
 /// Returns the event for an ISR change. Partitions that go offline or come back online have their own events.
-fn in_sync(old: &Partition, new: &Partition) -> Option<Event> {
+fn isr_event(old: &Partition, new: &Partition) -> Option<Event> {
     if !old.has_leader() || !new.has_leader() {
         None
     } else if new.isr.iter().any(|node| !old.is_in_sync(*node)) {
@@ -134,7 +139,7 @@ fn reassignment(old: &Partition, new: &Partition) -> Option<Event> {
         return None;
     }
     if is_moving(new) {
-        return Some(if new.is_cancelled() { Event::MoveCancelled } else { Event::MoveStarted });
+        return Some(if new.is_reassignment_canceled() { Event::MoveCancelled } else { Event::MoveStarted });
     }
     let is_undone = is_moving(old) && new.replicas == without(&old.replicas, &old.adding_replicas);
     Some(if is_undone { Event::MoveCancelled } else { Event::MoveCompleted })

@@ -12,7 +12,7 @@ use ottla_security_core::{
 };
 use ottla_types::{TopicId, show_id};
 
-use super::{Changes, Event, Safe};
+use super::{ChangesByEvent, Event, QuotedIfNeeded};
 
 /// Kafka's code for the permission type ALLOW.
 const ALLOW: i8 = 3;
@@ -23,7 +23,7 @@ const THROTTLED_REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
 /// Describes one record. `image` is the metadata before the decision.
-pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Changes) {
+pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut ChangesByEvent) {
     match record {
         MetadataRecord::RegisterBroker(it) => {
             changes.add(Event::Registered, format_args!("{} (epoch {})", it.broker_id, it.broker_epoch));
@@ -40,13 +40,13 @@ pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Cha
             changes.add(Event::ControllerUnregistered, it.controller_id);
         }
         MetadataRecord::FeatureLevel(it) => {
-            let name = Safe(&it.name);
+            let name = QuotedIfNeeded(&it.name);
             let before = image.feature_level(&it.name);
             changes.add(Event::Feature, format_args!("{name} ({before} -> {})", it.feature_level));
         }
         MetadataRecord::RemoveTopic(it) => {
             if let Some(topic) = image.topic_by_id(TopicId(it.topic_id)) {
-                let name = Safe(&topic.name);
+                let name = QuotedIfNeeded(&topic.name);
                 let count = topic.partitions.len();
                 changes.add(Event::TopicDeleted, format_args!("{name} (partitions {count})"));
             }
@@ -87,7 +87,7 @@ pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Cha
     }
 }
 
-fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes: &mut Changes) {
+fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes: &mut ChangesByEvent) {
     let id = change.broker_id;
     match change.fenced {
         1 => changes.add(Event::Fenced, id),
@@ -125,7 +125,7 @@ fn without_padding(value: &str) -> String {
     number.or_else(|_| text.parse::<f64>().map(|it| it.to_string())).unwrap_or(text)
 }
 
-fn config(record: &ConfigRecord, changes: &mut Changes) {
+fn config(record: &ConfigRecord, changes: &mut ChangesByEvent) {
     let name = record.name.as_str();
     let resource = record.resource_name.as_str();
     let (kind, key) = match ResourceType(record.resource_type) {
@@ -148,45 +148,47 @@ fn config(record: &ConfigRecord, changes: &mut Changes) {
         Some(value) => ("=", value),
     };
     let event = if THROTTLED_REPLICAS.contains(&name) { Event::Throttle } else { Event::Config };
-    let name = Safe(name);
-    let value = Safe(value);
-    let resource = Safe(resource);
+    let name = QuotedIfNeeded(name);
+    let value = QuotedIfNeeded(value);
+    let resource = QuotedIfNeeded(resource);
     changes.add(event, format_args!("{name}{sign}{value} of {kind}{resource}"));
 }
 
-fn acl(event: Event, acl: &AccessControlEntryRecord, changes: &mut Changes) {
+fn acl(event: Event, acl: &AccessControlEntryRecord, changes: &mut ChangesByEvent) {
     let permission = if acl.permission_type == ALLOW { "allow" } else { "deny" };
     let operation = Operation::ALL.into_iter().find(|operation| *operation as i8 == acl.operation);
     let operation = operation.map_or("ALL", Operation::name);
     let kind = ResourceKind::ALL.into_iter().find(|kind| *kind as i8 == acl.resource_type);
     let kind = kind.map_or("Unknown", ResourceKind::name);
     let pattern = if acl.pattern_type == PREFIXED { "PREFIXED" } else { "LITERAL" };
-    let principal = Safe(&acl.principal);
-    let host = Safe(&acl.host);
-    let name = Safe(&acl.resource_name);
+    let principal = QuotedIfNeeded(&acl.principal);
+    let host = QuotedIfNeeded(&acl.host);
+    let name = QuotedIfNeeded(&acl.resource_name);
     let text = format_args!("({permission} {principal} from {host} to {operation} {kind}:{pattern}:{name})");
     changes.add(event, text);
 }
 
-fn credential(event: Event, user: &str, mechanism: i8, changes: &mut Changes) {
+fn credential(event: Event, user: &str, mechanism: i8, changes: &mut ChangesByEvent) {
     let bits = if mechanism == Hash::Sha256.id() { 256 } else { 512 };
-    changes.add(event, format_args!("SCRAM-SHA-{bits} of user {}", Safe(user)));
+    changes.add(event, format_args!("SCRAM-SHA-{bits} of user {}", QuotedIfNeeded(user)));
 }
 
 /// Describes a token by its id, which is public. The token's secret is its HMAC, which no record contains.
-fn token(event: Event, token: &DelegationTokenRecord, changes: &mut Changes) {
-    let id = Safe(&token.token_id);
-    let owner = Safe(&token.owner);
+fn token(event: Event, token: &DelegationTokenRecord, changes: &mut ChangesByEvent) {
+    let id = QuotedIfNeeded(&token.token_id);
+    let owner = QuotedIfNeeded(&token.owner);
     let expiry = token.expiration_timestamp;
     changes.add(event, format_args!("{id} (owner {owner}, expiry timestamp {expiry})"));
 }
 
-fn quota(record: &ClientQuotaRecord, changes: &mut Changes) {
+fn quota(record: &ClientQuotaRecord, changes: &mut ChangesByEvent) {
     let parts = record.entity.iter().map(|part| match part.entity_name.as_deref() {
-        Some("<default>") => format!("{} \"<default>\"", Safe(&part.entity_type)),
-        name => format!("{} {}", Safe(&part.entity_type), Safe(name.unwrap_or("<default>"))),
+        Some("<default>") => format!("{} \"<default>\"", QuotedIfNeeded(&part.entity_type)),
+        name => {
+            format!("{} {}", QuotedIfNeeded(&part.entity_type), QuotedIfNeeded(name.unwrap_or("<default>")))
+        }
     });
-    let key = Safe(&record.key);
+    let key = QuotedIfNeeded(&record.key);
     let entity = parts.collect::<Vec<_>>().join(" and ");
     match record.remove {
         true => changes.add(Event::Quota, format_args!("{key} (deleted) of {entity}")),
@@ -207,7 +209,7 @@ mod tests {
             ("https://host/keys?signature=hush", "[hidden]"),
         ] {
             let record = ConfigRecord::default().with_resource_type(ResourceType::BROKER.0);
-            let mut changes = Changes::default();
+            let mut changes = ChangesByEvent::default();
             config(&record.with_name(key.into()).with_value(Some(url.into())), &mut changes);
             assert_eq!(changes.0[&Event::Config][0].to_string(), format!("{key}={shown} of all brokers"));
         }

@@ -4,12 +4,12 @@ use ottla_codec::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ottla_metadata::BrokerRegistration;
 use ottla_types::NodeId;
 
-use crate::{DecisionBuilder, partitions::Affected, releases::levels};
+use crate::{DecisionBuilder, partitions::AffectedPartitions, releases::levels};
 
 /// State change that a heartbeat causes. Kafka's rules are in
 /// `BrokerHeartbeatManager.calculateNextBrokerState`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum BrokerTransition {
     Same,
     Fenced,
     Unfenced,
@@ -39,29 +39,29 @@ impl DecisionBuilder<'_, '_> {
             self.state,
         );
         let seemed_dead = broker.is_active() && self.soft.recovery.may_be_dead(id);
-        self.note_reports(&broker, request);
+        self.store_log_reports(&broker, request);
         response.is_caught_up = request.current_metadata_offset >= broker.epoch;
         let next = self.next_state(&broker, request, response.is_caught_up);
         match next {
-            Next::Same if seemed_dead => self.elect_after_return(id, &request.offline_log_dirs),
-            Next::Same => {}
-            Next::Fenced => self.fence(&broker),
-            Next::Unfenced => {
+            BrokerTransition::Same if seemed_dead => self.elect_after_return(id, &request.offline_log_dirs),
+            BrokerTransition::Same => {}
+            BrokerTransition::Fenced => self.fence(&broker),
+            BrokerTransition::Unfenced => {
                 self.set_fenced(&broker, false);
                 self.elect_after_return(id, &request.offline_log_dirs);
             }
-            Next::ShuttingDown => self.shut_down(&broker),
-            Next::ShutDown => {
+            BrokerTransition::ShuttingDown => self.shut_down(&broker),
+            BrokerTransition::ShutDown => {
                 self.record_shutdown(&broker);
                 self.fence(&broker);
                 self.soft.forget(id);
             }
         }
-        response.should_shut_down = next == Next::ShutDown;
+        response.should_shut_down = next == BrokerTransition::ShutDown;
         response.is_fenced = match next {
-            Next::Fenced | Next::ShutDown => true,
-            Next::Unfenced | Next::ShuttingDown => false,
-            Next::Same => broker.fenced,
+            BrokerTransition::Fenced | BrokerTransition::ShutDown => true,
+            BrokerTransition::Unfenced | BrokerTransition::ShuttingDown => false,
+            BrokerTransition::Same => broker.fenced,
         };
         self.dirs_failed(&broker, &request.offline_log_dirs, response.is_fenced);
         if let Some(cordoned) = &request.cordoned_log_dirs
@@ -70,7 +70,7 @@ impl DecisionBuilder<'_, '_> {
         {
             self.change_registration(&broker, |change| change.cordoned_log_dirs = Some(cordoned.clone()));
         }
-        self.note_reach(request, is_steady, &mut response);
+        self.handle_reachability_report(request, is_steady, &mut response);
         response
     }
 
@@ -83,14 +83,14 @@ impl DecisionBuilder<'_, '_> {
         broker: &BrokerRegistration,
         request: &BrokerHeartbeatRequest,
         caught_up: bool,
-    ) -> Next {
+    ) -> BrokerTransition {
         let id = broker.id;
         if broker.fenced {
             return match (request.want_shut_down, request.want_fence) {
-                (true, _) => Next::ShutDown,
+                (true, _) => BrokerTransition::ShutDown,
                 // A broker in controlled shutdown is unfenced only after it has registered again.
-                (false, false) if caught_up && !broker.in_controlled_shutdown => Next::Unfenced,
-                _ => Next::Same,
+                (false, false) if caught_up && !broker.in_controlled_shutdown => BrokerTransition::Unfenced,
+                _ => BrokerTransition::Same,
             };
         }
         let leads =
@@ -99,24 +99,24 @@ impl DecisionBuilder<'_, '_> {
             let Some(shutdown_offset) = self.soft.shutdown_offset(id) else {
                 // Another controller moved the leaders. The offset of these moves is unknown here, so
                 // `shut_down` sets a new one.
-                return Next::ShuttingDown;
+                return BrokerTransition::ShuttingDown;
             };
             let others = self.image().brokers.values().filter(|other| other.is_active());
             let lowest = others.map(|other| self.soft.metadata_offset(other.id)).min();
             return if leads() {
-                Next::ShuttingDown
+                BrokerTransition::ShuttingDown
             } else if lowest.is_none_or(|lowest| lowest >= shutdown_offset) {
-                Next::ShutDown
+                BrokerTransition::ShutDown
             } else {
-                Next::Same
+                BrokerTransition::Same
             };
         }
         match (request.want_fence, request.want_shut_down) {
-            (true, true) => Next::ShutDown,
-            (true, false) => Next::Fenced,
-            (false, true) if leads() => Next::ShuttingDown,
-            (false, true) => Next::ShutDown,
-            (false, false) => Next::Same,
+            (true, true) => BrokerTransition::ShutDown,
+            (true, false) => BrokerTransition::Fenced,
+            (false, true) if leads() => BrokerTransition::ShuttingDown,
+            (false, true) => BrokerTransition::ShutDown,
+            (false, false) => BrokerTransition::Same,
         }
     }
 
@@ -134,7 +134,10 @@ impl DecisionBuilder<'_, '_> {
         let within = |partition: &ottla_metadata::Partition| {
             !partition.has_leader() && partition.directory_of(id).is_some_and(|dir| !offline.contains(&dir))
         };
-        self.change_partitions(&Affected { back: Some(id), ..Affected::which(&within) });
+        self.change_partitions(&AffectedPartitions {
+            unfenced_broker: Some(id),
+            ..AffectedPartitions::matching(&within)
+        });
     }
 
     /// Begins or continues a controlled shutdown: moves leadership away from the broker and removes it from
@@ -142,10 +145,10 @@ impl DecisionBuilder<'_, '_> {
     fn shut_down(&mut self, broker: &BrokerRegistration) {
         let id = broker.id;
         self.record_shutdown(broker);
-        let before = self.facts.len();
+        let before = self.records.len();
         self.remove_from_partitions(id, usize::MAX);
-        if self.facts.len() > before || self.soft.shutdown_offset(id).is_none() {
-            let at = self.next_fact_offset() - 1;
+        if self.records.len() > before || self.soft.shutdown_offset(id).is_none() {
+            let at = self.next_record_offset() - 1;
             self.soft.set_shutdown_offset(id, Some(at));
         }
     }

@@ -20,7 +20,7 @@ pub fn registration_refusal(image: &Image, request: &BrokerRegistrationRequest, 
             Some("another process with this node.id still has a session, or has replaced this broker".into())
         }
         ErrorCode::INVALID_REGISTRATION | ErrorCode::UNSUPPORTED_VERSION => {
-            foreign_dir(image, request).or_else(|| registration_fault(image, request))
+            foreign_dir(image, request).or_else(|| explain_invalid_registration(image, request))
         }
         _ => None,
     };
@@ -41,7 +41,7 @@ fn foreign_dir(image: &Image, request: &BrokerRegistrationRequest) -> Option<Str
 }
 
 /// Explains the other reasons why a registration can be invalid.
-fn registration_fault(image: &Image, request: &BrokerRegistrationRequest) -> Option<String> {
+fn explain_invalid_registration(image: &Image, request: &BrokerRegistrationRequest) -> Option<String> {
     if request.listeners.is_empty() {
         return Some("it has no listeners".into());
     }
@@ -58,7 +58,7 @@ mod tests {
         messages::{BrokerId, broker_registration_request::Listener},
         persisted::metadata::RegisterBrokerRecord,
     };
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
     use uuid::Uuid;
 
     use super::*;
@@ -68,7 +68,7 @@ mod tests {
         let mut image = Image::new();
         let record =
             RegisterBrokerRecord { broker_id: 1, log_dirs: vec![Uuid::from_u128(500)], ..Default::default() };
-        image.apply(&Fact::at_level(record, 25));
+        image.apply(&MetadataEntry::at_level(record, 25));
         let request = BrokerRegistrationRequest::default()
             .with_broker_id(BrokerId(2))
             .with_cluster_id("elsewhere".into())

@@ -10,7 +10,7 @@ use ottla_codec::{
 use ottla_metadata::{BrokerRegistration, Image, Partition, feature};
 use ottla_types::{ApiError, ErrorCode};
 
-use crate::{DecisionBuilder, directories::is_reserved, partitions::Affected, releases::levels};
+use crate::{DecisionBuilder, directories::is_reserved, partitions::AffectedPartitions, releases::levels};
 
 /// Checks that a broker supports every finalized feature level.
 ///
@@ -100,7 +100,7 @@ impl DecisionBuilder<'_, '_> {
         }
         let epoch = match &same {
             Some(old) => old.epoch,
-            None => self.next_fact_offset(),
+            None => self.next_record_offset(),
         };
         let record = self.registration(request, epoch, same.as_deref());
         self.add(record);
@@ -163,10 +163,10 @@ impl DecisionBuilder<'_, '_> {
                 || partition.leader == id
                 || (partition.elr.contains(&id) && unclean(partition))
         };
-        self.change_partitions(&Affected {
-            without: Some(id),
+        self.change_partitions(&AffectedPartitions {
+            removed_broker: Some(id),
             unclean: &unclean,
-            ..Affected::which(&within)
+            ..AffectedPartitions::matching(&within)
         });
     }
 
@@ -209,8 +209,8 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Returns the offset that the next record of this decision will get.
-    pub(crate) fn next_fact_offset(&self) -> i64 {
-        self.state.next_offset() + i64::try_from(self.facts.len()).expect("a decision has few records")
+    pub(crate) fn next_record_offset(&self) -> i64 {
+        self.state.next_offset() + i64::try_from(self.records.len()).expect("a decision has few records")
     }
 }
 
@@ -219,7 +219,7 @@ mod tests {
     use ottla_codec::{
         messages::broker_registration_request::Feature, persisted::metadata::FeatureLevelRecord,
     };
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
 
     use super::*;
 
@@ -228,7 +228,7 @@ mod tests {
         for (name, feature_level) in finalized {
             let name = name.to_string().into();
             let record = FeatureLevelRecord { name, feature_level: *feature_level, ..Default::default() };
-            image.apply(&Fact::at_level(record, 30));
+            image.apply(&MetadataEntry::at_level(record, 30));
         }
         let feature = |(name, min, max): &(&str, i16, i16)| {
             let name = ottla_codec::StrBytes::from_string((*name).to_owned());

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use ottla_codec::persisted::metadata::{MetadataRecord, NoOpRecord};
-use ottla_metadata::{Fact, Image};
+use ottla_metadata::{Image, MetadataEntry};
 use ottla_types::NodeId;
 use uuid::Uuid;
 
@@ -28,24 +28,24 @@ impl ReplacedDirs {
     }
 
     /// Applies an entry of the metadata log to the image, and remembers the log directories that it replaces.
-    pub(crate) fn apply(&mut self, image: &mut Image, fact: &Fact) {
-        match fact.record() {
+    pub(crate) fn apply(&mut self, image: &mut Image, entry: &MetadataEntry) {
+        match entry.record() {
             Some(
                 MetadataRecord::RegisterBroker(_)
                 | MetadataRecord::UnregisterBroker(_)
                 | MetadataRecord::EndTransaction(_),
-            ) => self.change_brokers(image, fact),
+            ) => self.change_brokers(image, entry),
             Some(MetadataRecord::NoOp(record)) => {
                 self.load(record);
-                image.apply(fact);
+                image.apply(entry);
             }
-            _ => image.apply(fact),
+            _ => image.apply(entry),
         }
     }
 
-    fn change_brokers(&mut self, image: &mut Image, fact: &Fact) {
+    fn change_brokers(&mut self, image: &mut Image, entry: &MetadataEntry) {
         let before = image.brokers.clone();
-        image.apply(fact);
+        image.apply(entry);
         let dirs = Arc::make_mut(&mut self.0);
         for old in before.values() {
             let Some(new) = image.broker(old.id) else { continue };

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use ottla_metadata::{ConfigResource, Image, ResourceType};
 use ottla_types::ApiError;
 
-use super::{Setting, invalid_config};
+use super::{ConfigChange, invalid_config};
 use crate::{State, directories::CORDONED_DIRS, releases::levels};
 
 /// Refuses the setting at a `metadata.version` at which replica placement would ignore it. A stored value can
@@ -13,7 +13,7 @@ use crate::{State, directories::CORDONED_DIRS, releases::levels};
 pub(super) fn check_level(
     state: &State,
     resource: &ConfigResource,
-    setting: &Setting,
+    setting: &ConfigChange,
 ) -> Result<(), ApiError> {
     let is_cordon = resource.kind == ResourceType::BROKER && *setting.name == *CORDONED_DIRS;
     if !is_cordon || state.level() >= levels::CORDONED_DIRS {

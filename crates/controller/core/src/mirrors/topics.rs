@@ -15,21 +15,21 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::{
-    mirror::{SWITCH, TOPIC, TopicMirror},
-    state::Write,
+    mirror::{CUTOVER, TOPIC, TopicMirror},
+    state::StateWrite,
 };
-use ottla_metadata::{ConfigResource, Fact, Partition, Topic, partition_record};
+use ottla_metadata::{ConfigResource, MetadataEntry, Partition, Topic, partition_record};
 use ottla_mirror_state::{
-    Consent, EPOCH_GAP, MAX_SOURCE_EPOCH, TopicCopy,
+    Consent, EPOCH_GAP, MAX_SOURCE_EPOCH, MirrorTopicSpec,
     stored::{self, COMPLETE, CONSENTS, DRAINED, MirroredTopic, PARTITIONS_PER_KEY},
 };
 use ottla_types::{ApiError, LeaderEpoch, MirrorState, Offset, TopicId, is_protected_topic};
 
-use super::{Outcome, outcome, refusal};
-use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, quoted};
+use super::{MirrorResult, outcome, refusal};
+use crate::{DecisionBuilder, MAX_PARTITIONS_PER_REQUEST, configs, truncate_name};
 
 /// Returns a leader epoch far above the given leader epoch of the source cluster.
-fn above(source_epoch: LeaderEpoch) -> Result<LeaderEpoch, ApiError> {
+fn epoch_above_source(source_epoch: LeaderEpoch) -> Result<LeaderEpoch, ApiError> {
     let is_valid = (0..=MAX_SOURCE_EPOCH).contains(&source_epoch);
     let error = || refusal(format!("the source's leader epoch {source_epoch} is out of range"));
     is_valid.then(|| source_epoch + EPOCH_GAP).ok_or_else(error)
@@ -44,25 +44,32 @@ fn next_epoch(topic: &Topic) -> LeaderEpoch {
 }
 
 impl DecisionBuilder<'_, '_> {
-    pub(super) fn copy_topic(&mut self, mirror: &str, wanted: &TopicCopy) -> Outcome {
-        let epoch = above(wanted.source_epoch)?;
+    pub(super) fn copy_topic(&mut self, mirror: &str, wanted: &MirrorTopicSpec) -> MirrorResult {
+        let epoch = epoch_above_source(wanted.source_epoch)?;
         let id: TopicId =
             wanted.source_id.parse().map_err(|_| refusal("the topic id is malformed".to_owned()))?;
         let known = MirroredTopic::find(self.image(), mirror, &wanted.name);
         match (&known, wanted.replicas) {
             (None, Some(replicas)) if !is_protected_topic(&wanted.name) => {
-                self.create_copy(mirror, wanted, replicas)?
+                self.create_mirror_topic(mirror, wanted, replicas)?
             }
             (Some(copy), _) if copy.state == MirrorState::Starting => {
-                return self.begin_copy(copy, wanted, epoch);
+                return self.begin_mirroring(copy, wanted, epoch);
             }
-            (Some(copy), _) if copy.state == MirrorState::Mirroring && !copy.is_other(id) => {
-                self.update_copy(&copy.topic, wanted)?;
+            (Some(copy), _)
+                if copy.state == MirrorState::Mirroring && !copy.is_different_source_topic(id) =>
+            {
+                self.update_mirror_topic(&copy.topic, wanted)?;
             }
-            _ => return Err(refusal(format!("the mirror {mirror} does not copy {}", quoted(&wanted.name)))),
+            _ => {
+                return Err(refusal(format!(
+                    "the mirror {mirror} does not copy {}",
+                    truncate_name(&wanted.name)
+                )));
+            }
         }
-        for fact in &mut self.facts {
-            if let Fact::Record(MetadataRecord::Partition(new), _) = fact {
+        for entry in &mut self.records {
+            if let MetadataEntry::Record(MetadataRecord::Partition(new), _) = entry {
                 new.leader_epoch = epoch;
             }
         }
@@ -70,7 +77,12 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Moves a topic from `Starting` to `Mirroring`, and raises its leader epochs to at least `epoch`.
-    fn begin_copy(&mut self, copy: &MirroredTopic, wanted: &TopicCopy, epoch: LeaderEpoch) -> Outcome {
+    fn begin_mirroring(
+        &mut self,
+        copy: &MirroredTopic,
+        wanted: &MirrorTopicSpec,
+        epoch: LeaderEpoch,
+    ) -> MirrorResult {
         let topic = &copy.topic;
         // The leaders must have sealed their logs since the latest start of mirroring. A report from an
         // earlier start does not count.
@@ -79,7 +91,7 @@ impl DecisionBuilder<'_, '_> {
         }
         let configs = self.image().topic_config(&topic.name).clone();
         self.write_topic(&topic.name, stored::clear_partitions(&configs)?)?;
-        self.write_topic(&topic.name, [SWITCH.write(&configs, None)?])?;
+        self.write_topic(&topic.name, [CUTOVER.write(&configs, None)?])?;
         // The timestamp is reset, because the last local transactions may have committed consumer offsets,
         // which the source's offsets must replace.
         let since = self.ctx.wall.0;
@@ -90,7 +102,7 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
-    fn create_copy(&mut self, mirror: &str, wanted: &TopicCopy, replicas: i16) -> Outcome {
+    fn create_mirror_topic(&mut self, mirror: &str, wanted: &MirrorTopicSpec, replicas: i16) -> MirrorResult {
         self.check_all_know_mirrors()?;
         let configs = wanted.configs.iter().map(|(key, value)| {
             CreatableTopicConfig::default().with_name(wire(key)).with_value(value.as_deref().map(wire))
@@ -110,8 +122,8 @@ impl DecisionBuilder<'_, '_> {
         self.store_copy(&wanted.name, &copy)
     }
 
-    fn update_copy(&mut self, topic: &Topic, wanted: &TopicCopy) -> Outcome {
-        self.facts.extend(configs::alter_topic(self.state, &topic.name, &wanted.configs)?);
+    fn update_mirror_topic(&mut self, topic: &Topic, wanted: &MirrorTopicSpec) -> MirrorResult {
+        self.records.extend(configs::alter_topic(self.state, &topic.name, &wanted.configs)?);
         let reached = wanted.complete_at.as_deref().filter(|it| it.len() <= topic.partitions.len());
         let values = stored::complete_values(reached.unwrap_or_default(), self.ctx.wall);
         for (chunk, value) in values.iter().enumerate() {
@@ -121,19 +133,20 @@ impl DecisionBuilder<'_, '_> {
         let count = wanted.partitions.min(topic.partition_count() + MAX_PARTITIONS_PER_REQUEST as i32);
         if count > topic.partition_count() {
             let grown = CreatePartitionsTopic::default().with_name(wire(&topic.name).into());
-            let facts = self.grow(&grown.with_count(count).with_assignments(None))?;
-            self.facts.extend(facts);
+            let records = self.grow(&grown.with_count(count).with_assignments(None))?;
+            self.records.extend(records);
         }
         Ok(())
     }
 
-    pub(super) fn start_copies(&mut self, mirror: &str, names: &[String]) -> Outcome {
+    pub(super) fn start_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
         self.check_all_know_mirrors()?;
         for name in BTreeSet::from_iter(names) {
             let topic = self.image().topic(name).filter(|topic| !is_protected_topic(&topic.name)).cloned();
-            let topic = topic.ok_or_else(|| refusal(format!("{} cannot be mirrored", quoted(name))))?;
+            let topic =
+                topic.ok_or_else(|| refusal(format!("{} cannot be mirrored", truncate_name(name))))?;
             let old = match TopicMirror::of(self.image().topic_config(name)) {
-                Some(it) if it.state.precedes_switch() && it.name == mirror => continue,
+                Some(it) if it.state.precedes_cutover() && it.name == mirror => continue,
                 Some(it) if it.state.is_read_only() => {
                     return Err(refusal(format!("{name} is {} in the mirror {}", it.state.name(), it.name)));
                 }
@@ -155,18 +168,23 @@ impl DecisionBuilder<'_, '_> {
         self.set_stopped(mirror, false)
     }
 
-    pub(super) fn set_copy_states(&mut self, mirror: &str, names: &[String], state: MirrorState) -> Outcome {
+    pub(super) fn set_copy_states(
+        &mut self,
+        mirror: &str,
+        names: &[String],
+        state: MirrorState,
+    ) -> MirrorResult {
         for name in BTreeSet::from_iter(names) {
-            self.find_copy(mirror, name)?;
+            self.find_mirror_topic(mirror, name)?;
             self.change_copy(name, |old| TopicMirror { state, ..old })?;
         }
         Ok(())
     }
 
-    pub(super) fn stop_copies(&mut self, mirror: &str, names: &[String]) -> Outcome {
+    pub(super) fn stop_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
         let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let mut copies = MirroredTopic::all(self.image(), mirror);
-        copies.retain(|copy| copy.state.precedes_switch());
+        copies.retain(|copy| copy.state.precedes_cutover());
         for MirroredTopic { topic, state, .. } in
             copies.extract_if(.., |copy| names.contains(&*copy.topic.name))
         {
@@ -191,39 +209,44 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         mirror: &str,
         topics: Vec<(String, Vec<Offset>)>,
-    ) -> Outcome {
+    ) -> MirrorResult {
         let topics = BTreeMap::from_iter(topics);
         for (name, ends) in &topics {
             let copy = MirroredTopic::find(self.image(), mirror, name);
             let Some(copy) = copy.filter(|copy| ends.len() <= copy.topic.partitions.len()) else {
                 return Err(refusal(format!(
                     "{} was deleted after it was drained. Run the command again",
-                    quoted(name)
+                    truncate_name(name)
                 )));
             };
-            if copy.state.is_copy() {
+            if copy.state.follows_source() {
                 for (chunk, ends) in ends.chunks(PARTITIONS_PER_KEY).map(<[_]>::to_vec).enumerate() {
                     let write = DRAINED.at(chunk).write(self.image().topic_config(name), Some(&ends))?;
                     self.write_topic(name, [write])?;
                 }
             }
         }
-        self.stop_copies(mirror, &Vec::from_iter(topics.into_keys()))
+        self.stop_mirror_topics(mirror, &Vec::from_iter(topics.into_keys()))
     }
 
-    pub(super) fn finish_copies(&mut self, mirror: &str, topics: &[(String, LeaderEpoch)]) -> Outcome {
+    pub(super) fn finish_cutover(&mut self, mirror: &str, topics: &[(String, LeaderEpoch)]) -> MirrorResult {
         let old_ids = stored::old_producer_ids(self.image());
         for (name, own_epoch) in topics {
             if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, *own_epoch) {
-                let switch = (*own_epoch, topic.partition_count(), old_ids);
-                self.write_topic(name, [SWITCH.write(self.image().topic_config(name), Some(&switch))?])?;
+                let cutover = (*own_epoch, topic.partition_count(), old_ids);
+                self.write_topic(name, [CUTOVER.write(self.image().topic_config(name), Some(&cutover))?])?;
                 self.change_copy(name, |old| TopicMirror { state: MirrorState::Stopped, ..old })?;
             }
         }
         Ok(())
     }
 
-    pub(super) fn cancel_switch(&mut self, mirror: &str, name: &str, own_epoch: LeaderEpoch) -> Outcome {
+    pub(super) fn cancel_cutover(
+        &mut self,
+        mirror: &str,
+        name: &str,
+        own_epoch: LeaderEpoch,
+    ) -> MirrorResult {
         if let Some(MirroredTopic { topic, .. }) = self.find_stopping(mirror, name, own_epoch) {
             self.write_topic(name, DRAINED.clear(self.image().topic_config(name))?)?;
             let state = MirrorState::Mirroring;
@@ -239,9 +262,13 @@ impl DecisionBuilder<'_, '_> {
         copy.filter(|copy| copy.state == MirrorState::Stopping && copy.own_epoch == Some(own_epoch))
     }
 
-    pub(super) fn store_consents(&mut self, mirror: &str, consents: &[(String, i32, Consent)]) -> Outcome {
+    pub(super) fn store_consents(
+        &mut self,
+        mirror: &str,
+        consents: &[(String, i32, Consent)],
+    ) -> MirrorResult {
         for (name, index, consent) in consents {
-            if self.find_copy(mirror, name)?.topic.partition(*index).is_some() {
+            if self.find_mirror_topic(mirror, name)?.topic.partition(*index).is_some() {
                 let write = CONSENTS.at(index).write(self.image().topic_config(name), Some(consent))?;
                 self.write_topic(name, [write])?;
             }
@@ -253,22 +280,22 @@ impl DecisionBuilder<'_, '_> {
         &mut self,
         mirror: &str,
         partitions: &[(String, i32, LeaderEpoch)],
-    ) -> Outcome {
+    ) -> MirrorResult {
         let mut raised = BTreeSet::new();
         for (name, index, used) in partitions {
-            if let Ok(MirroredTopic { topic, .. }) = self.find_copy(mirror, name)
+            if let Ok(MirroredTopic { topic, .. }) = self.find_mirror_topic(mirror, name)
                 && let Some(old) = topic.partition(*index).filter(|old| old.leader_epoch <= *used)
                 && raised.insert((name, index))
             {
-                self.raise_epoch(&topic, *index, old, above(*used)?);
+                self.raise_epoch(&topic, *index, old, epoch_above_source(*used)?);
             }
         }
         Ok(())
     }
 
-    fn find_copy(&self, mirror: &str, name: &str) -> Result<MirroredTopic, ApiError> {
-        let copy = MirroredTopic::find(self.image(), mirror, name).filter(|copy| copy.state.is_copy());
-        copy.ok_or_else(|| refusal(format!("the mirror {mirror} does not copy {}", quoted(name))))
+    fn find_mirror_topic(&self, mirror: &str, name: &str) -> Result<MirroredTopic, ApiError> {
+        let copy = MirroredTopic::find(self.image(), mirror, name).filter(|copy| copy.state.follows_source());
+        copy.ok_or_else(|| refusal(format!("the mirror {mirror} does not copy {}", truncate_name(name))))
     }
 
     fn raise_all_epochs(&mut self, topic: &Topic, epoch: LeaderEpoch) {
@@ -284,16 +311,16 @@ impl DecisionBuilder<'_, '_> {
         self.add(partition_record(topic, index, &Partition { leader_epoch, partition_epoch, ..old.clone() }));
     }
 
-    fn change_copy(&mut self, topic: &str, change: impl FnOnce(TopicMirror) -> TopicMirror) -> Outcome {
+    fn change_copy(&mut self, topic: &str, change: impl FnOnce(TopicMirror) -> TopicMirror) -> MirrorResult {
         let old = TOPIC.get(self.image().topic_config(topic))?;
         old.map_or(Ok(()), |old| self.store_copy(topic, &change(old)))
     }
 
-    fn store_copy(&mut self, topic: &str, copy: &TopicMirror) -> Outcome {
+    fn store_copy(&mut self, topic: &str, copy: &TopicMirror) -> MirrorResult {
         self.write_topic(topic, [TOPIC.write(self.image().topic_config(topic), Some(copy))?])
     }
 
-    fn write_topic(&mut self, topic: &str, writes: impl IntoIterator<Item = Write>) -> Outcome {
+    fn write_topic(&mut self, topic: &str, writes: impl IntoIterator<Item = StateWrite>) -> MirrorResult {
         self.write_state(&ConfigResource::topic(topic), writes)
     }
 }

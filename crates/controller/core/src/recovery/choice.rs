@@ -9,16 +9,16 @@ use std::cmp::Reverse;
 
 use ottla_metadata::Partition;
 use ottla_replica_core::election::LogReport;
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::NodeId;
 
 /// What the controller knows about one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Presence<'a> {
+pub(super) enum ReplicaStatus<'a> {
     /// The replica is not available, or has not reported yet.
     Absent,
     /// The replica is available, but it is on a Kafka broker, which cannot report.
-    Silent,
+    CannotReport,
     /// The replica is available and has this log.
     Reported(&'a LogReport),
 }
@@ -27,17 +27,17 @@ pub(super) enum Presence<'a> {
 type Candidate<'a> = (NodeId, &'a LogReport);
 
 /// The candidates for the leadership of a leaderless partition.
-pub(super) struct Ballot<'a> {
+pub(super) struct Candidates<'a> {
     members: Vec<NodeId>,
     /// The last leader, followed by the other replicas in the order of their preference.
-    replicas: Vec<(NodeId, Presence<'a>)>,
+    replicas: Vec<(NodeId, ReplicaStatus<'a>)>,
 }
 
-impl<'a> Ballot<'a> {
+impl<'a> Candidates<'a> {
     pub(super) fn new(
         partition: &Partition,
         members: Vec<NodeId>,
-        presence: impl Fn(NodeId) -> Presence<'a>,
+        presence: impl Fn(NodeId) -> ReplicaStatus<'a>,
     ) -> Self {
         let mut replicas: Vec<_> = partition.replicas.iter().map(|node| (*node, presence(*node))).collect();
         replicas.sort_by_key(|(node, _)| Some(*node) != partition.last_known_leader());
@@ -54,21 +54,21 @@ impl<'a> Ballot<'a> {
     /// that has kept the committed records.
     pub(super) fn automatic_winner(&self, has_timed_out: bool) -> Option<NodeId> {
         let is_awaited = |node: NodeId| !has_timed_out || self.members.contains(&node);
-        if self.nodes(Presence::Absent).any(is_awaited) { None } else { self.proven_winner() }
+        if self.nodes(ReplicaStatus::Absent).any(is_awaited) { None } else { self.proven_winner() }
     }
 
     /// Returns the leader of an unclean election, or `None` if no replica has reported. A replica that cannot
-    /// report is preferred to one that is known to have lost records. A closed log ([`Loss::Closed`]) wins
+    /// report is preferred to one that is known to have lost records. A closed log ([`LogLoss::Closed`]) wins
     /// only if salvaging it keeps more records than the best open log has.
     pub(super) fn unclean_winner(&self) -> Option<NodeId> {
         let open = most_complete(self.reports())?;
         let kept = |log: &LogReport| match log.loss {
-            Some(Loss::Closed { end, missing }) => end.saturating_sub(missing),
+            Some(LogLoss::Closed { end, missing }) => end.saturating_sub(missing),
             _ => 0,
         };
         let closed = self.reports().filter(|(_, log)| kept(log) > open.1.end);
         let (node, log) = closed.min_by_key(|(_, log)| Reverse(kept(log))).unwrap_or(open);
-        let unknown = if log.loss.is_some() { self.nodes(Presence::Silent).next() } else { None };
+        let unknown = if log.loss.is_some() { self.nodes(ReplicaStatus::CannotReport).next() } else { None };
         self.proven_winner().or(unknown).or(Some(node))
     }
 
@@ -80,11 +80,11 @@ impl<'a> Ballot<'a> {
     /// - each of two members has records that the other has lost.
     fn proven_winner(&self) -> Option<NodeId> {
         let members = self.reports().filter(|(node, _)| self.members.contains(node));
-        if !members.clone().any(|(_, log)| matches!(log.loss, None | Some(Loss::Start { .. }))) {
-            return self.nodes(Presence::Silent).find(|node| self.members.contains(node));
+        if !members.clone().any(|(_, log)| matches!(log.loss, None | Some(LogLoss::Start { .. }))) {
+            return self.nodes(ReplicaStatus::CannotReport).find(|node| self.members.contains(node));
         }
         let (member, base) = most_complete(members.clone())?;
-        let has_lost_start = |log: &LogReport| matches!(log.loss, Some(Loss::Start { .. }));
+        let has_lost_start = |log: &LogReport| matches!(log.loss, Some(LogLoss::Start { .. }));
         let continues = |log: &LogReport, other: &LogReport| {
             let begins_earlier = has_lost_start(other) && log.loss.is_none() && log.start < other.start;
             // A non-member that has lost its oldest segments never qualifies, because the records in them may
@@ -99,8 +99,8 @@ impl<'a> Ballot<'a> {
         });
         let (node, longest) = most_complete(longer.clone()).unwrap_or((member, base));
         let has_more = |(_, log): Candidate<'_>| match (log.loss, longest.loss) {
-            (Some(Loss::Closed { end, .. }), _) => end > longest.end,
-            (None, Some(Loss::Start { .. })) => log.start < longest.start,
+            (Some(LogLoss::Closed { end, .. }), _) => end > longest.end,
+            (None, Some(LogLoss::Start { .. })) => log.start < longest.start,
             _ => false,
         };
         let is_unrivaled = longer.into_iter().all(|(_, log)| longest.contains(log));
@@ -109,12 +109,12 @@ impl<'a> Ballot<'a> {
 
     fn reports(&self) -> impl Iterator<Item = Candidate<'a>> + Clone {
         self.replicas.iter().filter_map(|(node, presence)| match presence {
-            Presence::Reported(report) => Some((*node, *report)),
-            Presence::Absent | Presence::Silent => None,
+            ReplicaStatus::Reported(report) => Some((*node, *report)),
+            ReplicaStatus::Absent | ReplicaStatus::CannotReport => None,
         })
     }
 
-    fn nodes(&self, wanted: Presence<'a>) -> impl Iterator<Item = NodeId> {
+    fn nodes(&self, wanted: ReplicaStatus<'a>) -> impl Iterator<Item = NodeId> {
         self.replicas.iter().filter(move |(_, presence)| *presence == wanted).map(|(node, _)| *node)
     }
 }

@@ -4,7 +4,7 @@ use ottla_metadata::LeaderRecoveryState;
 use ottla_types::{LeaderEpoch, NO_LEADER, Offset};
 
 use super::{
-    Presence::{Absent, Reported, Silent},
+    ReplicaStatus::{Absent, CannotReport, Reported},
     *,
 };
 
@@ -14,12 +14,12 @@ fn log(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
 }
 
 fn broken(epochs: &[(LeaderEpoch, Offset)], end: Offset) -> LogReport {
-    LogReport { loss: Some(Loss::End), ..log(epochs, end) }
+    LogReport { loss: Some(LogLoss::End), ..log(epochs, end) }
 }
 
 /// Returns the winners of an automatic election before the timeout, of one after the timeout, and of an
 /// unclean election. The replicas are 1, 2 and 3, and the first member was the last leader.
-fn leaders(members: &[NodeId], replicas: [Presence<'_>; 3]) -> [Option<NodeId>; 3] {
+fn leaders(members: &[NodeId], replicas: [ReplicaStatus<'_>; 3]) -> [Option<NodeId>; 3] {
     let partition = Partition {
         replicas: vec![1, 2, 3],
         directories: Vec::new(),
@@ -33,7 +33,8 @@ fn leaders(members: &[NodeId], replicas: [Presence<'_>; 3]) -> [Option<NodeId>; 
         leader_epoch: 9,
         partition_epoch: 9,
     };
-    let ballot = Ballot::new(&partition, members.to_vec(), |node| replicas[node.unsigned_abs() as usize - 1]);
+    let ballot =
+        Candidates::new(&partition, members.to_vec(), |node| replicas[node.unsigned_abs() as usize - 1]);
     [ballot.automatic_winner(false), ballot.automatic_winner(true), ballot.unclean_winner()]
 }
 
@@ -84,14 +85,15 @@ fn elects_a_replica_when_a_third_log_shows_that_it_continues() {
 /// records were deleted.
 #[test]
 fn ignores_a_longer_log_when_it_has_lost_its_oldest_files() {
-    let lacking = |epochs, end| LogReport { loss: Some(Loss::Start { former_start: 0 }), ..log(epochs, end) };
+    let lacking =
+        |epochs, end| LogReport { loss: Some(LogLoss::Start { former_start: 0 }), ..log(epochs, end) };
     let member = lacking(&[(1, 5), (5, 10)], 20);
     assert_eq!(winner(&[3], [&lacking(&[(5, 22)], 30), &log(&[(3, 32)], 39), &member]), Some(3));
 }
 
 #[test]
 fn elects_an_equal_log_when_the_member_lacks_its_start() {
-    let member = LogReport { loss: Some(Loss::Start { former_start: 0 }), ..log(&[(1, 10)], 30) };
+    let member = LogReport { loss: Some(LogLoss::Start { former_start: 0 }), ..log(&[(1, 10)], 30) };
     assert_eq!(
         [30, 29].map(|end| winner(&[3], [&log(&[], 0), &log(&[(1, 0)], end), &member])),
         [Some(2), Some(3)]
@@ -126,20 +128,20 @@ fn ends_the_wait_only_when_the_absent_replica_is_no_member() {
     let replicas = [Absent, Reported(&long), Reported(&short)];
     assert_eq!(leaders(&[3, 2], replicas), [None, Some(2), Some(2)]);
     assert_eq!(leaders(&[3, 1], replicas), [None, None, Some(2)]);
-    assert_eq!(leaders(&[3], [Absent, Silent, Absent]), [None; 3]);
+    assert_eq!(leaders(&[3], [Absent, CannotReport, Absent]), [None; 3]);
 }
 
 #[test]
 fn prefers_a_kafka_broker_only_to_a_broken_log() {
-    assert_eq!(leaders(&[2, 3], [Silent, Reported(&log(&[(1, 0)], 5)), Silent]), [Some(2); 3]);
-    let damaged = broken(&[(1, 0)], 5);
-    assert_eq!(leaders(&[2, 3], [Silent, Reported(&damaged), Silent]), [Some(3); 3]);
-    assert_eq!(leaders(&[2], [Silent, Reported(&damaged), Silent]), [None, None, Some(1)]);
+    assert_eq!(leaders(&[2, 3], [CannotReport, Reported(&log(&[(1, 0)], 5)), CannotReport]), [Some(2); 3]);
+    let corrupt = broken(&[(1, 0)], 5);
+    assert_eq!(leaders(&[2, 3], [CannotReport, Reported(&corrupt), CannotReport]), [Some(3); 3]);
+    assert_eq!(leaders(&[2], [CannotReport, Reported(&corrupt), CannotReport]), [None, None, Some(1)]);
 }
 
 #[test]
 fn elects_a_closed_log_only_when_its_salvage_keeps_most() {
-    let closed = |end| LogReport { loss: Some(Loss::Closed { end, missing: 10 }), ..log(&[], 0) };
+    let closed = |end| LogReport { loss: Some(LogLoss::Closed { end, missing: 10 }), ..log(&[], 0) };
     let stale = log(&[(1, 0)], 20);
     for (end, winner) in [(30, 1), (31, 3)] {
         let logs = [&stale, &closed(15), &closed(end)];
@@ -151,7 +153,7 @@ fn elects_a_closed_log_only_when_its_salvage_keeps_most() {
 
 #[test]
 fn needs_no_operator_when_only_the_oldest_segments_are_gone() {
-    let from = |start| LogReport { loss: Some(Loss::Start { former_start: 0 }), ..log(&[(1, start)], 30) };
+    let from = |start| LogReport { loss: Some(LogLoss::Start { former_start: 0 }), ..log(&[(1, start)], 30) };
     assert_eq!(winner(&[3, 1, 2], [&from(20), &from(10), &from(20)]), Some(2));
     assert_eq!(winner(&[3, 1, 2], [&log(&[(1, 0)], 30), &from(10), &from(20)]), Some(1));
     assert_eq!(winner(&[3, 1], [&log(&[(1, 0)], 29), &from(10), &from(10)]), None, "either choice may lose");

@@ -18,13 +18,13 @@ use ottla_codec::{
 use ottla_config::{
     ConfigSource, Layers, Overrides, describe_topic, of_broker_key, of_topic_key, validate_topic_overrides,
 };
-use ottla_metadata::{ConfigValues, Fact, ResourceType};
+use ottla_metadata::{ConfigValues, MetadataEntry, ResourceType};
 use ottla_types::{ApiError, ErrorCode, METADATA_TOPIC, NodeId, TopicId};
 
 use super::{
     MAX_PARTITIONS_PER_REQUEST, duplicate_name,
     names::{check_topic_name, collision_key},
-    protected::check_first_configs,
+    protected::check_initial_configs,
     without_duplicates,
 };
 use crate::{DecisionBuilder, PlacementSpec, bootstrap::MIN_ISR};
@@ -37,8 +37,8 @@ const MAX_FIRST_EPOCH: i32 = i32::MAX / 2;
 type Config = (Arc<str>, Arc<str>);
 
 /// A topic that passed all checks: its records and its part of the response.
-struct Planned {
-    facts: Vec<Fact>,
+struct ValidatedTopic {
+    records: Vec<MetadataEntry>,
     result: CreatableTopicResult,
 }
 
@@ -62,7 +62,7 @@ impl DecisionBuilder<'_, '_> {
             match self.plan(topic, &layers, &defaults, &colliding_topics) {
                 Ok(planned) => {
                     if !request.validate_only {
-                        self.facts.extend(planned.facts);
+                        self.records.extend(planned.records);
                     }
                     response.topics.push(planned.result);
                 }
@@ -94,7 +94,7 @@ impl DecisionBuilder<'_, '_> {
         layers: &Layers,
         defaults: &[CreatableTopicConfigs],
         colliding_topics: &HashMap<String, Arc<str>>,
-    ) -> Result<Planned, ApiError> {
+    ) -> Result<ValidatedTopic, ApiError> {
         let name = topic.name.as_str();
         self.check_new_name(name, colliding_topics)?;
         let configs = configs(topic, layers)?;
@@ -104,10 +104,10 @@ impl DecisionBuilder<'_, '_> {
             self.manual_assignment(topic)?
         };
         let (id, epoch) = self.identity(topic)?;
-        let mut facts =
-            vec![self.state.fact(TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() })];
+        let mut records =
+            vec![self.state.entry(TopicRecord { name: wire(name), topic_id: id.0, ..Default::default() })];
         for (key, value) in &configs {
-            facts.push(self.state.fact(ConfigRecord {
+            records.push(self.state.entry(ConfigRecord {
                 resource_type: ResourceType::TOPIC.0,
                 resource_name: wire(name),
                 name: wire(key),
@@ -117,13 +117,13 @@ impl DecisionBuilder<'_, '_> {
         }
         let overrides: ConfigValues = configs.into_iter().collect();
         if overrides.contains_key(MIN_ISR) && self.state.elr_enabled() {
-            facts.push(self.state.fact(ClearElrRecord { topic_name: wire(name), ..Default::default() }));
+            records.push(self.state.entry(ClearElrRecord { topic_name: wire(name), ..Default::default() }));
         }
         let factor = assignments.first().map_or(0, Vec::len);
         let count = assignments.len();
         for (index, replicas) in (0..).zip(assignments) {
             let record = self.new_partition(id, index, replicas)?;
-            facts.push(self.state.fact(PartitionRecord {
+            records.push(self.state.entry(PartitionRecord {
                 leader_epoch: epoch,
                 partition_epoch: epoch,
                 ..record
@@ -137,7 +137,7 @@ impl DecisionBuilder<'_, '_> {
             .with_num_partitions(i32::try_from(count).expect("limited per request"))
             .with_replication_factor(i16::try_from(factor).expect("at most one per broker"))
             .with_configs(Some(described(&overrides, defaults)));
-        Ok(Planned { facts, result })
+        Ok(ValidatedTopic { records, result })
     }
 
     /// Checks that a name is valid, free, and does not collide with that of another topic.
@@ -170,8 +170,9 @@ impl DecisionBuilder<'_, '_> {
         };
         let id = TopicId(topic_id);
         let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
-        let is_planned = |fact: &Fact| matches!(fact, Fact::Record(MetadataRecord::Topic(_), _));
-        if self.facts.iter().any(is_planned) {
+        let is_planned =
+            |entry: &MetadataEntry| matches!(entry, MetadataEntry::Record(MetadataRecord::Topic(_), _));
+        if self.records.iter().any(is_planned) {
             return refuse("A topic that is restored must come first in its request.".to_owned());
         }
         if id.is_zero() || id == TopicId::METADATA || self.image().topic_by_id(id).is_some() {
@@ -249,7 +250,7 @@ impl DecisionBuilder<'_, '_> {
                 )));
             }
             let replicas: Vec<NodeId> = assignment.broker_ids.iter().map(|id| id.0).collect();
-            self.check_manual(&replicas, factor)?;
+            self.check_manual_assignment(&replicas, factor)?;
             factor = Some(replicas.len());
             by_index.insert(index, replicas);
         }
@@ -287,7 +288,7 @@ fn configs(topic: &CreatableTopic, layers: &Layers) -> Result<Vec<Config>, ApiEr
     let overrides: Overrides = configs.iter().cloned().collect();
     validate_topic_overrides(&overrides, layers)
         .map_err(|why| ApiError::new(ErrorCode::INVALID_CONFIG, why))?;
-    check_first_configs(&topic.name, &overrides)?;
+    check_initial_configs(&topic.name, &overrides)?;
     Ok(configs)
 }
 
@@ -331,7 +332,7 @@ fn source_of_default(key: &str, layers: &Layers) -> ConfigSource {
         ConfigSource::DynamicBroker
     } else if names.iter().any(|name| layers.cluster.contains_key(*name)) {
         ConfigSource::DynamicDefaultBroker
-    } else if names.iter().any(|name| layers.fixed.text(name).is_some()) {
+    } else if names.iter().any(|name| layers.static_config.text(name).is_some()) {
         ConfigSource::StaticBroker
     } else {
         ConfigSource::Default

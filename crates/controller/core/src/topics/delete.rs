@@ -17,7 +17,7 @@ use crate::DecisionBuilder;
 
 /// Topic of one entry of the request, by name or by id.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Named {
+enum TopicNameOrId {
     Name(String),
     Id(TopicId),
 }
@@ -28,7 +28,7 @@ impl DecisionBuilder<'_, '_> {
         let by_name =
             request.topic_names.iter().map(|name| DeleteTopicState::default().with_name(Some(name.clone())));
         let states: Vec<DeleteTopicState> = request.topics.iter().cloned().chain(by_name).collect();
-        let mut times: BTreeMap<Named, usize> = BTreeMap::new();
+        let mut times: BTreeMap<TopicNameOrId, usize> = BTreeMap::new();
         for named in states.iter().filter_map(|state| named(state).ok()) {
             *times.entry(named).or_default() += 1;
         }
@@ -48,45 +48,52 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// True if `named` is an id, and the request also names the same topic by name.
-    fn also_by_name(&self, named: &Named, times: &BTreeMap<Named, usize>) -> bool {
-        let Named::Id(id) = named else { return false };
+    fn also_by_name(&self, named: &TopicNameOrId, times: &BTreeMap<TopicNameOrId, usize>) -> bool {
+        let TopicNameOrId::Id(id) = named else { return false };
         self.image()
             .topic_by_id(*id)
-            .is_some_and(|topic| times.contains_key(&Named::Name(topic.name.to_string())))
+            .is_some_and(|topic| times.contains_key(&TopicNameOrId::Name(topic.name.to_string())))
     }
 
     /// Deletes one topic, or returns why not. One record removes the topic with its partitions and
     /// configuration.
-    fn delete(&mut self, named: &Named, times: &BTreeMap<Named, usize>) -> DeletableTopicResult {
+    fn delete(
+        &mut self,
+        named: &TopicNameOrId,
+        times: &BTreeMap<TopicNameOrId, usize>,
+    ) -> DeletableTopicResult {
         let invalid = |message: &'static str| ApiError::new(ErrorCode::INVALID_REQUEST, message);
         let twice = times.get(named).is_some_and(|times| *times > 1);
         let (topic, unknown) = match named {
-            Named::Name(name) => (self.image().topic(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            Named::Id(id) => (self.image().topic_by_id(*id), ErrorCode::UNKNOWN_TOPIC_ID),
+            TopicNameOrId::Name(name) => (self.image().topic(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            TopicNameOrId::Id(id) => (self.image().topic_by_id(*id), ErrorCode::UNKNOWN_TOPIC_ID),
         };
         let topic = topic.cloned();
-        let given = |named: &Named| match named {
-            Named::Name(name) => (Some(TopicName(wire(name))), TopicId::ZERO),
-            Named::Id(id) => (None, *id),
+        let given = |named: &TopicNameOrId| match named {
+            TopicNameOrId::Name(name) => (Some(TopicName(wire(name))), TopicId::ZERO),
+            TopicNameOrId::Id(id) => (None, *id),
         };
         let refuse = |error| {
             let (name, id) = given(named);
             failed(name, id, error)
         };
         if twice {
-            let what =
-                if matches!(named, Named::Name(_)) { "Duplicate topic name." } else { "Duplicate topic id." };
+            let what = if matches!(named, TopicNameOrId::Name(_)) {
+                "Duplicate topic name."
+            } else {
+                "Duplicate topic id."
+            };
             return refuse(invalid(what));
         }
         let Some(topic) = topic else {
             let message = match named {
-                Named::Name(_) => "This server does not host this topic-partition.",
-                Named::Id(_) => "This server does not host this topic ID.",
+                TopicNameOrId::Name(_) => "This server does not host this topic-partition.",
+                TopicNameOrId::Id(_) => "This server does not host this topic ID.",
             };
             return refuse(ApiError::new(unknown, message));
         };
         let name = Some(TopicName(wire(&topic.name)));
-        if matches!(named, Named::Name(_)) && times.contains_key(&Named::Id(topic.id)) {
+        if matches!(named, TopicNameOrId::Name(_)) && times.contains_key(&TopicNameOrId::Id(topic.id)) {
             let message = "The provided topic name maps to an ID that was already supplied.";
             return failed(name, topic.id, invalid(message));
         }
@@ -99,13 +106,13 @@ impl DecisionBuilder<'_, '_> {
 }
 
 /// Returns the topic of an entry, which must have a name or an id, but not both.
-fn named(state: &DeleteTopicState) -> Result<Named, ApiError> {
+fn named(state: &DeleteTopicState) -> Result<TopicNameOrId, ApiError> {
     let invalid = |message: &'static str| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     match (&state.name, TopicId(state.topic_id)) {
         (Some(_), id) if !id.is_zero() => invalid("You may not specify both topic name and topic id."),
-        (Some(name), _) => Ok(Named::Name(name.to_string())),
+        (Some(name), _) => Ok(TopicNameOrId::Name(name.to_string())),
         (None, id) if id.is_zero() => invalid("Neither topic name nor id were specified."),
-        (None, id) => Ok(Named::Id(id)),
+        (None, id) => Ok(TopicNameOrId::Id(id)),
     }
 }
 

@@ -9,7 +9,7 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_config::mirror::TopicMirror;
-use ottla_metadata::{Fact, Topic};
+use ottla_metadata::{MetadataEntry, Topic};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 
 use super::{
@@ -42,7 +42,7 @@ impl DecisionBuilder<'_, '_> {
             };
             response.results.push(result(&topic.name, grown.as_ref().err()));
             if !request.validate_only {
-                self.facts.extend(grown.unwrap_or_default());
+                self.records.extend(grown.unwrap_or_default());
             }
         }
         response
@@ -59,7 +59,7 @@ impl DecisionBuilder<'_, '_> {
     }
 
     /// Returns the records of the new partitions. The request names the total count, not the number to add.
-    pub(crate) fn grow(&mut self, wanted: &CreatePartitionsTopic) -> Result<Vec<Fact>, ApiError> {
+    pub(crate) fn grow(&mut self, wanted: &CreatePartitionsTopic) -> Result<Vec<MetadataEntry>, ApiError> {
         let topic = self.image().topic(&wanted.name).cloned();
         let topic = topic.ok_or(ApiError::from(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
         let have = topic.partition_count();
@@ -79,13 +79,13 @@ impl DecisionBuilder<'_, '_> {
             Some(assignments) => self.check_added_assignments(&topic, assignments, added)?,
             None => self.assign_added_partitions(&topic, added)?,
         };
-        let mut facts = Vec::with_capacity(assignments.len());
+        let mut records = Vec::with_capacity(assignments.len());
         for (index, replicas) in (have..).zip(assignments) {
             let record = self.new_partition(topic.id, index, replicas)?;
-            facts.push(self.state.fact(record));
+            records.push(self.state.entry(record));
         }
-        self.charge(facts.len())?;
-        Ok(facts)
+        self.charge(records.len())?;
+        Ok(records)
     }
 
     /// Checks the replicas that the request assigns. New partitions must have as many replicas as existing
@@ -106,7 +106,7 @@ impl DecisionBuilder<'_, '_> {
         let factor = replication_factor(topic);
         let replicas = |assignment: &CreatePartitionsAssignment| {
             let replicas: Vec<NodeId> = assignment.broker_ids.iter().map(|id| id.0).collect();
-            self.check_manual(&replicas, Some(factor)).map(|()| replicas)
+            self.check_manual_assignment(&replicas, Some(factor)).map(|()| replicas)
         };
         assignments.iter().map(replicas).collect()
     }

@@ -15,7 +15,7 @@ pub fn check_topic_name(name: &str) -> Result<(), String> {
         // Kafka counts UTF-16 units.
         format!(
             "the length of '{}' is longer than the max allowed length {MAX_TOPIC_NAME}",
-            crate::quoted(name)
+            crate::truncate_name(name)
         )
     } else if !is_topic_name(name) {
         format!("'{name}' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'")

@@ -29,7 +29,7 @@ fn refuse_if_protected(topic: &str, reason: &str) -> Result<(), ApiError> {
 ///
 /// Any `retention.ms` is accepted for `__remote_log_metadata`, because a Kafka broker creates that topic with
 /// the retention from its configuration file, and its tiered storage would never start if that were refused.
-pub(super) fn check_first_configs(topic: &str, values: &ConfigValues) -> Result<(), ApiError> {
+pub(super) fn check_initial_configs(topic: &str, values: &ConfigValues) -> Result<(), ApiError> {
     let mut accepted = values.clone();
     accepted.retain(|key, _| topic == REMOTE_METADATA_TOPIC && **key == *"retention.ms");
     check_fixed_configs(topic, &accepted, values)
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn accepts_retention_when_kafka_creates_its_catalog() {
         let accepts =
-            |topic, key: &str| check_first_configs(topic, &[(key.into(), "5".into())].into()).is_ok();
+            |topic, key: &str| check_initial_configs(topic, &[(key.into(), "5".into())].into()).is_ok();
         assert!(accepts(REMOTE_METADATA_TOPIC, "retention.ms"));
         assert!(!accepts(REMOTE_METADATA_TOPIC, "cleanup.policy"));
         assert!(!accepts(ottla_types::SHARE_STATE_TOPIC, "retention.ms"));

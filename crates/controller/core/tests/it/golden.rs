@@ -8,14 +8,14 @@ use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command as Line};
 use ottla_codec::{StrBytes, messages::*, persisted::metadata::BeginTransactionRecord};
 use ottla_controller_core::{
-    Asker, Command, Controller, Settings, SoftState, State, bootstrap_features, supported_features,
+    Command, Controller, RequestSender, Settings, SoftState, State, bootstrap_features, supported_features,
 };
-use ottla_metadata::Fact;
+use ottla_metadata::MetadataEntry;
+use ottla_replica_core::connectivity::{CONNECTIVITY_TAG, ReachabilityReport};
 use ottla_replica_core::election::{LogReport, REPORTS_TAG, USED_EPOCH_TAG, encode_reports};
-use ottla_replica_core::standing::{ReachReport, STANDING_TAG};
 use ottla_security_core::{Principal, quotas::Requester};
-use ottla_state_machine::{Ctx, Machine, Token};
-use ottla_storage_core::recovery::Loss;
+use ottla_state_machine::{Ctx, RequestToken, StateMachine};
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Millis, TopicPartitionId};
 use uuid::Uuid;
 
@@ -85,21 +85,21 @@ impl Runner {
             earliest: Millis(1_000_000 + self.now.0),
             rng: &mut rng,
         };
-        let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, Token(1), command);
+        let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, RequestToken(1), command);
         if self.shows_audit {
-            decision.records.iter().for_each(|fact| Controller::apply(&mut self.state, fact));
+            decision.records.iter().for_each(|entry| Controller::apply(&mut self.state, entry));
             for line in Controller::take_audit(&mut self.soft) {
                 let level = if line.is_warning { "WARN" } else { "INFO" };
                 let _ = writeln!(out, "{level} {} {}: {}", line.event, line.count, line.message);
             }
             return;
         }
-        for fact in &decision.records {
-            Controller::apply(&mut self.state, fact);
+        for entry in &decision.records {
+            Controller::apply(&mut self.state, entry);
             let _ =
-                writeln!(out, "@{} {}", self.state.image.position.offset, format_record(&self.state, fact));
+                writeln!(out, "@{} {}", self.state.image.position.offset, format_record(&self.state, entry));
         }
-        for (_, answer) in &decision.answers {
+        for (_, answer) in &decision.responses {
             out.push_str(&format_answer(answer));
         }
         check_invariants(&self.state);
@@ -180,7 +180,7 @@ impl Runner {
         };
         let reach = key::<String>(args, "unreachable")?.map(|ids| {
             let unreachable = ids.split(',').filter_map(|id| id.parse().ok()).collect();
-            (STANDING_TAG, ReachReport { unreachable, keeps_followers, unreplicated }.encode())
+            (CONNECTIVITY_TAG, ReachabilityReport { unreachable, keeps_followers, unreplicated }.encode())
         });
         let wants: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
         let unknown_tagged_fields = reports.into_iter().chain(reach).collect();
@@ -200,7 +200,7 @@ impl Runner {
     /// heartbeat without `log` has no reports, like one from a Kafka broker.
     fn reports(&self, args: &mut ArgumentConsumer<'_>) -> Result<Option<Bytes>, Box<dyn Error>> {
         let Some(end) = key(args, "log")? else { return Ok(None) };
-        let loss = key(args, "broken")?.unwrap_or(false).then_some(Loss::End);
+        let loss = key(args, "broken")?.unwrap_or(false).then_some(LogLoss::End);
         let mut reports = Vec::new();
         for topic in self.state.image.topics.iter() {
             for (partition, state) in topic.iter().filter(|(_, state)| !state.has_leader()) {
@@ -398,7 +398,7 @@ impl goldenscript::Runner for Runner {
             "configured" => {
                 // Sets static configs as if the node had been started with them.
                 let mut settings = Settings::clone(&self.state.settings);
-                let mut config = ottla_config::Settings::clone(&settings.config.layers.fixed);
+                let mut config = ottla_config::Settings::clone(&settings.config.layers.static_config);
                 while let Some((name, value)) = args.next_key() {
                     config.set(name, value, ottla_config::Origin::Argument);
                 }
@@ -409,7 +409,7 @@ impl goldenscript::Runner for Runner {
             "open_transaction" => {
                 // Kafka's controllers write large decisions in metadata transactions.
                 let begin = BeginTransactionRecord::default().with_name(Some(text("cut off")));
-                Controller::apply(&mut self.state, &Fact::at_level(begin, 33));
+                Controller::apply(&mut self.state, &MetadataEntry::at_level(begin, 33));
                 return Ok(out);
             }
             "audit" => {
@@ -445,7 +445,7 @@ impl goldenscript::Runner for Runner {
         };
         args.reject_next()?;
         let metered = |user, command| {
-            let client = Requester { user, client_id: String::new(), knows_refusals: !is_old };
+            let client = Requester { user, client_id: String::new(), supports_quota_error: !is_old };
             Command::Metered(client, Box::new(command))
         };
         let command = match payer {
@@ -455,8 +455,8 @@ impl goldenscript::Runner for Runner {
         let command = match sender {
             Some(principal) => {
                 let address = [10, 0, 0, 1].into();
-                let asker = Asker { principal, address, client_id: "cli".into(), relays: Vec::new() };
-                Command::Requested(Arc::new(asker), Box::new(command))
+                let asker = RequestSender { principal, address, client_id: "cli".into(), relays: Vec::new() };
+                Command::WithSender(Arc::new(asker), Box::new(command))
             }
             None => command,
         };

@@ -4,11 +4,12 @@ use std::{collections::HashMap, sync::Arc};
 
 use ottla_codec::{StrBytes, messages::*, persisted::metadata::MetadataRecord};
 use ottla_controller_core::{
-    Command, Controller, Evidence, Settings, SoftState, State, bootstrap_features, supported_features,
+    BrokerLossEvidence, Command, Controller, Settings, SoftState, State, bootstrap_features,
+    supported_features,
 };
-use ottla_metadata::{Fact, records};
+use ottla_metadata::{MetadataEntry, records};
 use ottla_records::Batch;
-use ottla_state_machine::{Ctx, Machine, Token};
+use ottla_state_machine::{Ctx, RequestToken, StateMachine};
 use ottla_types::{Millis, TopicId};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -116,28 +117,28 @@ impl World {
             *seed ^ (*seed >> 31)
         };
         let mut ctx = Ctx { now: self.now, wall: Millis(5), earliest: Millis(5), rng: &mut rng };
-        let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, Token(1), command);
+        let decision = Controller::decide(&self.state, &mut self.soft, &mut ctx, RequestToken(1), command);
         if !decision.records.is_empty() {
             let bytes = records::encode(&decision.records, Millis(5)).expect("encodes");
             let batch = Batch::parse(&bytes, 0).expect("a batch");
             let read = records::decode(&batch, 3).expect("facts");
-            assert_eq!(read[0], Fact::batch(3, Millis(5)));
+            assert_eq!(read[0], MetadataEntry::batch(3, Millis(5)));
             assert_eq!(&read[1..], &decision.records[..], "records differ after encoding");
         }
-        for fact in &decision.records {
-            self.check_subject(fact);
-            Controller::apply(&mut self.state, fact);
+        for entry in &decision.records {
+            self.check_subject(entry);
+            Controller::apply(&mut self.state, entry);
         }
         self.check();
     }
 
     /// Checks that a record refers only to topics, partitions and brokers that exist.
-    fn check_subject(&self, fact: &Fact) {
+    fn check_subject(&self, entry: &MetadataEntry) {
         let image = &self.state.image;
         if image.open_transaction.is_some() {
             return;
         }
-        match fact.record() {
+        match entry.record() {
             Some(MetadataRecord::Partition(it)) => {
                 let topic = image.topic_by_id(TopicId(it.topic_id)).expect("partition of an unknown topic");
                 assert_eq!(topic.partition_count(), it.partition_id, "partition index is not the next one");
@@ -194,7 +195,7 @@ impl World {
             }
         }
         let mut again = self.state.emptied();
-        self.state.snapshot().iter().for_each(|fact| Controller::apply(&mut again, fact));
+        self.state.snapshot().iter().for_each(|entry| Controller::apply(&mut again, entry));
         assert_eq!(again.image.topics.len(), self.state.image.topics.len());
         assert!(self.state.image.topics.iter().all(|topic| again.image.topic_by_id(topic.id) == Some(topic)));
         assert_eq!(
@@ -335,7 +336,11 @@ impl World {
                 id,
                 epoch: self.state.image.broker(id)?.epoch,
                 since: Millis(self.now.0 - ago),
-                evidence: if ago % 2 == 0 { Evidence::Restart } else { Evidence::RefusedConnection },
+                evidence: if ago % 2 == 0 {
+                    BrokerLossEvidence::Restart
+                } else {
+                    BrokerLossEvidence::RefusedConnection
+                },
             },
             Step::Unregister { id } => {
                 Command::UnregisterBroker(UnregisterBrokerRequest::default().with_broker_id(BrokerId(id)))
@@ -350,7 +355,7 @@ impl World {
                     1,
                 )
             }
-            Step::Periodic { balance: true } => Command::Balance,
+            Step::Periodic { balance: true } => Command::ElectPreferredLeaders,
             Step::Periodic { balance: false } => Command::ElectLeaderless,
             Step::Time(ms) => {
                 self.now = self.now.plus(ms);

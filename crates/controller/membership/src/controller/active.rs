@@ -16,7 +16,7 @@ use tracing::{debug, warn};
 
 use super::{
     Channel, ControllerAddress,
-    search::{Search, Target},
+    retry::{RetryState, Target},
 };
 use crate::quorum::Quorum;
 
@@ -59,7 +59,7 @@ pub(super) struct Inner {
 }
 
 /// A request for the active controller, which is retried if the response is `NOT_CONTROLLER`.
-pub trait Question: Send + Sync + 'static {
+pub trait ActiveControllerCall: Send + Sync + 'static {
     /// The response.
     type Answer: Send + 'static;
 
@@ -70,10 +70,10 @@ pub trait Question: Send + Sync + 'static {
     fn changes_metadata(&self) -> bool;
 
     /// Submits the request to this node's controller. It is queued before this method returns.
-    fn ask_here(&self, quorum: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>>;
+    fn submit_local(&self, quorum: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>>;
 
     /// Sends the request to the controller on another node. The inner error comes from that controller.
-    fn ask_peer(
+    fn send_remote(
         &self,
         peer: &Peer,
     ) -> impl Future<Output = Result<Result<Self::Answer, ErrorCode>, PeerError>> + Send;
@@ -107,12 +107,12 @@ impl ActiveController {
     /// # Errors
     /// `NOT_CONTROLLER` if no active controller was found in time. `REQUEST_TIMED_OUT` if the controller did
     /// not answer. `UNSUPPORTED_VERSION` if the controller does not support the request.
-    pub fn find_answer<Q: Question>(
+    pub fn send_with_retries<Q: ActiveControllerCall>(
         &self,
         question: Q,
     ) -> impl Future<Output = Result<Q::Answer, ErrorCode>> + Send + use<Q> {
         let inner = self.0.clone();
-        let here = inner.active_quorum().map(|quorum| question.ask_here(&**quorum));
+        let here = inner.active_quorum().map(|quorum| question.submit_local(&**quorum));
         async move {
             match here {
                 Some(here) => match here.await {
@@ -140,15 +140,15 @@ impl Inner {
         self.connections.to(channel, PeerId::Controller(at.id), &at.host, at.port)
     }
 
-    async fn search<Q: Question>(&self, question: &Q) -> Result<Q::Answer, ErrorCode> {
-        let mut search = Search::new(self, question.channel());
+    async fn search<Q: ActiveControllerCall>(&self, question: &Q) -> Result<Q::Answer, ErrorCode> {
+        let mut search = RetryState::new(self, question.channel());
         loop {
             let answer = match search.target()? {
-                Target::Here(quorum) => question.ask_here(quorum).await,
+                Target::Here(quorum) => question.submit_local(quorum).await,
                 Target::Peer(address, peer) => {
                     let answer = tokio::select! {
                         biased;
-                        answer = timeout_at(search.deadline, question.ask_peer(&peer)) => answer,
+                        answer = timeout_at(search.deadline, question.send_remote(&peer)) => answer,
                         () = search.replaced(address.id) => {
                             // Close the connection, so that later requests do not queue up behind this one.
                             peer.close();

@@ -20,15 +20,15 @@ use tracing::debug;
 use super::{
     ActiveController, Channel,
     active::{Inner, RETRY},
-    search::Search,
+    retry::RetryState,
 };
 
 /// Maximum wait for a change to be replicated to this node. After that, the client gets its response even
 /// though this node's image lacks the change.
-const LAG: Duration = Duration::from_secs(1);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum wait for this node to apply a forwarded change once it has been replicated here. It is shorter
 /// than the timeouts of clients, so that they can still change the cluster through a broker whose disk hangs.
-const APPLYING: Duration = Duration::from_secs(20);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl ActiveController {
     /// Waits until this node's image has everything that is committed now. Returns false if the controller
@@ -62,8 +62,9 @@ impl Inner {
     /// share the code.
     pub(super) fn catch_up(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let has_arrived = timeout(LAG, self.reach_high_watermark(&self.access.newest)).await.is_ok();
-            if !has_arrived || timeout(APPLYING, self.apply_newest()).await.is_err() {
+            let has_arrived =
+                timeout(REPLICATION_TIMEOUT, self.reach_high_watermark(&self.access.newest)).await.is_ok();
+            if !has_arrived || timeout(APPLY_TIMEOUT, self.apply_newest()).await.is_err() {
                 self.access.metrics.catch_up_timeouts.add(1);
                 debug!("Answering a change before this node has applied it: its image lags");
             }
@@ -77,9 +78,9 @@ impl Inner {
             let leader = self.access.leader.borrow().clone();
             if let Some(at) = leader.filter(|at| at.id != self.access.node_id) {
                 let peer = self.connection(Channel::Clients, &at);
-                let mut search = Search::new(self, Channel::Clients);
+                let mut search = RetryState::new(self, Channel::Clients);
                 let answer = tokio::select! {
-                    answer = peer.ask::<DescribeQuorumRequest>(0..=2, |_| request()) => answer,
+                    answer = peer.request::<DescribeQuorumRequest>(0..=2, |_| request()) => answer,
                     () = search.replaced(at.id) => continue,
                 };
                 match answer.map(|(_, answer)| high_watermark_in(&answer)) {

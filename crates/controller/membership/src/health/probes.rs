@@ -15,11 +15,11 @@ use std::sync::Arc;
 use ottla_types::NodeId;
 use tokio::sync::{Notify, watch};
 
-use super::{PeerHealth, Process};
+use super::{BrokerIncarnation, PeerHealth};
 
 /// The probes of one connection, numbered from 1.
 #[derive(Clone, Copy, Debug, Default)]
-struct Count {
+struct ProbeCounters {
     /// The last probe that was sent.
     sent: u64,
     /// The last probe that a request waits for.
@@ -30,7 +30,7 @@ struct Count {
     overdue: bool,
 }
 
-impl Count {
+impl ProbeCounters {
     /// Requests a new probe and returns its number. An earlier probe proves nothing, because the neighbor may
     /// have died after responding to it.
     fn want(&mut self) -> u64 {
@@ -59,21 +59,21 @@ impl Count {
 
 /// Probe state of the connection to one neighbor.
 #[derive(Debug, Default)]
-pub(super) struct Line {
-    count: watch::Sender<Count>,
+pub(super) struct ProbeState {
+    count: watch::Sender<ProbeCounters>,
     wanted: Notify,
 }
 
 impl PeerHealth {
     /// Adds a connection to another broker, over which probes can be sent.
-    pub fn connected(self: &Arc<Self>, process: Process) -> ProbedConnection {
-        let line = Arc::<Line>::default();
+    pub fn connected(self: &Arc<Self>, process: BrokerIncarnation) -> ProbedConnection {
+        let line = Arc::<ProbeState>::default();
         self.update(process, |health| health.probes = Some(line.clone()));
         ProbedConnection { health: self.clone(), process, line }
     }
 
     /// Returns the connections whose probes a response must wait for, if it `names` these brokers.
-    pub(super) fn lines(&self, mut names: impl FnMut(NodeId) -> bool) -> Vec<Arc<Line>> {
+    pub(super) fn lines(&self, mut names: impl FnMut(NodeId) -> bool) -> Vec<Arc<ProbeState>> {
         let table = self.table.lock();
         let lines = table.iter().filter_map(|((id, _), health)| Some((*id, health.probes.as_ref()?)));
         lines.filter(|(id, line)| !line.is_overdue() && names(*id)).map(|(_, line)| line.clone()).collect()
@@ -81,7 +81,7 @@ impl PeerHealth {
 }
 
 /// Sends a probe on each connection, and waits until each probe is answered, overdue or disconnected.
-pub(super) async fn probe_all(lines: Vec<Arc<Line>>) {
+pub(super) async fn probe_all(lines: Vec<Arc<ProbeState>>) {
     let wanted: Vec<_> = lines.iter().map(|line| line.want()).collect();
     for (mut count, probe) in wanted {
         // The result can be ignored: a lost connection counts as overdue, and `lines` keeps the sender alive.
@@ -89,12 +89,12 @@ pub(super) async fn probe_all(lines: Vec<Arc<Line>>) {
     }
 }
 
-impl Line {
+impl ProbeState {
     fn is_overdue(&self) -> bool {
         self.count.borrow().overdue
     }
 
-    fn want(&self) -> (watch::Receiver<Count>, u64) {
+    fn want(&self) -> (watch::Receiver<ProbeCounters>, u64) {
         let mut probe = 0;
         // The closure returns `false` so that waiting requests are not woken, since no probe was answered.
         self.count.send_if_modified(|count| {
@@ -107,11 +107,11 @@ impl Line {
 }
 
 /// A connection to a neighbor that responds to probes. When the connection is lost, call
-/// [`PeerHealth::missing`] first and then drop this value.
+/// [`PeerHealth::mark_missing`] first and then drop this value.
 pub struct ProbedConnection {
     health: Arc<PeerHealth>,
-    process: Process,
-    line: Arc<Line>,
+    process: BrokerIncarnation,
+    line: Arc<ProbeState>,
 }
 
 impl ProbedConnection {
@@ -132,7 +132,7 @@ impl ProbedConnection {
 
     /// Records that the neighbor has responded to the last probe.
     pub fn record_answer(&self) {
-        self.line.count.send_modify(Count::answer);
+        self.line.count.send_modify(ProbeCounters::answer);
     }
 
     /// Records that the neighbor has not responded in time. Requests stop waiting for it until the next call
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn needs_a_new_probe_when_one_is_in_flight() {
-        let mut count = Count::default();
+        let mut count = ProbeCounters::default();
         assert!(!count.send_wanted());
         let first = count.want();
         assert!(count.send_wanted() && !count.send_wanted());
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn sends_one_probe_for_all_waiting_requests() {
-        let mut count = Count::default();
+        let mut count = ProbeCounters::default();
         let probes: Vec<u64> = (0..1000).map(|_| count.want()).collect();
         assert!(count.send_wanted() && !count.send_wanted());
         count.answer();
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn waits_again_after_an_overdue_answer() {
-        let mut count = Count::default();
+        let mut count = ProbeCounters::default();
         let probe = count.want();
         assert!(count.send_wanted());
         count.overdue = true;

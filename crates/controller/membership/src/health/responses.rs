@@ -18,7 +18,7 @@ use ottla_metadata::{BrokerRegistration, Image};
 use ottla_types::NodeId;
 use tokio::time::{Instant, timeout_at};
 
-use super::{PeerHealth, Process, probes::probe_all};
+use super::{BrokerIncarnation, PeerHealth, probes::probe_all};
 
 /// Maximum time that responses wait for the controller's decision about a broker, measured from its loss.
 const DECISION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -26,16 +26,16 @@ const DECISION_TIMEOUT: Duration = Duration::from_millis(500);
 impl PeerHealth {
     /// True if Metadata responses list this broker.
     pub fn is_listed(&self, broker: &BrokerRegistration) -> bool {
-        // A missing broker may be fenced before `gone` is called.
+        // A missing broker may be fenced before `mark_fenced` is called.
         let is_lost =
-            || self.holds((broker.id, broker.epoch), |it| it.has_just_gone() || it.missing.is_some());
+            || self.holds((broker.id, broker.epoch), |it| it.was_recently_fenced() || it.missing.is_some());
         // A broker that is shutting down may close its connections before this one learns that it is fenced.
         !broker.fenced || (!broker.in_controlled_shutdown && is_lost())
     }
 
-    /// True if a response has to wait for [`verified`](Self::verified), because it names a broker that may be
+    /// True if a response has to wait for [`wait_for_liveness`](Self::wait_for_liveness), because it names a broker that may be
     /// lost. `names` returns true for the brokers in the response.
-    pub fn is_in_doubt(self: &Arc<Self>, mut names: impl FnMut(NodeId) -> bool) -> bool {
+    pub fn needs_liveness_check(self: &Arc<Self>, mut names: impl FnMut(NodeId) -> bool) -> bool {
         !self.lines(&mut names).is_empty() || self.decision(&mut names).is_some()
     }
 
@@ -44,7 +44,7 @@ impl PeerHealth {
     ///
     /// `names` returns true if a response built from the given image would name the given broker. Afterwards,
     /// the caller must build the response from the newest image.
-    pub async fn verified(self: &Arc<Self>, names: impl Fn(&Image, NodeId) -> bool) {
+    pub async fn wait_for_liveness(self: &Arc<Self>, names: impl Fn(&Image, NodeId) -> bool) {
         let image = self.image.get();
         probe_all(self.lines(|broker| names(&image, broker))).await;
         let image = self.image.get();
@@ -97,14 +97,15 @@ impl PeerHealth {
     }
 }
 
-/// True if this run of a broker has not yet been fenced or replaced, and [`is_spared`] does not apply.
-fn undecided(image: &Image, (id, epoch): Process) -> bool {
-    image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced) && !is_spared(image, id)
+/// True if this run of a broker has not yet been fenced or replaced, and [`is_sole_isr_member`] does not apply.
+fn undecided(image: &Image, (id, epoch): BrokerIncarnation) -> bool {
+    image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced)
+        && !is_sole_isr_member(image, id)
 }
 
 /// True if the broker is the only member of every ISR that it is in. The controller leaves it in those ISRs
 /// until its session expires.
-fn is_spared(image: &Image, id: NodeId) -> bool {
+fn is_sole_isr_member(image: &Image, id: NodeId) -> bool {
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
     let mut own = partitions.filter(|partition| partition.is_in_sync(id)).peekable();
     own.peek().is_some() && own.all(|partition| partition.isr.len() == 1)
@@ -115,7 +116,7 @@ mod tests {
     use std::time::Duration;
 
     use ottla_codec::persisted::metadata::{PartitionRecord, TopicRecord};
-    use ottla_metadata::{Fact, Image, ImageCell};
+    use ottla_metadata::{Image, ImageCell, MetadataEntry};
     use tokio::time::{advance, timeout};
 
     use super::*;
@@ -150,7 +151,7 @@ mod tests {
     async fn waits_until_a_missing_broker_is_fenced() {
         let (cell, health) = health(&[(1, 10, false), (2, 20, false)]);
         assert!(health.decision(&mut |_| true).is_none());
-        health.missing((2, 20));
+        health.mark_missing((2, 20));
         assert!(health.decision(&mut |id| id == 1).is_none());
         let decision = health.decision(&mut |id| id == 2).expect("missing");
         let mut decision = std::pin::pin!(decision);
@@ -168,12 +169,14 @@ mod tests {
         let is_undecided = |in_sync_sets: &[&[NodeId]]| {
             let mut image = Image::clone(&image(&[(1, 10, false), (2, 20, false)]));
             let topic_id = uuid::Uuid::from_u128(500);
-            image
-                .apply(&Fact::at_level(TopicRecord { name: "t".into(), topic_id, ..Default::default() }, 25));
+            image.apply(&MetadataEntry::at_level(
+                TopicRecord { name: "t".into(), topic_id, ..Default::default() },
+                25,
+            ));
             for (partition_id, isr) in (0..).zip(in_sync_sets) {
                 let record =
                     PartitionRecord { partition_id, topic_id, isr: isr.to_vec(), ..Default::default() };
-                image.apply(&Fact::at_level(record, 25));
+                image.apply(&MetadataEntry::at_level(record, 25));
             }
             undecided(&image, (2, 20))
         };
@@ -184,10 +187,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stops_waiting_half_a_second_after_the_loss() {
         let (_cell, health) = health(&[(1, 10, false), (2, 20, false)]);
-        health.missing((2, 20));
+        health.mark_missing((2, 20));
         advance(Duration::from_millis(300)).await;
         // The time of the first report counts.
-        health.missing((2, 20));
+        health.mark_missing((2, 20));
         let began = Instant::now();
         health.decision(&mut |_| true).expect("missing").await;
         assert!(began.elapsed() <= Duration::from_millis(201), "{:?}", began.elapsed());
@@ -197,13 +200,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stops_waiting_when_the_broker_answers() {
         let (cell, health) = health(&[(1, 10, false), (2, 20, false)]);
-        health.missing((2, 20));
+        health.mark_missing((2, 20));
         let waiting = tokio::spawn(health.decision(&mut |_| true).expect("missing"));
         advance(Duration::from_millis(10)).await;
-        health.found((2, 20));
+        health.clear_missing((2, 20));
         timeout(Duration::from_millis(1), waiting).await.expect("found").expect("no panic");
         // A restarted broker has another epoch.
-        health.missing((2, 20));
+        health.mark_missing((2, 20));
         cell.publish(image(&[(1, 10, false), (2, 30, false)]));
         assert!(health.decision(&mut |_| true).is_none());
     }
@@ -213,10 +216,10 @@ mod tests {
         let (_cell, health) = health(&[]);
         assert!(health.is_listed(&broker(2, 20, false)));
         assert!(!health.is_listed(&broker(2, 20, true)));
-        health.missing((2, 20));
+        health.mark_missing((2, 20));
         assert!(health.is_listed(&broker(2, 20, true)));
-        health.gone((2, 20));
-        health.found((2, 20));
+        health.mark_fenced((2, 20));
+        health.clear_missing((2, 20));
         assert!(health.is_listed(&broker(2, 20, true)));
         assert!(!health.is_listed(&broker(2, 30, true)));
         advance(LINGER).await;
@@ -227,8 +230,8 @@ mod tests {
     fn omits_a_broker_when_it_has_shut_down_cleanly() {
         let (_cell, health) = health(&[]);
         let stopping = |fenced| BrokerRegistration { in_controlled_shutdown: true, ..broker(2, 20, fenced) };
-        health.missing((2, 20));
-        health.gone((2, 20));
+        health.mark_missing((2, 20));
+        health.mark_fenced((2, 20));
         assert!(health.is_listed(&stopping(false)));
         assert!(!health.is_listed(&stopping(true)));
     }

@@ -9,14 +9,14 @@ const LONG_DECODING: usize = 4 << 10;
 
 /// A reader's position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct ReadPosition {
     /// The first offset that has not been read.
     pub next: Offset,
     /// The leader epoch of the last batch that was read, or -1. The leader uses it to detect a truncation.
     pub epoch: LeaderEpoch,
 }
 
-impl Default for Position {
+impl Default for ReadPosition {
     fn default() -> Self {
         Self { next: 0, epoch: -1 }
     }
@@ -28,7 +28,7 @@ pub struct VerifiedBatches {
     /// Batches with valid checksums. The first one may begin before the reader's position.
     pub batches: Vec<Batch>,
     /// The reader's position after it has applied the batches.
-    pub end: Position,
+    pub end: ReadPosition,
     /// True if offsets before `end` are missing, for example because compaction has removed them.
     pub has_gap: bool,
 }
@@ -38,7 +38,7 @@ impl VerifiedBatches {
     ///
     /// # Errors
     /// If a batch is corrupt. The reader must not skip it, because a later read may find it repaired.
-    pub fn verify(batches: Batches, from: Position, next: Offset) -> Result<Self, String> {
+    pub fn verify(batches: Batches, from: ReadPosition, next: Offset) -> Result<Self, String> {
         let mut read = Self { batches: Vec::new(), end: from, has_gap: false };
         for batch in batches {
             let batch = batch.and_then(|batch| batch.verify_crc().map(|()| batch));
@@ -47,13 +47,13 @@ impl VerifiedBatches {
             if header.next_offset() > read.end.next {
                 read.has_gap |=
                     header.base_offset > read.end.next || header.records_count <= header.last_offset_delta;
-                read.end = Position { next: header.next_offset(), epoch: header.partition_leader_epoch };
+                read.end = ReadPosition { next: header.next_offset(), epoch: header.partition_leader_epoch };
                 read.batches.push(batch);
             }
         }
         if next > read.end.next {
             read.has_gap = true;
-            read.end = Position { next, epoch: -1 };
+            read.end = ReadPosition { next, epoch: -1 };
         }
         Ok(read)
     }
@@ -111,24 +111,25 @@ mod tests {
         batch.build()
     }
 
-    fn verify(offsets: &[Offset], next: Offset) -> (bool, Position) {
-        let from = Position { next: 10, epoch: 3 };
+    fn verify(offsets: &[Offset], next: Offset) -> (bool, ReadPosition) {
+        let from = ReadPosition { next: 10, epoch: 3 };
         let read = VerifiedBatches::verify(batches(batch(offsets)), from, next).expect("not corrupt");
         (read.has_gap, read.end)
     }
 
     #[test]
     fn finds_a_gap_when_any_offset_is_missing() {
-        assert_eq!(verify(&[10, 11, 12], 13), (false, Position { next: 13, epoch: 4 }));
-        assert_eq!(verify(&[11, 12], 13), (true, Position { next: 13, epoch: 4 }));
-        assert_eq!(verify(&[10, 12], 13), (true, Position { next: 13, epoch: 4 }));
-        assert_eq!(verify(&[10, 11], 13), (true, Position { next: 13, epoch: -1 }));
+        assert_eq!(verify(&[10, 11, 12], 13), (false, ReadPosition { next: 13, epoch: 4 }));
+        assert_eq!(verify(&[11, 12], 13), (true, ReadPosition { next: 13, epoch: 4 }));
+        assert_eq!(verify(&[10, 12], 13), (true, ReadPosition { next: 13, epoch: 4 }));
+        assert_eq!(verify(&[10, 11], 13), (true, ReadPosition { next: 13, epoch: -1 }));
     }
 
     #[test]
     fn skips_records_when_a_batch_begins_before_the_position() {
-        assert_eq!(verify(&[7, 8], 10), (false, Position { next: 10, epoch: 3 }));
-        let read = VerifiedBatches::verify(batches(batch(&[0, 1])), Position::default(), 0).expect("valid");
+        assert_eq!(verify(&[7, 8], 10), (false, ReadPosition { next: 10, epoch: 3 }));
+        let read =
+            VerifiedBatches::verify(batches(batch(&[0, 1])), ReadPosition::default(), 0).expect("valid");
         let mut seen = Vec::new();
         read.for_each(1, |base, record| record.map(|record| seen.push((base, record.offset))))
             .expect("valid");
@@ -139,6 +140,6 @@ mod tests {
     fn refuses_a_batch_when_its_checksum_is_wrong() {
         let mut bytes = batch(&[0]).to_vec();
         *bytes.last_mut().expect("not empty") ^= 1;
-        assert!(VerifiedBatches::verify(batches(bytes.into()), Position::default(), 1).is_err());
+        assert!(VerifiedBatches::verify(batches(bytes.into()), ReadPosition::default(), 1).is_err());
     }
 }

@@ -4,21 +4,28 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_net::blocking::block_in_place;
-use ottla_replica_manager::{FetchPosition, LongPoll, ReadAs, ReadRequest, Replica, View};
+use ottla_replica_manager::{FetchIsolation, FetchPosition, LongPoll, PartitionView, ReadRequest, Replica};
 use ottla_types::{ErrorCode, Offset};
 use tokio::time::Instant;
 
-use super::Position;
+use super::ReadPosition;
 
 /// Returns the replica's view if this broker is the leader and the reader's position is valid in its log.
 ///
 /// # Errors
 /// Those of a Fetch. A diverging log is reported as OFFSET_OUT_OF_RANGE.
-pub fn check_position(replica: &Replica, Position { next, epoch }: Position) -> Result<View, ErrorCode> {
+pub fn check_position(
+    replica: &Replica,
+    ReadPosition { next, epoch }: ReadPosition,
+) -> Result<PartitionView, ErrorCode> {
     let position =
         FetchPosition { from: next, current_leader_epoch: -1, last_fetched_epoch: epoch, leader_only: true };
-    let request =
-        ReadRequest { position, max_bytes: 0, at_least_one_batch: false, reader: ReadAs::Uncommitted };
+    let request = ReadRequest {
+        position,
+        max_bytes: 0,
+        at_least_one_batch: false,
+        reader: FetchIsolation::Uncommitted,
+    };
     let checked = replica.read(&request);
     match checked.error {
         ErrorCode::NONE if checked.diverging.is_some() => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
@@ -28,9 +35,9 @@ pub fn check_position(replica: &Replica, Position { next, epoch }: Position) -> 
 }
 
 /// Waits until a read from one of the positions would return records or an error, but at most for `limit`.
-pub async fn wait_for_records(positions: &[(Arc<Replica>, Position)], limit: Duration) {
+pub async fn wait_for_records(positions: &[(Arc<Replica>, ReadPosition)], limit: Duration) {
     let poll = LongPoll::new(1);
-    let is_idle = |(replica, from): &(Arc<Replica>, Position)| {
+    let is_idle = |(replica, from): &(Arc<Replica>, ReadPosition)| {
         check_position(replica, *from)
             .is_ok_and(|view| view.high_watermark <= from.next && poll.watch(replica, &view, false))
     };
@@ -46,7 +53,7 @@ pub struct LeaderRead {
     /// The offset of the next read. It is beyond the batches if the last records have been removed.
     pub next: Offset,
     /// The partition's offsets at the time of the read.
-    pub view: View,
+    pub view: PartitionView,
 }
 
 impl LeaderRead {
@@ -54,7 +61,7 @@ impl LeaderRead {
     ///
     /// # Errors
     /// Those of [`check_position`], or KAFKA_STORAGE_ERROR.
-    pub fn read(replica: &Arc<Replica>, from: Position, max_bytes: usize) -> Result<Self, ErrorCode> {
+    pub fn read(replica: &Arc<Replica>, from: ReadPosition, max_bytes: usize) -> Result<Self, ErrorCode> {
         let view = check_position(replica, from)?;
         if view.high_watermark <= from.next {
             return Ok(Self { batches: Bytes::new(), next: from.next, view });
@@ -65,7 +72,12 @@ impl LeaderRead {
         if is_leader { Ok(read) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
-    fn from_disk(replica: &Arc<Replica>, view: View, from: Offset, limit: usize) -> Result<Self, ErrorCode> {
+    fn from_disk(
+        replica: &Arc<Replica>,
+        view: PartitionView,
+        from: Offset,
+        limit: usize,
+    ) -> Result<Self, ErrorCode> {
         let mut bytes = Vec::new();
         let mut next = view.high_watermark;
         for batch in replica.batches(from) {

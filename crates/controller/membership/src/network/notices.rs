@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_clock::Keeper;
-use ottla_metrics::{Source, Text};
+use ottla_clock::ClockCorrector;
+use ottla_metrics::{MetricsSource, MetricsWriter};
 use ottla_report::network::skew_text;
 use ottla_types::Millis;
 use parking_lot::Mutex;
@@ -14,17 +14,17 @@ const QUIET_MS: i64 = 60_000;
 
 /// The metrics of the clock, as of the last round.
 #[derive(Debug, Default)]
-pub struct ClockMetrics(Mutex<Shown>);
+pub struct ClockMetrics(Mutex<ClockStatus>);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Shown {
+struct ClockStatus {
     skew_ms: i64,
     is_skewed: bool,
     is_paused: bool,
 }
 
-impl Source for ClockMetrics {
-    fn write(&self, text: &mut Text) {
+impl MetricsSource for ClockMetrics {
+    fn write(&self, text: &mut MetricsWriter) {
         let shown = *self.0.lock();
         text.gauge("ottla_clock_skew_seconds", "Time by which this machine is ahead of the other nodes")
             .value(shown.skew_ms as f64 / 1000.0);
@@ -34,19 +34,19 @@ impl Source for ClockMetrics {
 }
 
 /// Logs each change of the clock's state once.
-pub(super) struct Notices {
+pub(super) struct ClockReporter {
     metrics: Arc<ClockMetrics>,
     started: Millis,
 }
 
-impl Notices {
+impl ClockReporter {
     pub(super) fn new(metrics: Arc<ClockMetrics>, started: Millis) -> Self {
         Self { metrics, started }
     }
 
-    pub(super) fn update(&self, keeper: Keeper, now: Millis) {
-        let is_paused = keeper.is_paused() && now.since(self.started) > QUIET_MS;
-        let new = Shown { skew_ms: keeper.skew_ms(), is_skewed: keeper.is_skewed(), is_paused };
+    pub(super) fn update(&self, keeper: ClockCorrector, now: Millis) {
+        let is_paused = keeper.is_expiry_paused() && now.since(self.started) > QUIET_MS;
+        let new = ClockStatus { skew_ms: keeper.skew_ms(), is_skewed: keeper.is_skewed(), is_paused };
         let old = std::mem::replace(&mut *self.metrics.0.lock(), new);
         if new.is_skewed && !old.is_skewed {
             let effect = match keeper.confirmed() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_clock::Reading;
+use ottla_clock::ClockReading;
 use ottla_codec::messages::{
     DescribeQuorumRequest, OttlaNetworkRequest,
     describe_quorum_request::{PartitionData, TopicData},
@@ -25,12 +25,12 @@ pub(super) struct Witness {
 }
 
 /// The result of a request for a node's time.
-pub(super) enum Told {
-    Time(Reading),
+pub(super) enum TimeResponse {
+    Time(ClockReading),
     /// The node runs Kafka and is not the active controller, so it cannot report its time.
     NoTime,
     /// There was no usable response.
-    Nothing,
+    NoResponse,
 }
 
 impl NetworkWatch {
@@ -103,39 +103,39 @@ impl NetworkWatch {
             sent = self.parts.clock.ticks();
             OttlaNetworkRequest::default().with_node_id(self.parts.config.node_id)
         };
-        let (_, answer) = witness.peer.ask(0..=0, request).await?;
+        let (_, answer) = witness.peer.request(0..=0, request).await?;
         let view = serde_json::from_slice::<[NodeView; 1]>(&answer.views).ok();
         Ok(view.filter(|[view]| view.id == witness.id.node()).map(|[view]| (view, sent)))
     }
 
     /// Asks a node for its time.
-    pub(super) async fn ask_time(&self, witness: &Witness) -> Told {
+    pub(super) async fn ask_time(&self, witness: &Witness) -> TimeResponse {
         let clock = &self.parts.clock;
         let (view, sent) = match self.ask_view(witness).await {
             Ok(Some(answer)) => answer,
             Err(PeerError::Unsupported { .. }) => {
-                return self.ask_kafka(witness).await.map_or(Told::NoTime, Told::Time);
+                return self.ask_kafka(witness).await.map_or(TimeResponse::NoTime, TimeResponse::Time);
             }
-            Ok(None) | Err(_) => return Told::Nothing,
+            Ok(None) | Err(_) => return TimeResponse::NoResponse,
         };
         let now = clock.ticks();
-        let reading = Reading::new(sent, now, Millis(view.machine_ms), view.confirmed_ms.map(Millis));
-        reading.map_or(Told::Nothing, Told::Time)
+        let reading = ClockReading::new(sent, now, Millis(view.machine_ms), view.confirmed_ms.map(Millis));
+        reading.map_or(TimeResponse::NoResponse, TimeResponse::Time)
     }
 
     /// Reads the clock of an active Kafka controller. In DescribeQuorum, the leader reports its current time
     /// as its own last caught-up timestamp.
-    async fn ask_kafka(&self, witness: &Witness) -> Option<Reading> {
+    async fn ask_kafka(&self, witness: &Witness) -> Option<ClockReading> {
         let PeerId::Controller(id) = witness.id else { return None };
         let topic = TopicData::default()
             .with_topic_name(ottla_client::topic_name(METADATA_TOPIC))
             .with_partitions(vec![PartitionData::default()]);
         let request = |_| DescribeQuorumRequest::default().with_topics(vec![topic]);
         let sent = self.parts.clock.ticks();
-        let (_, answer) = witness.peer.ask(1..=2, request).await.ok()?;
+        let (_, answer) = witness.peer.request(1..=2, request).await.ok()?;
         let state = answer.topics.first()?.partitions.first().filter(|state| state.leader_id.0 == id)?;
         let own = state.current_voters.iter().filter(|voter| voter.replica_id.0 == id);
         let wall_ms = own.map(|voter| voter.last_caught_up_timestamp).max().filter(|ms| *ms > 0)?;
-        Reading::new(sent, self.parts.clock.ticks(), Millis(wall_ms), None)
+        ClockReading::new(sent, self.parts.clock.ticks(), Millis(wall_ms), None)
     }
 }

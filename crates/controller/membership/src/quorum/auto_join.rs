@@ -24,14 +24,14 @@ use super::transport::Identity;
 const MIN_INTERVAL_MS: i32 = 80;
 
 /// Timing of the requests to the leader.
-pub struct Pace {
+pub struct JoinTiming {
     /// Time between two requests.
     interval: Duration,
     /// Timeout that the leader applies to a request.
     timeout_ms: i32,
 }
 
-impl Pace {
+impl JoinTiming {
     /// `fetch_timeout_ms` is `controller.quorum.fetch.timeout.ms`, which may be 0. This node follows the
     /// leader for that time before it asks. `timeout_ms` is `controller.quorum.request.timeout.ms`.
     pub fn new(fetch_timeout_ms: i32, timeout_ms: i32) -> Self {
@@ -48,11 +48,11 @@ fn may_join(quorum: &QuorumView, node_id: NodeId) -> bool {
 }
 
 /// Starts to ask the leader to make this node a voter whenever it is not one. Ends with the quorum's driver.
-pub fn start(identity: Identity, quorum: Handle<Controller>, pace: Pace) -> Task {
+pub fn start(identity: Identity, quorum: Handle<Controller>, pace: JoinTiming) -> Task {
     Task::start("raft-auto-join", join(identity, quorum, pace))
 }
 
-async fn join(identity: Identity, quorum: Handle<Controller>, pace: Pace) {
+async fn join(identity: Identity, quorum: Handle<Controller>, pace: JoinTiming) {
     let connections = identity.connections();
     let status = quorum.status();
     loop {
@@ -89,7 +89,7 @@ async fn ask(peer: &Peer, identity: &Identity, timeout_ms: i32) -> Result<(Error
         .with_listeners(identity.endpoints.iter().map(listener).collect())
         .with_ack_when_committed(false);
     // Since version 1, the leader may answer before the change is committed.
-    let (_, answer) = peer.ask::<AddRaftVoterRequest>(1..=1, |_| request).await?;
+    let (_, answer) = peer.request::<AddRaftVoterRequest>(1..=1, |_| request).await?;
     Ok((ErrorCode(answer.error_code), answer.error_message.map(|why| why.to_string()).unwrap_or_default()))
 }
 
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn pauses_between_two_requests() {
-        let interval = |fetch_timeout_ms| Pace::new(fetch_timeout_ms, 1000).interval.as_millis();
+        let interval = |fetch_timeout_ms| JoinTiming::new(fetch_timeout_ms, 1000).interval.as_millis();
         assert_eq!([0, 79, 81, 2000].map(interval), [80, 80, 81, 2000]);
     }
 

@@ -3,26 +3,29 @@
 use std::borrow::Cow;
 
 use futures::{FutureExt, future::BoxFuture};
-use ottla_controller_core::{Answer, Command, Controller};
+use ottla_controller_core::{Command, CommandResponse, Controller};
 use ottla_raft::{
-    Handle, MAX_BATCH_BYTES, Message, Options, Parts, PeerInfo, QuorumView, RaftError, RejectedSender,
-    Running, Status, SubmitError, VoterChange,
+    DriverContext, Handle, MAX_BATCH_BYTES, Message, Options, PeerInfo, QuorumView, RaftError,
+    RejectedSender, RunningDriver, Status, SubmitError, VoterChange,
 };
-use ottla_state_machine::Ask;
+use ottla_state_machine::CoreRequest;
 use ottla_types::{ApiError, ErrorCode, Millis, NodeId, Offset};
 use tokio::sync::watch;
 use uuid::Uuid;
 
 /// Calls [`ottla_raft::start`] for the controller. This wrapper makes raft's generic code compile in this
 /// crate instead of the server crate, which is rebuilt after every edit.
-pub fn start_member(options: Options, parts: Parts<Controller>) -> Result<Running<Controller>, RaftError> {
+pub fn start_member(
+    options: Options,
+    parts: DriverContext<Controller>,
+) -> Result<RunningDriver<Controller>, RaftError> {
     ottla_raft::start(options, parts)
 }
 
 /// The metadata quorum, to which this node belongs as a controller.
 pub trait Quorum: Send + Sync + 'static {
     /// Submits a command to the controller. Commands keep the order of the calls.
-    fn submit(&self, command: Command) -> BoxFuture<'static, Result<Answer, SubmitError>>;
+    fn submit(&self, command: Command) -> BoxFuture<'static, Result<CommandResponse, SubmitError>>;
 
     /// Returns leader and epoch. The receiver also wakes whenever records were committed.
     fn status(&self) -> watch::Receiver<Status>;
@@ -74,7 +77,7 @@ impl Quorum for Handle<Controller> {
         Self::deliver(self, connection, sender, sender_raft_id, messages)
     }
 
-    fn submit(&self, command: Command) -> BoxFuture<'static, Result<Answer, SubmitError>> {
+    fn submit(&self, command: Command) -> BoxFuture<'static, Result<CommandResponse, SubmitError>> {
         Self::submit(self, command).boxed()
     }
 
@@ -108,7 +111,7 @@ impl Quorum for Handle<Controller> {
 ///
 /// # Errors
 /// The command was not executed. The code is `NOT_CONTROLLER` if this controller is not active.
-pub fn submit<Q: Ask<Controller>>(
+pub fn submit<Q: CoreRequest<Controller>>(
     quorum: &dyn Quorum,
     question: Q,
 ) -> impl Future<Output = Result<Q::Answer, ApiError>> + Send + use<Q> {

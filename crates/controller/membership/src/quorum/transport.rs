@@ -17,7 +17,7 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_controller_core::Controller;
-use ottla_metrics::Channel;
+use ottla_metrics::ChannelCounts;
 use ottla_net::peer::{Connections, Network, Peer, PeerId, PeerOptions, PeerSecurity};
 use ottla_raft::{Handle, Message, Transport, VoterEndpoint, node_of};
 use ottla_service::Task;
@@ -30,7 +30,7 @@ pub use self::inbound::deliver;
 use self::{
     announce::announce,
     backlog::Lane,
-    poll::{Heard, poll},
+    poll::{LastLeaderRequest, poll},
     route::Route,
 };
 use crate::JOIN_REMEDY;
@@ -56,7 +56,7 @@ pub struct Identity {
     /// leader closes the connection, so this time must not be shorter than the fetch timeout.
     pub timeout: Duration,
     /// Counts the messages to other controllers.
-    pub metrics: Arc<Channel>,
+    pub metrics: Arc<ChannelCounts>,
     /// TLS and authentication settings for connections to other controllers.
     pub security: Arc<PeerSecurity>,
     /// Addresses and states of this node's peers.
@@ -121,7 +121,7 @@ struct Inner {
     connections: Connections<(u64, Lane)>,
     /// `controller.quorum.bootstrap.servers`.
     bootstrap: Vec<(String, u16)>,
-    heard: Mutex<Option<Heard>>,
+    heard: Mutex<Option<LastLeaderRequest>>,
     /// Set as soon as the driver runs.
     quorum: OnceLock<Handle<Controller>>,
 }

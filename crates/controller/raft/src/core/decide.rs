@@ -1,21 +1,24 @@
 //! Decides on commands, and proposes their records to the quorum.
 
 use bytes::Bytes;
-use ottla_state_machine::{Ctx, Decision, Machine, Token};
+use ottla_state_machine::{Ctx, Decision, RequestToken, StateMachine};
 use ottla_types::Millis;
 
 use super::{Core, epoch_of};
 use crate::{Codec, MAX_BATCH_BYTES, SubmitError};
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Lets the machine decide a command, and proposes its records. The answer waits until they are
     /// committed.
     ///
     /// The records become one raft entry. Only a divisible command may be split across several entries.
-    pub(super) fn decide(&mut self, token: Token, command: M::Command, ctx: &mut Ctx<'_>) {
+    pub(super) fn decide(&mut self, token: RequestToken, command: M::Command, ctx: &mut Ctx<'_>) {
         let wall = ctx.wall;
         let is_divisible = M::is_divisible(&command);
-        let Some(Decision { mut records, answers }) = self.machine.draft(ctx, token, command) else { return };
+        let Some(Decision { mut records, responses: answers }) = self.machine.draft(ctx, token, command)
+        else {
+            return;
+        };
         let mut batches = Vec::new();
         let encoded = match records.is_empty() {
             true => Ok(()),
@@ -39,7 +42,7 @@ impl<M: Machine> Core<M> {
         match refusal {
             Some(error) => answers.into_iter().for_each(|(token, _)| self.answer(token, Err(error))),
             None => {
-                self.machine.accept(Decision { records, answers });
+                self.machine.accept(Decision { records, responses: answers });
                 self.machine.hold_audit();
             }
         }
@@ -64,7 +67,7 @@ impl<M: Machine> Core<M> {
             records.insert(0, (self.codec.stamp)(epoch_of(self.raw.raft.term), wall));
             if index < last {
                 let records = records.drain(..=count).collect();
-                self.machine.accept(Decision { records, answers: Vec::new() });
+                self.machine.accept(Decision { records, responses: Vec::new() });
             }
         }
         Ok(())
@@ -73,7 +76,7 @@ impl<M: Machine> Core<M> {
 
 /// Encodes records into a small number of batches of at most [`MAX_BATCH_BYTES`], each paired with its record
 /// count. Only a batch with a single record may be larger.
-pub(super) fn encode<M: Machine>(
+pub(super) fn encode<M: StateMachine>(
     codec: &Codec<M>,
     records: &[M::Record],
     at: Millis,

@@ -3,7 +3,7 @@
 //! raft-rs panics if a message violates the protocol, so messages from the network cannot be passed to it
 //! unchecked.
 
-use ottla_state_machine::Machine;
+use ottla_state_machine::StateMachine;
 use raft::eraftpb::{ConfState, Entry, Message, MessageType};
 
 use super::{Core, rejoin::UNCOUNTED, snapshots::parse_snapshot};
@@ -25,16 +25,16 @@ const MISADDRESSED: &str = "it is addressed to another directory id of this node
     replacement of a disk. If a new cluster does not start, format this node with the same --initial-controllers \
     as the others";
 
-type Verdict = Result<(), String>;
+type ValidationResult = Result<(), String>;
 
 /// Returns `why` as an error unless the condition holds.
-fn ensure(holds: bool, why: &str) -> Verdict {
+fn ensure(holds: bool, why: &str) -> ValidationResult {
     if holds { Ok(()) } else { Err(why.into()) }
 }
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Checks a message from another member. Returns the reason for rejecting it.
-    pub(super) fn check(&self, message: &Message) -> Verdict {
+    pub(super) fn check(&self, message: &Message) -> ValidationResult {
         let kind = MessageType::from_i32(message.msg_type).ok_or("unknown message type")?;
         ensure(message.to == self.raft_id, MISADDRESSED)?;
         ensure(message.from != self.raft_id && crate::node_of(message.from).is_some(), "invalid sender id")?;
@@ -82,7 +82,7 @@ impl<M: Machine> Core<M> {
 
     /// Checks entries from the leader. Each entry must continue the log and contain a valid batch, because a
     /// committed entry cannot be refused any more.
-    fn check_append(&self, message: &Message) -> Verdict {
+    fn check_append(&self, message: &Message) -> ValidationResult {
         self.check_leader(message)?;
         let before_the_log = message.log_term == 0 && message.index > self.last_index();
         ensure(!before_the_log && message.log_term <= message.term, "previous entry has no valid term")?;
@@ -100,31 +100,31 @@ impl<M: Machine> Core<M> {
     }
 
     /// Checks that the sender can be the leader of its term. A term has only one leader.
-    fn check_leader(&self, message: &Message) -> Verdict {
+    fn check_leader(&self, message: &Message) -> ValidationResult {
         let raft = &self.raw.raft;
         let rival =
             message.term == raft.term && raft.leader_id != raft::INVALID_ID && raft.leader_id != message.from;
         ensure(!rival, "another member is the leader of this term")
     }
 
-    fn check_entry(&self, entry: &Entry) -> Verdict {
+    fn check_entry(&self, entry: &Entry) -> ValidationResult {
         ensure((0..=2).contains(&entry.entry_type), "unknown entry type")?;
         if entry.entry_type != 0 && !entry.data.is_empty() {
-            let change = conf_change(entry).map_err(|fault| fault.to_string())?;
-            let sound = change.changes.len() == 1 && change.changes[0].node_id != 0;
+            let change = conf_change(entry).map_err(|error| error.to_string())?;
+            let is_valid = change.changes.len() == 1 && change.changes[0].node_id != 0;
             ensure(
-                sound && (0..=2).contains(&change.changes[0].change_type),
+                is_valid && (0..=2).contains(&change.changes[0].change_type),
                 "membership change does not concern exactly one member",
             )?;
         }
-        let Some(batch) = batch_of(entry).map_err(|fault| fault.to_string())? else { return Ok(()) };
+        let Some(batch) = batch_of(entry).map_err(|error| error.to_string())? else { return Ok(()) };
         batch.verify_crc().map_err(|error| error.to_string())?;
-        Membership::default().learn(&batch)?;
+        Membership::default().apply_batch(&batch)?;
         (self.codec.decode)(&batch, super::epoch_of(entry.term)).map(drop)
     }
 
     /// Checks a snapshot by decoding it completely, because installing it replaces the whole state.
-    fn check_snapshot(&self, message: &Message) -> Verdict {
+    fn check_snapshot(&self, message: &Message) -> ValidationResult {
         self.check_leader(message)?;
         let snapshot = message.snapshot.as_ref().ok_or("snapshot is missing")?;
         let metadata = snapshot.metadata.as_ref().ok_or("snapshot has no metadata")?;
@@ -137,13 +137,13 @@ impl<M: Machine> Core<M> {
             restore(&self.codec, self.machine.committed(), &mut Membership::default(), &batches, id)?;
             Ok::<_, crate::RaftError>(id)
         };
-        let id = read().map_err(|fault| fault.to_string())?;
+        let id = read().map_err(|error| error.to_string())?;
         let behind = metadata.index > self.raw.raft.raft_log.committed && id.end_offset < self.log.end();
         ensure(id.end_offset >= 0 && !behind, "snapshot ends before this member's log")
     }
 
     /// Checks a follower's response. A follower cannot have entries that this leader lacks.
-    fn check_response(&self, message: &Message) -> Verdict {
+    fn check_response(&self, message: &Message) -> ValidationResult {
         if !self.leads() || message.term != self.raw.raft.term {
             return Ok(());
         }
@@ -158,7 +158,7 @@ impl<M: Machine> Core<M> {
 }
 
 /// Checks the membership that a snapshot contains.
-fn check_conf_state(conf: &ConfState) -> Verdict {
+fn check_conf_state(conf: &ConfState) -> ValidationResult {
     ensure(!conf.voters.is_empty(), "no voters")?;
     ensure(
         conf.voters_outgoing.is_empty() && conf.learners_next.is_empty(),

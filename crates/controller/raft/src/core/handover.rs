@@ -4,7 +4,7 @@
 //! reports such a request to the leader in a message of type `MsgUnreachable`, whose `index` field carries
 //! the observer's node id. These messages are never passed to raft-rs.
 
-use ottla_state_machine::Machine;
+use ottla_state_machine::StateMachine;
 use ottla_types::NodeId;
 use raft::{
     INVALID_ID,
@@ -17,12 +17,12 @@ use crate::node_of;
 /// Minimum time in milliseconds between two handovers by one member. Until then, the member keeps leading.
 const HANDOVER_INTERVAL_MS: i64 = 60_000;
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Reports that an observer has asked this member for the metadata log, with or without success.
     pub fn observer_asked(&mut self, observer: NodeId) {
         let raft = &self.raw.raft;
         if self.leads() {
-            self.stranded.asked_leader(observer, self.timers.awake);
+            self.stranded.record_leader_contact(observer, self.timers.awake);
         } else if raft.leader_id != INVALID_ID {
             self.own_messages.push(Message {
                 msg_type: MessageType::MsgUnreachable.into(),
@@ -36,13 +36,13 @@ impl<M: Machine> Core<M> {
     }
 
     /// Records a follower's report about an observer.
-    pub(super) fn record_search(&mut self, report: &Message) {
+    pub(super) fn record_observer_report(&mut self, report: &Message) {
         if self.leads()
             && report.term == self.raw.raft.term
             && self.conf().voters.contains(&report.from)
             && let Ok(observer) = NodeId::try_from(report.index)
         {
-            self.stranded.asked_follower(observer, report.from, self.timers.awake);
+            self.stranded.record_follower_contact(observer, report.from, self.timers.awake);
         }
     }
 

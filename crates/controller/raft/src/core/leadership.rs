@@ -1,11 +1,11 @@
 //! Leadership: gaining, losing and transferring it.
 
-use ottla_state_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, StateMachine};
 
 use super::Core;
-use crate::{RaftError, SubmitError, control, stranded::Stranded};
+use crate::{RaftError, SubmitError, control, stranded::StrandedObservers};
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Starts work as leader after a won election, and ends it after the leadership was lost.
     pub(super) fn update_leadership(&mut self, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
         let term = self.raw.raft.term;
@@ -38,7 +38,7 @@ impl<M: Machine> Core<M> {
     /// Its first decisions then share a disk write with the leader change record. A single voter always
     /// starts this way. Otherwise the machine starts when the leader change record is applied.
     fn open_term(&mut self, term: u64, ctx: &mut Ctx<'_>) -> Result<(), RaftError> {
-        let all_applied = self.raw.store().last() == self.applied.0;
+        let all_applied = self.raw.store().last_entry_index() == self.applied.0;
         let first = self.log.end() == 0;
         let batch = control::election(self.options.node_id, &self.quorum, first, ctx.wall);
         if self.raw.propose(Vec::new(), batch.to_vec()).is_err() {
@@ -47,7 +47,7 @@ impl<M: Machine> Core<M> {
         }
         self.opened_term = term;
         self.reset_contacts();
-        self.stranded = Stranded::new(self.timers.fetch_timeout_ms);
+        self.stranded = StrandedObservers::new(self.timers.fetch_timeout_ms);
         if all_applied {
             self.activate(ctx.now);
             self.accept_batch(&batch)?;
@@ -108,7 +108,7 @@ impl<M: Machine> Core<M> {
         self.leaving
             && match self.leads() {
                 true => self.has_majority_applied_all() && self.successor().is_none(),
-                false => self.raw.store().last() == self.applied.0,
+                false => self.raw.store().last_entry_index() == self.applied.0,
             }
     }
 

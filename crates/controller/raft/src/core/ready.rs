@@ -1,7 +1,7 @@
 //! Processes the output of raft-rs: persists entries, sends messages, applies committed entries.
 
-use ottla_records::Stamped;
-use ottla_state_machine::Machine;
+use ottla_records::StampedBatch;
+use ottla_state_machine::StateMachine;
 use ottla_types::Millis;
 use raft::{
     StateRole,
@@ -21,7 +21,7 @@ const MAX_END_OFFSETS: usize = 4096;
 /// Maximum time in ms for which records stay unsynced in the metadata log, if there are several voters.
 const SYNC_MS: i64 = 5000;
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Handles one `Ready` of raft-rs, in the order that raft-rs requires: messages that acknowledge entries
     /// or grant votes must not be sent before the write is synced.
     pub(super) fn ready(&mut self, now: Millis, out: &mut Sink<'_, M>) -> Result<(), RaftError> {
@@ -64,11 +64,11 @@ impl<M: Machine> Core<M> {
             if let Some(batch) = batch_of(entry)? {
                 let epoch = epoch_of(entry.term);
                 let bad = |why| RaftError::InvalidRecords { offset, why };
-                for fact in (self.codec.decode)(&batch, epoch).map_err(bad)? {
-                    self.machine.commit(&fact);
+                for record in (self.codec.decode)(&batch, epoch).map_err(bad)? {
+                    self.machine.commit(&record);
                 }
                 if batch.header.is_control() {
-                    self.quorum.learn(&batch).map_err(bad)?;
+                    self.quorum.apply_batch(&batch).map_err(bad)?;
                     self.changes.addresses_changed = true;
                 }
                 opened |= entry.term == self.opened_term;
@@ -81,7 +81,7 @@ impl<M: Machine> Core<M> {
             if !entry.data.is_empty() && entry.entry_type != 0 {
                 self.reconfigure(entry)?;
             }
-            self.mark(entry, offset);
+            self.record_end_offset(entry, offset);
         }
         self.applied = last;
         if (self.codec.forced_snapshots)(self.machine.committed()) != forced_snapshots {
@@ -105,7 +105,7 @@ impl<M: Machine> Core<M> {
         Ok(())
     }
 
-    fn append_committed(&mut self, batches: &[Stamped], now: Millis) -> Result<(), RaftError> {
+    fn append_committed(&mut self, batches: &[StampedBatch], now: Millis) -> Result<(), RaftError> {
         self.log.append(batches)?;
         self.sync_due.get_or_insert(now.plus(SYNC_MS));
         self.sync_if_due(now)
@@ -122,7 +122,7 @@ impl<M: Machine> Core<M> {
     }
 
     /// Records the offset at which the metadata log ended after an entry.
-    fn mark(&mut self, entry: &Entry, end: ottla_types::Offset) {
+    fn record_end_offset(&mut self, entry: &Entry, end: ottla_types::Offset) {
         self.ends.push_back((entry.index, end));
         if self.ends.len() > MAX_END_OFFSETS {
             self.ends.pop_front();

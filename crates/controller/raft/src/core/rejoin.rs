@@ -9,7 +9,7 @@
 //! The requests and the reports reuse the message types `MsgReadIndex` and `MsgReadIndexResp`, and are never
 //! passed to raft-rs.
 
-use ottla_state_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::Millis;
 use raft::{
     INVALID_ID, ProgressState,
@@ -53,7 +53,7 @@ pub(super) fn mark_uncounted(messages: &mut [Message]) {
     }
 }
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// True while this member does not count as a voter, because its raft state is new or was incomplete.
     pub fn is_rejoining(&self) -> bool {
         self.rejoining.is_some()

@@ -4,7 +4,7 @@
 //! learner. One entry then removes the old member and records the new directory, and a second entry promotes
 //! the learner to a voter. Any leader can take the second step, because the log shows that it is pending.
 
-use ottla_state_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::show_id;
 use raft::eraftpb::ConfChangeType;
 
@@ -15,7 +15,7 @@ use crate::{Voter, control, node_of};
 /// the same node id must not take the vote of a running one.
 const SILENT_TIMEOUTS: i64 = 10;
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Proposes the next step of a replacement. Returns true if one is due. A failed proposal is repeated in
     /// the next round.
     pub(super) fn replace_voter(&mut self, ctx: &Ctx<'_>) -> bool {

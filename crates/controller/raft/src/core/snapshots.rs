@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_records::batches;
-use ottla_state_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 use raft::eraftpb::Snapshot;
 
@@ -26,12 +26,12 @@ pub(super) struct SnapshotState {
     offered: u64,
     requested: bool,
     /// True if the last snapshot did not fit on the disk.
-    is_left_out: bool,
+    was_skipped: bool,
 }
 
 impl SnapshotState {
     pub(super) fn new(newest: Option<SnapshotId>, bytes: u64, now: Millis) -> Self {
-        Self { newest, bytes, since: now, offered: 0, requested: false, is_left_out: false }
+        Self { newest, bytes, since: now, offered: 0, requested: false, was_skipped: false }
     }
 
     pub(super) fn installed(&mut self, id: SnapshotId) {
@@ -40,7 +40,7 @@ impl SnapshotState {
     }
 }
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Requests a snapshot of the committed state.
     pub fn snapshot(&mut self) {
         self.snapshots.requested = true;
@@ -58,7 +58,7 @@ impl<M: Machine> Core<M> {
             self.offer_snapshot(ctx)?;
         }
         let due = self.snapshot_due().is_some_and(|at| at <= ctx.now);
-        let pauses = self.snapshots.is_left_out && ctx.now.since(self.snapshots.since) < FULL_PAUSE_MS;
+        let pauses = self.snapshots.was_skipped && ctx.now.since(self.snapshots.since) < FULL_PAUSE_MS;
         if (self.snapshots.requested && !pauses)
             || due
             || self.snapshots.bytes > self.options.max_bytes_between_snapshots
@@ -99,10 +99,10 @@ impl<M: Machine> Core<M> {
     /// Returns the committed state as the batches of a checkpoint file.
     fn snapshot_now(&self, at: Millis) -> Result<(SnapshotId, Vec<Bytes>), RaftError> {
         let id = SnapshotId { end_offset: self.log.end(), epoch: self.last_epoch };
-        let facts = (self.codec.snapshot)(self.machine.committed());
+        let records = (self.codec.snapshot)(self.machine.committed());
         let mut batches = Vec::new();
-        for facts in facts.chunks(RECORDS_PER_BATCH) {
-            encode(&self.codec, facts, at, &mut batches)
+        for records in records.chunks(RECORDS_PER_BATCH) {
+            encode(&self.codec, records, at, &mut batches)
                 .map_err(|why| RaftError::InvalidRecords { offset: id.end_offset, why })?;
         }
         let batches = batches.into_iter().map(|(_, batch)| batch);
@@ -118,8 +118,8 @@ impl<M: Machine> Core<M> {
             return Ok(());
         }
         self.log.sync()?;
-        self.snapshots.is_left_out = !self.files.write_if_room(id, &batches)?;
-        if self.snapshots.is_left_out {
+        self.snapshots.was_skipped = !self.files.write_if_room(id, &batches)?;
+        if self.snapshots.was_skipped {
             // No record is lost, because the log still has them all. A nonzero count keeps the snapshot
             // interval running, so that the write is tried again.
             self.snapshots.bytes = 1;
@@ -135,7 +135,7 @@ impl<M: Machine> Core<M> {
     fn retain(&mut self, wall: Millis) -> Result<(), RaftError> {
         let mut all: std::collections::VecDeque<SnapshotId> = self.files.snapshots()?.into();
         while let (Some(oldest), Some(next)) = (all.front().copied(), all.get(1).copied()) {
-            if !self.is_too_old(oldest, wall)? && !self.is_too_much(&all)? {
+            if !self.is_too_old(oldest, wall)? && !self.exceeds_retention_bytes(&all)? {
                 break;
             }
             // The log must still reach back to the newest snapshot, because recovery starts there.
@@ -147,7 +147,10 @@ impl<M: Machine> Core<M> {
     }
 
     /// True if log and snapshots together exceed `metadata.max.retention.bytes`.
-    fn is_too_much(&self, all: &std::collections::VecDeque<SnapshotId>) -> Result<bool, RaftError> {
+    fn exceeds_retention_bytes(
+        &self,
+        all: &std::collections::VecDeque<SnapshotId>,
+    ) -> Result<bool, RaftError> {
         let Ok(most) = u64::try_from(self.options.retention_bytes) else { return Ok(false) };
         let mut bytes = self.log.size();
         for id in all {

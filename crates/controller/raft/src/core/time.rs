@@ -1,6 +1,6 @@
 //! Timers: raft's ticks, early elections, and the next deadline.
 
-use ottla_state_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::{Millis, NodeId};
 use raft::StateRole;
 
@@ -62,7 +62,7 @@ impl Timers {
     }
 }
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Returns the time at which [`process`](Self::process) has work even if no event comes.
     pub fn deadline(&self) -> Option<Millis> {
         let early_campaign = self.timers.early_campaign.map(|(at, _)| at);
@@ -79,14 +79,17 @@ impl<M: Machine> Core<M> {
             let early = deadline.plus(-self.timers.fetch_timeout_ms);
             if early > now { early } else { deadline.max(now) }
         };
-        self.timers.alarm =
-            if self.is_quiet() { self.machine.deadline().map(before) } else { Some(self.timers.next_tick) };
+        self.timers.alarm = if self.needs_no_ticks() {
+            self.machine.deadline().map(before)
+        } else {
+            Some(self.timers.next_tick)
+        };
     }
 
     /// Advances raft's clock to the current time.
     pub(super) fn tick(&mut self, ctx: &mut Ctx<'_>) {
         self.notice_pause(ctx.now);
-        if self.is_quiet() {
+        if self.needs_no_ticks() {
             self.timers.next_tick = ctx.now;
             return;
         }
@@ -169,11 +172,11 @@ impl<M: Machine> Core<M> {
     ///
     /// The number of draws must not depend on raft-rs. Otherwise a simulation could not be replayed.
     pub(super) fn reseed_jitter(&mut self, ctx: &mut Ctx<'_>) {
-        let standing = (self.raw.raft.term, self.raw.raft.state);
-        if self.timers.drawn_for != Some(standing) {
+        let term_and_role = (self.raw.raft.term, self.raw.raft.state);
+        if self.timers.drawn_for != Some(term_and_role) {
             let jitter = usize::try_from((ctx.rng)() % ELECTION_TICKS as u64).expect("a few ticks");
             self.timers.election_timeout = self.timers.leader_ticks + jitter;
-            self.timers.drawn_for = Some(standing);
+            self.timers.drawn_for = Some(term_and_role);
         }
         self.raw.raft.set_randomized_election_timeout(self.timers.election_timeout);
     }

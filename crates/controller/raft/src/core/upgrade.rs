@@ -1,7 +1,7 @@
 //! Upgrade of `kraft.version` from 0 to 1 (KIP-853). Static voters from the configuration become voters in
 //! the log, identified by directory too. Their raft ids stay the same.
 
-use ottla_state_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::{ApiError, ErrorCode, NodeId};
 use uuid::Uuid;
 
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{Voter, control, membership::member_raft_id, raft_id};
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Starts the upgrade. Returns `None` if there is nothing to log: the version is current already, or the
     /// request only validates.
     pub(super) fn begin_upgrade(

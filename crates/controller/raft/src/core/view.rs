@@ -1,6 +1,6 @@
 //! State of the quorum for `DescribeQuorum`: its replicas, and how far each one lags.
 
-use ottla_state_machine::{Ctx, Machine};
+use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use uuid::Uuid;
 
@@ -57,7 +57,7 @@ pub struct QuorumView {
     pub observers: Vec<ReplicaView>,
 }
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Returns this member's view of the quorum. A follower does not know the progress of the other voters.
     pub fn quorum(&self, wall: Millis) -> QuorumView {
         let mut voters: Vec<_> = self
@@ -126,7 +126,7 @@ impl<M: Machine> Core<M> {
         let at = self.ends.partition_point(|(known, _)| *known <= index);
         match at.checked_sub(1).and_then(|at| self.ends.get(at)) {
             Some((_, end)) => *end,
-            None => self.raw.store().cut().offset.min(self.log.end()),
+            None => self.raw.store().compaction_point().offset.min(self.log.end()),
         }
     }
 

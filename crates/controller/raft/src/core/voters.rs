@@ -6,7 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
-use ottla_state_machine::{Ctx, Machine, Token};
+use ottla_state_machine::{Ctx, RequestToken, StateMachine};
 use ottla_types::{ApiError, ErrorCode, Millis, NodeId, show_id};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use uuid::Uuid;
@@ -77,9 +77,9 @@ pub(super) enum Stage {
 }
 
 /// Change of the voters in progress.
-struct Pending {
+struct PendingVoterChange {
     /// `None` if the leader makes the change on its own.
-    token: Option<Token>,
+    token: Option<RequestToken>,
     change: VoterChange,
     deadline: Option<Millis>,
     stage: Stage,
@@ -87,8 +87,8 @@ struct Pending {
 
 #[derive(Default)]
 pub(super) struct VoterChanges {
-    pending: Option<Pending>,
-    pub(super) answers: VecDeque<(Token, Result<(), ApiError>)>,
+    pending: Option<PendingVoterChange>,
+    pub(super) answers: VecDeque<(RequestToken, Result<(), ApiError>)>,
     pub(super) addresses_changed: bool,
     peers: HashMap<u64, PeerInfo>,
     /// Raft ids that nodes reported for themselves, by node id and directory.
@@ -118,9 +118,9 @@ pub(super) fn key(id: NodeId, directory: Uuid) -> String {
     format!("ReplicaKey(id={id}, directoryId={})", show_id(directory))
 }
 
-impl<M: Machine> Core<M> {
+impl<M: StateMachine> Core<M> {
     /// Requests a change of the voters. `token` identifies the answer and must not be reused.
-    pub fn change_voters(&mut self, token: Token, change: VoterChange, ctx: &mut Ctx<'_>) {
+    pub fn change_voters(&mut self, token: RequestToken, change: VoterChange, ctx: &mut Ctx<'_>) {
         if let Err(error) = self.begin_change(Some(token), change, ctx) {
             self.changes.answers.push_back((token, Err(error)));
         }
@@ -129,7 +129,7 @@ impl<M: Machine> Core<M> {
     /// Checks a change and starts it. Kafka's errors and messages apply, because its tools print them.
     fn begin_change(
         &mut self,
-        token: Option<Token>,
+        token: Option<RequestToken>,
         change: VoterChange,
         ctx: &mut Ctx<'_>,
     ) -> Result<(), ApiError> {
@@ -164,7 +164,7 @@ impl<M: Machine> Core<M> {
             self.changes.answers.extend(token.map(|token| (token, Ok(()))));
             return Ok(());
         };
-        self.changes.pending = Some(Pending { token, change, deadline, stage });
+        self.changes.pending = Some(PendingVoterChange { token, change, deadline, stage });
         self.changes.addresses_changed = true;
         Ok(())
     }
@@ -286,10 +286,10 @@ impl<M: Machine> Core<M> {
 
     pub(super) fn proposed(&mut self, batch: Option<Bytes>) -> Result<Stage, ApiError> {
         if let Some(batch) = batch
-            && let Err(fault) = self.accept_batch(&batch)
+            && let Err(error) = self.accept_batch(&batch)
         {
             // Cannot happen: this member just built the batch from valid data.
-            return refused(ErrorCode::UNKNOWN_SERVER_ERROR, fault.to_string());
+            return refused(ErrorCode::UNKNOWN_SERVER_ERROR, error.to_string());
         }
         Ok(Stage::Proposed(self.raw.raft.raft_log.last_index()))
     }
@@ -304,10 +304,10 @@ impl<M: Machine> Core<M> {
             return Ok(());
         }
         match &self.changes.pending {
-            Some(Pending { stage: Stage::Proposed(index), .. }) if self.applied.0 >= *index => {
+            Some(PendingVoterChange { stage: Stage::Proposed(index), .. }) if self.applied.0 >= *index => {
                 self.changes.finish(Ok(()));
             }
-            Some(Pending { stage: Stage::Learning, deadline, .. }) => {
+            Some(PendingVoterChange { stage: Stage::Learning, deadline, .. }) => {
                 if deadline.is_some_and(|at| at <= ctx.now) {
                     self.abort_adding();
                 } else {
@@ -460,7 +460,7 @@ impl<M: Machine> Core<M> {
     ///
     /// A leader adds unknown controllers as learners. It writes new endpoints of a voter to the log in its
     /// next round.
-    pub fn seen(&mut self, seen: PeerInfo, sender_raft_id: Option<u64>) {
+    pub fn record_peer(&mut self, seen: PeerInfo, sender_raft_id: Option<u64>) {
         if seen.id < 0 || seen.id == self.options.node_id {
             return;
         }

@@ -2,16 +2,16 @@
 
 use uuid::Uuid;
 
-use super::replay::Replayed;
+use super::replay::ReplayedState;
 use crate::{
     InitialVoters, Membership, MetadataLog, Options, RaftError,
-    disk::Keys,
+    disk::KeyValueStore,
     node_of, raft_id,
-    store::{Beginning, RaftStore},
+    store::{InitialState, RaftStore},
 };
 
 /// Raft's unusable previous state, or the bare key-value store if there is no previous state.
-type Old = Result<RaftStore, Box<dyn Keys>>;
+type PreviousStore = Result<RaftStore, Box<dyn KeyValueStore>>;
 
 /// Returns the raft ids of the voters. As in Kafka, voters in the metadata log replace the configured ones.
 fn voters(quorum: &Membership) -> Vec<u64> {
@@ -36,8 +36,8 @@ pub(super) fn is_alone(raft: Option<&RaftStore>, quorum: &Membership, options: &
 
 /// Starts a new quorum from the metadata log, in a later term than the log and `noted_term`.
 pub(super) fn for_single_voter<S>(
-    old: Old,
-    replayed: &Replayed<S>,
+    old: PreviousStore,
+    replayed: &ReplayedState<S>,
     noted_term: u64,
     log: &mut dyn MetadataLog,
     options: &Options,
@@ -53,7 +53,7 @@ pub(super) fn for_single_voter<S>(
     let voters = voters(&replayed.quorum);
     let term = noted_term.max(u64::try_from(replayed.epoch).unwrap_or(0));
     let raft_id = own_id(&voters, options);
-    RaftStore::create(old, Beginning { raft_id, voters, term, offset: replayed.end, lost_term: None })
+    RaftStore::create(old, InitialState { raft_id, voters, term, offset: replayed.end, lost_term: None })
 }
 
 /// Creates the state of a member that must consult the other voters before it votes. This applies to every
@@ -62,21 +62,21 @@ pub(super) fn for_single_voter<S>(
 /// The intact part of the metadata log is kept until a leader's snapshot replaces it, because it may be the
 /// last copy.
 pub(super) fn for_rejoining<S>(
-    old: Old,
-    replayed: &Replayed<S>,
-    damage: Option<RaftError>,
+    old: PreviousStore,
+    replayed: &ReplayedState<S>,
+    corruption: Option<RaftError>,
     log: &mut dyn MetadataLog,
     options: &Options,
 ) -> Result<RaftStore, RaftError> {
     let before = old.as_ref().ok();
     let terms = [
-        u64::from(replayed.end > 0 || damage.is_some()),
+        u64::from(replayed.end > 0 || corruption.is_some()),
         u64::try_from(replayed.epoch).unwrap_or(0),
-        before.map_or(0, |before| before.cut().term.max(before.lost_term().unwrap_or(0))),
+        before.map_or(0, |before| before.compaction_point().term.max(before.lost_term().unwrap_or(0))),
     ];
     let lost_term = terms.into_iter().max().filter(|term| *term > 0);
     let voters = voters(&replayed.quorum);
-    let mut beginning = Beginning {
+    let mut beginning = InitialState {
         raft_id: own_id(&voters, options),
         voters,
         term: 0,
@@ -86,7 +86,8 @@ pub(super) fn for_rejoining<S>(
     if lost_term.is_none() {
         return RaftStore::create(old, beginning);
     }
-    let why = damage.map_or("raft's store lacks entries of the metadata log".into(), |fault| fault.problem());
+    let why =
+        corruption.map_or("raft's store lacks entries of the metadata log".into(), |error| error.problem());
     tracing::warn!(
         "This controller has lost a part of its state: {why}. It gets the metadata from the active controller, \
          and does not vote until it is up to date"
@@ -100,7 +101,7 @@ pub(super) fn for_rejoining<S>(
     // Write the store before truncating the log. After a crash in between, a truncated log without the new
     // store could name this member as the only voter.
     let store = RaftStore::create(old, beginning)?;
-    replayed.cut(log)?;
+    replayed.truncate_log(log)?;
     log.sync()?;
     Ok(store)
 }

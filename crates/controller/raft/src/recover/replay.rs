@@ -1,17 +1,17 @@
 //! Rebuilds the committed state from a snapshot and the metadata log.
 
 use ottla_records::Batch;
-use ottla_state_machine::Machine;
+use ottla_state_machine::StateMachine;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use super::snapshot::Chosen;
+use super::snapshot::SnapshotSelection;
 use crate::{Codec, Membership, MetadataLog, RaftError, SnapshotId, disk::Files};
 
 /// Base offset, leader epoch and checksum of a batch.
 pub(super) type Header = (Offset, LeaderEpoch, u32);
 
 /// The state after all records that could be read.
-pub(crate) struct Replayed<S> {
+pub(crate) struct ReplayedState<S> {
     pub(crate) state: S,
     /// Voters as of `end`.
     pub(crate) quorum: Membership,
@@ -28,13 +28,13 @@ pub(crate) struct Replayed<S> {
     pub(super) headers: Vec<Header>,
 }
 
-impl<S> Replayed<S> {
+impl<S> ReplayedState<S> {
     /// Starts with the chosen snapshot, or else with `initial` and `quorum`.
-    pub(super) fn begin<M: Machine<State = S>>(
+    pub(super) fn begin<M: StateMachine<State = S>>(
         codec: &Codec<M>,
         mut state: S,
         mut quorum: Membership,
-        chosen: &mut Chosen,
+        chosen: &mut SnapshotSelection,
     ) -> Result<Self, RaftError> {
         let snapshot = chosen.intact.as_ref().map(|(id, _)| *id);
         if let Some((id, batches)) = chosen.intact.take() {
@@ -49,44 +49,44 @@ impl<S> Replayed<S> {
     /// again.
     ///
     /// Returns any corruption that raft's log cannot repair, in which case the log is left unchanged.
-    pub(super) fn read_log<M: Machine<State = S>>(
+    pub(super) fn read_log<M: StateMachine<State = S>>(
         &mut self,
         codec: &Codec<M>,
         log: &mut dyn MetadataLog,
         files: &dyn Files,
-        chosen: &Chosen,
+        chosen: &SnapshotSelection,
         raft_start: Option<Offset>,
     ) -> Result<Option<RaftError>, RaftError> {
         if log.end() < self.end {
             // The node may have stopped after it installed a leader's snapshot, but before this reset.
             log.reset(self.end)?;
         }
-        let damage = if log.start() > self.end {
+        let corruption = if log.start() > self.end {
             Some(RaftError::Gap { from: self.end, to: log.start() })
         } else {
             match log.read(self.end, &mut |batch| self.apply(codec, &batch)) {
                 Ok(()) if self.end == log.end() => None,
-                Ok(()) => Some(RaftError::Damaged { offset: self.end, why: "the batch is missing".into() }),
-                Err(fault @ RaftError::Damaged { .. }) => Some(fault),
-                Err(fault) => return Err(fault),
+                Ok(()) => Some(RaftError::Corrupt { offset: self.end, why: "the batch is missing".into() }),
+                Err(error @ RaftError::Corrupt { .. }) => Some(error),
+                Err(error) => return Err(error),
             }
         };
         if raft_start.is_none_or(|start| start > self.end) {
             let gap = raft_start.map(|to| RaftError::Gap { from: self.end, to });
-            return Ok(chosen.damage_after(self.end, files).or(damage).or(gap));
+            return Ok(chosen.corruption_after(self.end, files).or(corruption).or(gap));
         }
-        if damage.is_some() {
+        if corruption.is_some() {
             tracing::warn!(
                 "The metadata log is corrupt at offset {}; repairing it from raft's log",
                 self.end
             );
-            self.cut(log)?;
+            self.truncate_log(log)?;
         }
         Ok(None)
     }
 
     /// Truncates the log to the records that were replayed into the state.
-    pub(super) fn cut(&self, log: &mut dyn MetadataLog) -> Result<(), RaftError> {
+    pub(super) fn truncate_log(&self, log: &mut dyn MetadataLog) -> Result<(), RaftError> {
         match log.start() > self.end {
             true => log.reset(self.end),
             false if log.end() > self.end => log.truncate(self.end),
@@ -94,7 +94,11 @@ impl<S> Replayed<S> {
         }
     }
 
-    fn apply<M: Machine<State = S>>(&mut self, codec: &Codec<M>, batch: &Batch) -> Result<(), RaftError> {
+    fn apply<M: StateMachine<State = S>>(
+        &mut self,
+        codec: &Codec<M>,
+        batch: &Batch,
+    ) -> Result<(), RaftError> {
         check(batch, self.end, self.headers.is_empty())?;
         let header = &batch.header;
         self.end = header.next_offset();
@@ -107,7 +111,7 @@ impl<S> Replayed<S> {
 }
 
 /// Applies the records of a batch to a state and to the voters.
-fn replay<M: Machine>(
+fn replay<M: StateMachine>(
     codec: &Codec<M>,
     state: &mut M::State,
     quorum: &mut Membership,
@@ -115,13 +119,13 @@ fn replay<M: Machine>(
     epoch: LeaderEpoch,
 ) -> Result<(), RaftError> {
     let bad = |why| RaftError::InvalidRecords { offset: batch.header.base_offset, why };
-    let facts = (codec.decode)(batch, epoch).map_err(bad)?;
-    facts.iter().for_each(|fact| M::apply(state, fact));
-    quorum.learn(batch).map_err(bad)
+    let records = (codec.decode)(batch, epoch).map_err(bad)?;
+    records.iter().for_each(|record| M::apply(state, record));
+    quorum.apply_batch(batch).map_err(bad)
 }
 
 /// Restores a state from the batches of a snapshot.
-pub(crate) fn restore<M: Machine>(
+pub(crate) fn restore<M: StateMachine>(
     codec: &Codec<M>,
     like: &M::State,
     quorum: &mut Membership,
@@ -130,19 +134,19 @@ pub(crate) fn restore<M: Machine>(
 ) -> Result<M::State, RaftError> {
     let mut state = (codec.empty)(like);
     batches.iter().try_for_each(|batch| replay(codec, &mut state, quorum, batch, id.epoch))?;
-    (codec.place)(&mut state, id.end_offset, id.epoch);
+    (codec.set_position)(&mut state, id.end_offset, id.epoch);
     Ok(state)
 }
 
 /// Checks that a batch is intact and continues the log. `next` is the offset after the previous batch.
 fn check(batch: &Batch, next: Offset, first: bool) -> Result<(), RaftError> {
-    let damaged = |why| RaftError::Damaged { offset: next, why };
-    batch.verify_crc().map_err(|error| damaged(error.to_string()))?;
+    let corrupt = |why| RaftError::Corrupt { offset: next, why };
+    batch.verify_crc().map_err(|error| corrupt(error.to_string()))?;
     // Only the first batch may begin earlier, because a snapshot can end within a batch. The checksum does
     // not cover offsets, so they are checked here.
     let base = batch.header.base_offset;
     if base > next || (base < next && !first) || batch.header.next_offset() <= next {
-        return Err(damaged(format!("the batch there has offset {base}")));
+        return Err(corrupt(format!("the batch there has offset {base}")));
     }
     Ok(())
 }

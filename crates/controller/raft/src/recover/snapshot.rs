@@ -7,13 +7,13 @@ use crate::{RaftError, SnapshotId, checkpoint, disk::Files};
 
 /// The newest intact snapshot, and any corrupt ones that are newer.
 #[derive(Default)]
-pub(super) struct Chosen {
+pub(super) struct SnapshotSelection {
     pub(super) intact: Option<(SnapshotId, Vec<Batch>)>,
     /// The corrupt snapshots, newest first, each with a description of the problem.
-    pub(super) damaged: Vec<(SnapshotId, String)>,
+    pub(super) corrupt: Vec<(SnapshotId, String)>,
 }
 
-impl Chosen {
+impl SnapshotSelection {
     /// Reads snapshots until one is intact. `raft_end` is the offset at which raft's log ends.
     ///
     /// The node may have stopped while it installed a leader's snapshot. If a snapshot ends beyond raft's
@@ -27,15 +27,15 @@ impl Chosen {
                     chosen.intact = Some((id, batches));
                     break;
                 }
-                Err(why) => chosen.damaged.push((id, why)),
+                Err(why) => chosen.corrupt.push((id, why)),
             }
         }
         Ok(chosen)
     }
 
     /// Returns the error for the newest corrupt snapshot, if it ends after `offset`.
-    pub(super) fn damage_after(&self, offset: Offset, files: &dyn Files) -> Option<RaftError> {
-        let (id, why) = self.damaged.first().filter(|(id, _)| id.end_offset > offset)?;
-        Some(RaftError::DamagedSnapshot { path: files.path(*id), why: why.clone() })
+    pub(super) fn corruption_after(&self, offset: Offset, files: &dyn Files) -> Option<RaftError> {
+        let (id, why) = self.corrupt.first().filter(|(id, _)| id.end_offset > offset)?;
+        Some(RaftError::CorruptSnapshot { path: files.path(*id), why: why.clone() })
     }
 }

@@ -45,7 +45,7 @@ fn batch_with(log: &[u8], name: &str) -> usize {
 }
 
 #[test]
-fn repairs_or_refuses_log_when_header_is_damaged() {
+fn repairs_or_refuses_log_when_header_is_corrupt() {
     let temporary = tempfile::tempdir().expect("a directory");
     let dir = temporary.path();
     let properties = MetaProperties {
@@ -78,9 +78,9 @@ fn repairs_or_refuses_log_when_header_is_damaged() {
                 logs.checkpoint().expect("written");
                 node.running.stop();
             }
-            Err(fault) => {
+            Err(error) => {
                 // The checksum does not cover length, leader epoch and format version.
-                assert!((8..=16).contains(&at), "byte {at}: {fault}");
+                assert!((8..=16).contains(&at), "byte {at}: {error}");
                 log[batch_start + at] ^= 1;
                 fs::write(segment(dir), &log).expect("written");
             }

@@ -1,14 +1,14 @@
 //! The integration tests of this crate. They form a single binary, because each test binary takes time to
 //! link.
 
-mod alone;
 mod audit;
-mod damaged_snapshots;
+mod corrupt_snapshots;
 mod flipped_bits;
 mod members;
 mod network;
 mod on_disk;
 mod quorum;
 mod rejoin;
+mod single_voter;
 mod support;
 mod world;

@@ -26,7 +26,7 @@ fn keeps_committed_topics_when_leaders_lose_power() {
             assert_ne!(second, leader);
             world.create(&format!("meanwhile-{round}"));
             world.start(leader);
-            world.agree();
+            world.wait_for_convergence();
         }
         for id in world.members.keys() {
             assert!((12..=18).contains(&world.topics(*id)), "seed {seed}: {}", world.topics(*id));
@@ -35,7 +35,7 @@ fn keeps_committed_topics_when_leaders_lose_power() {
 }
 
 #[test]
-fn discards_uncommitted_records_when_leader_is_cut_off() {
+fn discards_uncommitted_records_when_leader_is_isolated() {
     for seed in 0..10 {
         let mut world = World::new(seed, 3);
         world.broker();
@@ -48,31 +48,31 @@ fn discards_uncommitted_records_when_leader_is_cut_off() {
         assert_ne!(new, old);
         world.until(3000, |world| world.answers.contains_key(&lost));
         assert!(world.answers[&lost].is_err(), "an uncommitted command was answered");
-        world.cut.clear();
-        world.agree();
+        world.dropped_links.clear();
+        world.wait_for_convergence();
         assert_eq!(world.topics(old), 2);
     }
 }
 
 #[test]
-fn commits_when_leader_is_deaf_or_a_minority_is_cut_off() {
+fn commits_when_leader_is_deaf_or_a_minority_is_isolated() {
     let mut world = World::new(7, 5);
     world.broker();
     world.create("a");
     let leader = world.elected();
     // The leader can send but not receive.
     let others: Vec<NodeId> = (1..=5).filter(|id| *id != leader).collect();
-    world.cut.extend(others.iter().map(|other| (*other, leader)));
+    world.dropped_links.extend(others.iter().map(|other| (*other, leader)));
     world.create("b");
-    world.cut.clear();
-    world.agree();
+    world.dropped_links.clear();
+    world.wait_for_convergence();
     let one = others[0];
     let two = others[1];
     world.isolate(one);
     world.isolate(two);
     world.create("c");
-    world.cut.clear();
-    world.agree();
+    world.dropped_links.clear();
+    world.wait_for_convergence();
     assert!((1..=5).all(|id| world.topics(id) == 3));
 }
 
@@ -156,7 +156,7 @@ fn leaves_last_change_on_a_majority_when_all_stop() {
         let voters = if seed % 2 == 0 { 3 } else { 5 };
         let mut world = World::new(seed, voters);
         world.broker();
-        world.agree();
+        world.wait_for_convergence();
         let leader = world.elected();
         world.submit(leader, support::create("last", 1));
         world.process(leader);
@@ -201,11 +201,11 @@ fn installs_snapshot_when_killed_at_any_write() {
         let killed = world.members[&away].core.is_none();
         world.kill(away, writes % 2 == 0);
         world.start(away);
-        world.agree();
+        world.wait_for_convergence();
         assert_eq!(world.topics(away), 41, "after {writes} writes, killed: {killed}");
         world.kill(away, true);
         world.start(away);
-        world.agree();
+        world.wait_for_convergence();
         assert_eq!(world.topics(away), 41);
     }
 }
@@ -231,9 +231,9 @@ fn keeps_voters_when_changes_are_applied_twice() {
     world.kill(other, true);
     world.start(other);
     world.run(1000);
-    assert!(world.members[&other].faults.is_empty(), "{:?}", world.members[&other].faults);
+    assert!(world.members[&other].errors.is_empty(), "{:?}", world.members[&other].errors);
     world.create("after");
-    world.agree();
+    world.wait_for_convergence();
 }
 
 #[test]
@@ -272,7 +272,7 @@ fn resigns_when_leader_commits_its_own_removal() {
         let leader = world.elected();
         let gone = (1..=5).find(|id| *id != leader).expect("five");
         world.change(leader, VoterChange::Remove { id: gone, directory_id: directory(gone) });
-        world.pass();
+        world.tick();
         world.kill(leader, false);
         let led_by = |world: &World, id: NodeId| world.members[&id].core.as_ref()?.leader();
         world.until(5000, |world| led_by(world, gone).is_some_and(|id| id != leader));
@@ -337,13 +337,13 @@ fn adds_and_removes_voters() {
     assert_eq!(world.refused(second), 7);
     world.until(5000, |world| world.changed.contains_key(&first));
     assert_eq!(world.refused(first), 7);
-    world.cut.clear();
+    world.dropped_links.clear();
 
     let leader = world.elected();
     let token = world.change(leader, add(4));
     world.until(5000, |world| world.changed.contains_key(&token));
     assert_eq!(world.changed[&token], Ok(()));
-    world.agree();
+    world.wait_for_convergence();
     let members = |world: &World, id: NodeId| -> Vec<NodeId> {
         let core = world.members[&id].core.as_ref().expect("runs");
         core.membership().voters.iter().map(|voter| voter.id).collect()
@@ -359,7 +359,7 @@ fn adds_and_removes_voters() {
     assert_eq!(world.changed[&token], Ok(()));
     world.until(1000, |world| world.leader().is_some_and(|id| id != leader));
     world.create("after");
-    world.agree();
+    world.wait_for_convergence();
     assert!((1..=4).all(|id| !members(&world, id).contains(&leader)));
 
     // The state survives a power failure of all members.
@@ -368,7 +368,7 @@ fn adds_and_removes_voters() {
     }
     (1..=4).for_each(|id| world.start(id));
     world.create("again");
-    world.agree();
+    world.wait_for_convergence();
     assert!((1..=4).all(|id| members(&world, id).len() == 3 && world.topics(id) == 3));
 }
 
@@ -397,7 +397,7 @@ fn adds_announced_controller_as_observer_then_voter() {
     let moved = Voter { endpoints: voter(8).endpoints, ..voter(2) };
     let token = world.change(1, VoterChange::Update { voter: moved.clone() });
     world.until(2000, |world| world.changed.contains_key(&token));
-    world.agree();
+    world.wait_for_convergence();
     let known =
         |world: &World| -> Membership { world.members[&2].core.as_ref().expect("runs").membership().clone() };
     assert_eq!(known(&world).voters, [voter(1), moved]);
@@ -407,13 +407,13 @@ fn adds_announced_controller_as_observer_then_voter() {
     // A node with the same id but another directory, or none, must not change the voter's endpoints.
     for stranger in [directory(77), Uuid::nil()] {
         let seen = PeerInfo { id: 2, directory_id: stranger, endpoints: voter(8).endpoints };
-        world.with(1, |core, _| core.seen(seen, None)).expect("runs");
+        world.with(1, |core, _| core.record_peer(seen, None)).expect("runs");
         world.run(300);
         assert_eq!(known(&world).voters, [voter(1), voter(2)]);
     }
     let token = world.change(1, VoterChange::Remove { id: 2, directory_id: directory(2) });
     world.until(2000, |world| world.changed.contains_key(&token));
-    world.agree();
+    world.wait_for_convergence();
     assert_eq!(known(&world).voters, [voter(1)]);
     let token = world.change(1, VoterChange::Remove { id: 1, directory_id: directory(1) });
     assert_eq!(world.refused(token), 127, "the last voter cannot be removed");
@@ -462,7 +462,7 @@ fn observer_follows_when_all_voters_restart() {
             world.elected();
         }
         world.create("after");
-        world.agree();
+        world.wait_for_convergence();
         assert_eq!(world.topics(4), 2, "connection loss reported: {reported}");
     }
 }
@@ -484,8 +484,8 @@ fn keeps_leader_when_observer_loses_its_connection() {
     world.isolate(4);
     world.until(3000, |world| follows(world).is_none());
     world.run(3000);
-    world.cut.clear();
-    world.agree();
+    world.dropped_links.clear();
+    world.wait_for_convergence();
     assert_eq!((world.leader(), epoch(&world)), (Some(leader), before));
 }
 
@@ -496,14 +496,14 @@ fn refuses_to_change_static_voters() {
     (1..=3).for_each(|id| world.add(id, initial_voters.clone()));
     world.broker();
     world.create("topic");
-    world.agree();
+    world.wait_for_convergence();
     let leader = world.elected();
     let token = world.change(leader, VoterChange::Remove { id: 1, directory_id: directory(1) });
     assert_eq!(world.refused(token), 35);
     (1..=3).for_each(|id| world.kill(id, true));
     (1..=3).for_each(|id| world.start(id));
     world.create("again");
-    world.agree();
+    world.wait_for_convergence();
     assert!((1..=3).all(|id| world.topics(id) == 2));
 }
 
@@ -534,7 +534,7 @@ fn upgrades_static_voters_to_kraft_version_1() {
     let token = world.change(leader, upgrade(1, false));
     world.until(1000, |world| world.changed.contains_key(&token));
     assert_eq!(world.changed[&token], Ok(()));
-    world.agree();
+    world.wait_for_convergence();
     let upgraded = Membership::new(1, (1..=3).map(voter).collect());
     assert!((1..=3).all(|id| known(&world, id) == upgraded));
     for (version, code) in [(0, 95), (2, 95)] {
@@ -553,7 +553,7 @@ fn upgrades_static_voters_to_kraft_version_1() {
         world.start(id);
     }
     world.create("again");
-    world.agree();
+    world.wait_for_convergence();
     assert!((1..=3).all(|id| known(&world, id) == upgraded));
 }
 
@@ -575,7 +575,7 @@ fn upgraded_voter_can_leave_return_and_be_replaced() {
             let token = world.change(leader, change);
             world.until(5000, |world| world.changed.contains_key(&token));
             assert_eq!(world.changed[&token], Ok(()), "seed {seed}");
-            world.agree();
+            world.wait_for_convergence();
         };
         let voters =
             |world: &World| world.members[&leader].core.as_ref().expect("runs").membership().voters.clone();
@@ -604,14 +604,14 @@ fn upgraded_voter_can_leave_return_and_be_replaced() {
         }
         world.elected();
         world.introduce(gone);
-        world.agree();
+        world.wait_for_convergence();
         change(&mut world, add(voter(gone)));
         let name = world.with(gone, |core, _| core.raft_id()).expect("runs");
         assert_eq!(name, ottla_raft::raft_id(gone, Uuid::nil()), "the raft id on its disk");
         world.kill(others[0], false);
         world.create("with-its-vote");
         world.start(others[0]);
-        world.agree();
+        world.wait_for_convergence();
 
         // The voter's disk is replaced. The new process replicates immediately, but becomes a voter only
         // after the old voter has been removed.
@@ -629,7 +629,7 @@ fn upgraded_voter_can_leave_return_and_be_replaced() {
             (1..=3).filter(|id| *id != gone).for_each(|id| world.kill(id, false));
             (1..=3).filter(|id| *id != gone).for_each(|id| world.start(id));
             (1..=3).for_each(|id| world.introduce(id));
-            world.agree();
+            world.wait_for_convergence();
         }
         change(&mut world, add(replaced.clone()));
         assert!(voters(&world).contains(&replaced));
@@ -637,7 +637,7 @@ fn upgraded_voter_can_leave_return_and_be_replaced() {
         world.create("without");
         world.start(gone);
         world.create("with");
-        world.agree();
+        world.wait_for_convergence();
         assert_eq!(world.topics(gone), 4);
         let counted = world.with(gone, |core, _| core.raft_id()).expect("runs");
         assert_eq!(counted, ottla_raft::raft_id(gone, directory(77)));
@@ -674,7 +674,7 @@ fn survives_invalid_messages() {
         for round in 0..12 {
             world.create(&format!("topic-{round}"));
             for _ in 0..20 {
-                world.pass();
+                world.tick();
                 let mut wrong: Vec<_> = world.net.iter().cloned().collect();
                 wrong.extend((0..3).map(|_| random_message(&mut rng)));
                 for mut message in wrong {
@@ -689,7 +689,7 @@ fn survives_invalid_messages() {
                 }
             }
             for (id, member) in &world.members {
-                assert!(member.faults.is_empty(), "seed {seed}, node {id}: {:?}", member.faults);
+                assert!(member.errors.is_empty(), "seed {seed}, node {id}: {:?}", member.errors);
             }
         }
     }

@@ -32,7 +32,7 @@ fn keeps_leader_when_its_pause_is_below_the_fetch_timeout() {
 }
 
 #[test]
-fn resigns_within_the_fetch_timeout_when_cut_off() {
+fn resigns_within_the_fetch_timeout_when_isolated() {
     for seed in 0..10 {
         let (mut world, leader, _) = settled(seed);
         world.isolate(leader);
@@ -46,12 +46,12 @@ fn settles_on_one_leader_whichever_links_are_cut() {
     let links = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
     for pattern in (1..64).filter(|pattern| [0, 2, 4].iter().any(|pair| (pattern >> pair) & 3 == 0)) {
         let (mut world, ..) = settled(pattern);
-        world.cut.extend((0..6).filter(|bit| (pattern >> bit) & 1 == 1).map(|bit| links[bit]));
+        world.dropped_links.extend((0..6).filter(|bit| (pattern >> bit) & 1 == 1).map(|bit| links[bit]));
         world.skip(6000);
         let before = (world.leader(), epoch(&world));
-        assert!(before.0.is_some(), "{:?}", world.cut);
+        assert!(before.0.is_some(), "{:?}", world.dropped_links);
         world.skip(20_000);
-        assert_eq!((world.leader(), epoch(&world)), before, "{:?}", world.cut);
+        assert_eq!((world.leader(), epoch(&world)), before, "{:?}", world.dropped_links);
     }
 }
 
@@ -112,7 +112,7 @@ fn keeps_the_successor_when_the_replaced_voter_returns() {
     let raft_id = old.core.as_ref().map(Core::raft_id);
     let seen = PeerInfo { id, directory_id: old.directory, endpoints: voter(50).endpoints };
     world.members.insert(id, old);
-    world.with(leader, |core, _| core.seen(seen, raft_id));
+    world.with(leader, |core, _| core.record_peer(seen, raft_id));
     world.skip(20_000);
     assert_eq!(recorded(&mut world), Some(new));
 

@@ -44,14 +44,14 @@ fn try_start_among(voters: Vec<NodeId>, dir: &Path, max_entries: u64) -> (LogDir
 
 /// Corrupts one letter of a topic's name in the metadata log, in a range that the recovery of the log
 /// directory does not verify. Returns the intact segment.
-fn damage(dir: &Path, topic: &str) -> Vec<u8> {
+fn corrupt(dir: &Path, topic: &str) -> Vec<u8> {
     let segment = dir.join("__cluster_metadata-0/00000000000000000000.log");
-    let sound = std::fs::read(&segment).expect("a segment");
-    let mut damaged = sound.clone();
-    let at = sound.windows(topic.len()).position(|bytes| bytes == topic.as_bytes()).expect("the topic");
-    damaged[at] ^= 1;
-    std::fs::write(&segment, damaged).expect("written");
-    sound
+    let intact = std::fs::read(&segment).expect("a segment");
+    let mut corrupted = intact.clone();
+    let at = intact.windows(topic.len()).position(|bytes| bytes == topic.as_bytes()).expect("the topic");
+    corrupted[at] ^= 1;
+    std::fs::write(&segment, corrupted).expect("written");
+    intact
 }
 
 /// Set `OTTLA_KEEP_METADATA` to a directory to keep the log there, for inspection with Kafka's tools.
@@ -196,7 +196,7 @@ fn restores_lost_files_from_rafts_log() {
 /// If its RocksDB store is corrupt, a single voter continues from the metadata log in a later term (ADR
 /// 0009).
 #[test]
-fn single_voter_continues_when_store_is_damaged() {
+fn single_voter_continues_when_store_is_corrupt() {
     let temporary = tempfile::tempdir().expect("a directory");
     let dir = temporary.path();
     format(dir);
@@ -253,7 +253,7 @@ fn single_voter_continues_when_store_has_lost_writes() {
 }
 
 #[test]
-fn repairs_damaged_log_from_rafts_log() {
+fn repairs_corrupt_log_from_rafts_log() {
     let temporary = tempfile::tempdir().expect("a directory");
     let dir = temporary.path();
     format(dir);
@@ -264,7 +264,7 @@ fn repairs_damaged_log_from_rafts_log() {
     logs.checkpoint().expect("written");
     node.running.stop();
     drop(logs);
-    let sound = damage(dir, "orders");
+    let intact = corrupt(dir, "orders");
 
     let (logs, node) = start(dir);
     node.join(epoch - 1);
@@ -273,11 +273,11 @@ fn repairs_damaged_log_from_rafts_log() {
     node.running.stop();
     drop(logs);
     let segment = dir.join("__cluster_metadata-0/00000000000000000000.log");
-    assert!(std::fs::read(segment).expect("a segment").starts_with(&sound));
+    assert!(std::fs::read(segment).expect("a segment").starts_with(&intact));
 }
 
 #[test]
-fn refuses_to_start_when_damage_cannot_be_repaired() {
+fn refuses_to_start_when_corruption_cannot_be_repaired() {
     let temporary = tempfile::tempdir().expect("a directory");
     let dir = temporary.path();
     format(dir);
@@ -295,14 +295,14 @@ fn refuses_to_start_when_damage_cannot_be_repaired() {
     log.sync().expect("synced");
     logs.checkpoint().expect("written");
     drop((log, logs));
-    let sound = damage(dir, "orders");
+    let intact = corrupt(dir, "orders");
 
     let (logs, refused) = try_start(dir, 1);
-    let fault = refused.err().expect("the damage is detected");
-    assert!(matches!(fault, RaftError::Damaged { offset, .. } if offset > 0), "{fault}");
+    let error = refused.err().expect("the damage is detected");
+    assert!(matches!(error, RaftError::Corrupt { offset, .. } if offset > 0), "{error}");
     drop(logs);
     // The error message tells the operator to restore a copy of the file, which must bring everything back.
-    std::fs::write(dir.join("__cluster_metadata-0/00000000000000000000.log"), sound).expect("written");
+    std::fs::write(dir.join("__cluster_metadata-0/00000000000000000000.log"), intact).expect("written");
     let (_logs, node) = start(dir);
     assert_eq!(node.image().topics.len(), 5);
     node.running.stop();

@@ -2,7 +2,8 @@
 //! safe (ADR 0025).
 
 use ottla_raft::{
-    Change, InitialVoters, Keys, MemoryDisk, Message, MessageType, MetadataLog, VoterChange, raft_id,
+    InitialVoters, KeyChange, KeyValueStore, MemoryDisk, Message, MessageType, MetadataLog, VoterChange,
+    raft_id,
 };
 use ottla_types::NodeId;
 use uuid::Uuid;
@@ -53,12 +54,12 @@ fn world(seed: u64, quorum: Quorum, count: NodeId) -> World {
         let token = world.change(leader, VoterChange::Upgrade { version: 1, validate_only: false });
         world.until(1000, |world| world.changed.get(&token) == Some(&Ok(())));
     }
-    world.agree();
+    world.wait_for_convergence();
     world
 }
 
 fn delete_keys(disk: &mut MemoryDisk, from: &[u8], to: &[u8]) {
-    disk.write(vec![Change::DeleteRange(from.to_vec(), to.to_vec())], true).expect("memory");
+    disk.write(vec![KeyChange::DeleteRange(from.to_vec(), to.to_vec())], true).expect("memory");
 }
 
 /// Stops a member, destroys the part of its state that `loss` names, and starts it again.
@@ -105,7 +106,7 @@ fn assert_votes(world: &mut World, id: NodeId) {
     stopped.iter().for_each(|other| world.kill(*other, false));
     world.create("with-its-vote");
     stopped.iter().for_each(|other| world.start(*other));
-    world.agree();
+    world.wait_for_convergence();
 }
 
 #[test]
@@ -129,26 +130,26 @@ fn voter_returns_by_itself_when_it_lost_its_state() {
 /// The topic was stored only by the voter that lost its state and by a stopped voter. The third voter must
 /// not be elected.
 #[test]
-fn keeps_committed_topic_when_damaged_voter_meets_lagging() {
+fn keeps_committed_topic_when_corrupt_voter_meets_lagging() {
     for (quorum, loss) in QUORUMS.into_iter().flat_map(|quorum| LOSSES.map(|loss| (quorum, loss))) {
         println!("{quorum:?}, {loss:?}");
         let mut world = world(1, quorum, 3);
         let leader = world.elected();
-        let [damaged, lagging] = others(&world, leader)[..] else { panic!("three voters") };
+        let [corrupted, lagging] = others(&world, leader)[..] else { panic!("three voters") };
         world.kill(lagging, false);
         world.create("acknowledged");
         world.kill(leader, false);
-        lose(&mut world, damaged, loss);
+        lose(&mut world, corrupted, loss);
         world.start(lagging);
         for _ in 0..2 {
             world.skip(3000);
             assert_eq!(world.leader(), None);
             // A restart must not end the wait.
-            world.kill(damaged, true);
-            world.start(damaged);
+            world.kill(corrupted, true);
+            world.start(corrupted);
         }
         world.start(leader);
-        assert_votes(&mut world, damaged);
+        assert_votes(&mut world, corrupted);
         assert!((1..=3).all(|id| world.topics(id) == TOPICS + 2));
     }
 }
@@ -176,7 +177,7 @@ fn commits_nothing_with_a_voter_that_has_not_rejoined() {
     world.run(3000);
     assert_eq!(world.topics(wiped), TOPICS, "the voter did not follow the old leader");
     assert!(!world.answers.get(&token).is_some_and(Result::is_ok));
-    world.cut.clear();
+    world.dropped_links.clear();
     assert_votes(&mut world, wiped);
     let image = &world.members[&old].core.as_ref().expect("runs").committed().image;
     assert!(image.topic("acknowledged").is_some());
@@ -233,7 +234,7 @@ fn follows_without_a_vote_while_another_voter_is_away() {
 }
 
 #[test]
-fn elects_the_last_intact_voter_when_a_majority_is_damaged() {
+fn elects_the_last_intact_voter_when_a_majority_is_corrupt() {
     for (count, loss) in [(2, Loss::Files), (2, Loss::Store), (3, Loss::Disk), (3, Loss::Store)] {
         let mut world = world(4, Quorum::Static, count);
         world.kill(1, false);
@@ -258,13 +259,13 @@ fn rejoins_when_the_leader_knows_of_lost_entries() {
     let mut old_keys = Vec::new();
     let mut disk = world.members[&id].disk.clone();
     let mut keep = |key: &[u8], value: &[u8]| {
-        old_keys.push(Change::Put(key.to_vec(), value.to_vec()));
+        old_keys.push(KeyChange::Put(key.to_vec(), value.to_vec()));
         std::ops::ControlFlow::Continue(())
     };
     disk.scan(b"", b"z", &mut keep).expect("memory");
     let old_end = disk.end();
     world.create("confirmed");
-    world.agree();
+    world.wait_for_convergence();
     world.kill(id, false);
     delete_keys(&mut disk, b"", b"z");
     disk.write(old_keys, true).expect("memory");
@@ -273,7 +274,7 @@ fn rejoins_when_the_leader_knows_of_lost_entries() {
     assert!(!world.rejoins(id));
     world.until(1000, |world| world.rejoins(id));
     assert_votes(&mut world, id);
-    assert_eq!((world.topics(id), world.members[&id].faults.len()), (TOPICS + 2, 0));
+    assert_eq!((world.topics(id), world.members[&id].errors.len()), (TOPICS + 2, 0));
 }
 
 #[test]
@@ -321,7 +322,7 @@ fn founds_no_second_quorum_when_first_voter_lost_its_logs() {
         let token = world.change(1, VoterChange::Add { voter: voter(id), wait: true, timeout_ms: 2000 });
         world.until(3000, |world| world.changed.get(&token) == Some(&Ok(())));
     }
-    world.agree();
+    world.wait_for_convergence();
     world.kill(1, false);
     let disk = &mut world.members.get_mut(&1).expect("a member").disk;
     disk.truncate(0).expect("memory");
@@ -400,7 +401,7 @@ fn keeps_acknowledged_topics_under_random_losses() {
                     world.start(id);
                 }
                 2 => world.isolate(id),
-                _ => world.cut.clear(),
+                _ => world.dropped_links.clear(),
             }
             if let Some(leader) = world.leader() {
                 let name = format!("round-{round}");
@@ -409,17 +410,19 @@ fn keeps_acknowledged_topics_under_random_losses() {
             world.run([1, 3, 100, 700][pick(4)]);
             world.compare();
         }
-        world.cut.clear();
+        world.dropped_links.clear();
         world.skip(3000);
-        world.agree();
+        world.wait_for_convergence();
         let image = &world.members[&1].core.as_ref().expect("runs").committed().image;
         let is_created = |token: &u64| match world.answers.get(token) {
-            Some(Ok(ottla_controller_core::Answer::CreateTopics(answer))) => answer.topics[0].error_code == 0,
+            Some(Ok(ottla_controller_core::CommandResponse::CreateTopics(answer))) => {
+                answer.topics[0].error_code == 0
+            }
             _ => false,
         };
         asked.retain(|(token, _)| is_created(token));
         assert!(!asked.is_empty(), "seed {seed}");
         assert!(asked.iter().all(|(_, name)| image.topic(name).is_some()), "seed {seed}");
-        assert!(world.members.values().all(|member| member.faults.is_empty()), "seed {seed}");
+        assert!(world.members.values().all(|member| member.errors.is_empty()), "seed {seed}");
     }
 }

@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 use ottla_types::ErrorCode;
 
 use super::{ClassicGroup, Member};
-use crate::{Answer, ClassicTimer, JoinAnswer, JoinGroup, State, turn::Turn};
+use crate::{ClassicGroupState, ClassicTimer, GroupResponse, JoinGroup, JoinResult, turn::DecisionContext};
 
 impl ClassicGroup {
     /// Handles a JoinGroup. The caller has checked the limits of the session timeout.
-    pub(crate) fn join(&mut self, turn: &mut Turn<'_, '_>, from: Token, join: JoinGroup) {
+    pub(crate) fn join(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
         if !self.has_room_for(&join.member_id, turn.config.max_size) {
             self.remove_refused_member(turn, &join.member_id);
             turn.refuse_join(from, &Arc::from(""), ErrorCode::GROUP_MAX_SIZE_REACHED);
@@ -21,7 +21,7 @@ impl ClassicGroup {
             turn.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_SERVER_ERROR);
         } else if join.member_id.is_empty() {
             self.join_without_id(turn, from, join);
-        } else if self.pending_joins.contains(&join.member_id) && join.group_instance_id.is_none() {
+        } else if self.pending_member_ids.contains(&join.member_id) && join.group_instance_id.is_none() {
             let member_id = join.member_id.clone();
             self.add_member(turn, from, member_id, join);
         } else {
@@ -38,23 +38,23 @@ impl ClassicGroup {
     /// limit, it therefore shrinks by refusing the members that rejoin last.
     fn has_room_for(&self, member_id: &str, max_size: usize) -> bool {
         match self.state {
-            State::Empty => true,
-            State::PreparingRebalance => {
+            ClassicGroupState::Empty => true,
+            ClassicGroupState::PreparingRebalance => {
                 self.members.get(member_id).is_some_and(|member| member.join.is_some())
                     || self.joining < max_size
             }
-            State::CompletingRebalance | State::Stable => {
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
                 self.members.contains_key(member_id) || self.members.len() < max_size
             }
         }
     }
 
-    fn remove_refused_member(&mut self, turn: &mut Turn<'_, '_>, member_id: &Arc<str>) {
+    fn remove_refused_member(&mut self, turn: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
         self.remove(turn, member_id);
         self.complete_join_if_all_joined(turn);
     }
 
-    fn join_without_id(&mut self, turn: &mut Turn<'_, '_>, from: Token, join: JoinGroup) {
+    fn join_without_id(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
         let Some(instance_id) = join.group_instance_id.clone() else {
             let member_id = turn.new_member_id(&join.client_id);
             if !join.requires_known_member_id {
@@ -65,17 +65,23 @@ impl ClassicGroup {
             let session_end = turn.after(join.session_timeout_ms.into());
             turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), session_end);
             turn.refuse_join(from, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
-            self.pending_joins.insert(member_id);
+            self.pending_member_ids.insert(member_id);
             return;
         };
         let member_id = turn.new_member_id(&instance_id);
-        match self.statics.get(&instance_id).cloned() {
+        match self.static_members.get(&instance_id).cloned() {
             Some(old_id) => self.replace_static(turn, from, &old_id, member_id, join),
             None => self.add_member(turn, from, member_id, join),
         }
     }
 
-    fn add_member(&mut self, turn: &mut Turn<'_, '_>, from: Token, member_id: Arc<str>, join: JoinGroup) {
+    fn add_member(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
+        member_id: Arc<str>,
+        join: JoinGroup,
+    ) {
         if let Some(delay) = self.initial_delay.as_mut() {
             delay.member_joined = true;
         }
@@ -92,25 +98,32 @@ impl ClassicGroup {
     }
 
     /// Handles the JoinGroup of a known member.
-    fn join_again(&mut self, turn: &mut Turn<'_, '_>, from: Token, join: JoinGroup) {
+    fn join_again(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
         let member = &self.members[&join.member_id];
         let changed = member.protocols != join.protocols;
         match self.state {
-            State::PreparingRebalance => self.rejoin_with_changes(turn, from, join),
+            ClassicGroupState::PreparingRebalance => self.rejoin_with_changes(turn, from, join),
             // The member is retrying a JoinGroup whose response was lost.
-            State::CompletingRebalance if !changed => self.answer_generation(turn, from, &join.member_id),
-            State::CompletingRebalance => self.rejoin_with_changes(turn, from, join),
+            ClassicGroupState::CompletingRebalance if !changed => {
+                self.answer_generation(turn, from, &join.member_id)
+            }
+            ClassicGroupState::CompletingRebalance => self.rejoin_with_changes(turn, from, join),
             // The leader joins again to trigger a rebalance, for example because the topic has new
             // partitions.
-            State::Stable if changed || self.is_leader(&join.member_id) => {
+            ClassicGroupState::Stable if changed || self.is_leader(&join.member_id) => {
                 self.rejoin_with_changes(turn, from, join)
             }
-            State::Stable => self.answer_generation(turn, from, &join.member_id),
-            State::Empty => turn.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_MEMBER_ID),
+            ClassicGroupState::Stable => self.answer_generation(turn, from, &join.member_id),
+            ClassicGroupState::Empty => turn.refuse_join(from, &join.member_id, ErrorCode::UNKNOWN_MEMBER_ID),
         }
     }
 
-    fn rejoin_with_changes(&mut self, turn: &mut Turn<'_, '_>, from: Token, join: JoinGroup) {
+    fn rejoin_with_changes(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
+        join: JoinGroup,
+    ) {
         let member_id = join.member_id.clone();
         self.update_member(turn, &member_id, from, join);
         self.rebalance(turn, "a member joins again");
@@ -120,9 +133,9 @@ impl ClassicGroup {
     /// pending, the older one fails.
     pub(super) fn update_member(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         id: &Arc<str>,
-        from: Token,
+        from: RequestToken,
         join: JoinGroup,
     ) {
         let member = self.members.get_mut(id).expect("the caller has looked the member up");
@@ -139,13 +152,18 @@ impl ClassicGroup {
     }
 
     /// Responds to a JoinGroup with the current generation.
-    pub(super) fn answer_generation(&self, turn: &mut Turn<'_, '_>, to: Token, member_id: &Arc<str>) {
-        turn.answer(to, Answer::Join(self.generation_for(member_id)));
+    pub(super) fn answer_generation(
+        &self,
+        turn: &mut DecisionContext<'_, '_>,
+        to: RequestToken,
+        member_id: &Arc<str>,
+    ) {
+        turn.answer(to, GroupResponse::Join(self.generation_for(member_id)));
     }
 
-    pub(super) fn generation_for(&self, member_id: &Arc<str>) -> JoinAnswer {
-        let leads = self.is_leader(member_id) && self.state == State::CompletingRebalance;
-        JoinAnswer {
+    pub(super) fn generation_for(&self, member_id: &Arc<str>) -> JoinResult {
+        let leads = self.is_leader(member_id) && self.state == ClassicGroupState::CompletingRebalance;
+        JoinResult {
             error: ErrorCode::NONE,
             generation_id: self.generation,
             protocol_type: self.protocol_type.clone(),

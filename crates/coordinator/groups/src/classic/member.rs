@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 
 use crate::{JoinGroup, MemberSnapshot, Protocol};
 
@@ -27,9 +27,9 @@ pub struct Member {
     /// The assignment in the last stable generation.
     pub assignment: Bytes,
     /// The pending JoinGroup request.
-    pub(super) join: Option<Token>,
+    pub(super) join: Option<RequestToken>,
     /// The pending SyncGroup request.
-    pub(super) sync: Option<Token>,
+    pub(super) sync: Option<RequestToken>,
     /// True until the member's first JoinGroup completes. That request fails after
     /// `new_member_join_timeout_ms`.
     pub(super) is_new: bool,
@@ -37,7 +37,7 @@ pub struct Member {
 
 impl Member {
     /// Returns a member that joins for the first time.
-    pub(super) fn joining(id: Arc<str>, join: JoinGroup, token: Token) -> Self {
+    pub(super) fn joining(id: Arc<str>, join: JoinGroup, token: RequestToken) -> Self {
         Self {
             id,
             instance_id: join.group_instance_id,

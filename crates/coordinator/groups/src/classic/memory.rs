@@ -9,7 +9,7 @@ impl ClassicGroup {
         // The B-tree stores members inline, and even its first node has space for eleven of them.
         let maps = if self.members.is_empty() { 0 } else { MEMBER_MAPS + 6 * size_of::<Member>() };
         let members: usize = self.members.values().map(Member::memory).sum();
-        let pending: usize = self.pending_joins.iter().map(|id| MEMBER / 2 + text(id)).sum();
+        let pending: usize = self.pending_member_ids.iter().map(|id| MEMBER / 2 + text(id)).sum();
         maps + members + pending + texts(self.subscribed.iter().flatten()) + texts(&self.protocol_type)
     }
 }

@@ -9,18 +9,18 @@
 //!                                  a member joins or leaves, or a timeout expires
 //! ```
 //!
-//! Each submodule implements one part of the protocol: [`join`], [`statics`] (static members), [`rebalance`],
-//! [`sync`] and [`presence`] (heartbeats, sessions, leaving). This file has the data and the helpers that
+//! Each submodule implements one part of the protocol: [`join`], [`static_members`] (static members), [`rebalance`],
+//! [`sync`] and [`sessions`] (heartbeats, sessions, leaving). This file has the data and the helpers that
 //! they share.
 
-mod change;
-mod check;
+mod invariants;
 mod join;
+mod lifecycle;
 mod member;
 mod memory;
-mod presence;
 mod rebalance;
-mod statics;
+mod sessions;
+mod static_members;
 pub(crate) mod subscription;
 mod sync;
 
@@ -33,11 +33,11 @@ use bytes::Bytes;
 use ottla_types::{CollectTree, ErrorCode};
 
 use crate::{
-    ClassicTimer, DescribedGroup, DescribedMember, GroupSnapshot, JoinedMember, MemberSnapshot, Protocol,
-    State, Timer,
+    ClassicGroupState, ClassicTimer, DescribedGroup, DescribedMember, GroupSnapshot, JoinedMember,
+    MemberSnapshot, Protocol, Timer,
 };
 use rebalance::InitialDelay;
-use statics::Replaced;
+use static_members::ReplacedStaticMember;
 
 pub use member::Member;
 
@@ -48,9 +48,9 @@ pub(crate) const CONSUMER: &str = "consumer";
 #[derive(Clone, Debug)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
-    pub(crate) state: State,
+    pub(crate) state: ClassicGroupState,
     /// The state before the last change.
-    previous: State,
+    previous: ClassicGroupState,
     /// Wall-clock time of the last state change, in milliseconds. `None` for groups that only have offsets,
     /// and for groups loaded from records of an old version.
     pub(crate) state_since_ms: Option<i64>,
@@ -60,19 +60,19 @@ pub(crate) struct ClassicGroup {
     leader: Option<Arc<str>>,
     pub(crate) members: BTreeMap<Arc<str>, Member>,
     /// Instance id to member id (KIP-345).
-    statics: HashMap<Arc<str>, Arc<str>>,
+    static_members: HashMap<Arc<str>, Arc<str>>,
     /// Number of members that support each protocol.
-    offers: HashMap<Arc<str>, usize>,
+    protocol_support: HashMap<Arc<str>, usize>,
     /// Number of members that wait for the end of the join phase.
     joining: usize,
     /// Member ids that were handed out and not used yet (KIP-394).
-    pub(crate) pending_joins: BTreeSet<Arc<str>>,
+    pub(crate) pending_member_ids: BTreeSet<Arc<str>>,
     /// Members that got the generation but have not sent SyncGroup yet.
     pending_syncs: BTreeSet<Arc<str>>,
     initial_delay: Option<InitialDelay>,
     /// The previous state of a static member that rejoined with a new member id. It is kept for a rollback
     /// until the log has accepted the record with the new id.
-    replaced: Option<Replaced>,
+    replaced: Option<ReplacedStaticMember>,
     /// Topics that the consumers of a stable group read. `None` if they are unknown.
     pub(crate) subscribed: Option<BTreeSet<Arc<str>>>,
     /// True from a downgrade until the next generation. During that time, a member may still name the
@@ -85,18 +85,18 @@ impl ClassicGroup {
     pub(crate) fn new(id: Arc<str>) -> Self {
         Self {
             id,
-            state: State::Empty,
-            previous: State::Empty,
+            state: ClassicGroupState::Empty,
+            previous: ClassicGroupState::Empty,
             state_since_ms: None,
             generation: 0,
             protocol_type: None,
             protocol: None,
             leader: None,
             members: BTreeMap::new(),
-            statics: HashMap::new(),
-            offers: HashMap::new(),
+            static_members: HashMap::new(),
+            protocol_support: HashMap::new(),
             joining: 0,
-            pending_joins: BTreeSet::new(),
+            pending_member_ids: BTreeSet::new(),
             pending_syncs: BTreeSet::new(),
             initial_delay: None,
             replaced: None,
@@ -117,8 +117,8 @@ impl ClassicGroup {
             group.insert(Member::restore(member, &protocol));
         }
         if !group.members.is_empty() {
-            group.state = State::Stable;
-            group.previous = State::Stable;
+            group.state = ClassicGroupState::Stable;
+            group.previous = ClassicGroupState::Stable;
             group.leader = snapshot.leader.clone().filter(|leader| group.members.contains_key(leader));
             group.leader = group.leader.or_else(|| group.members.keys().next().cloned());
         }
@@ -167,7 +167,9 @@ impl ClassicGroup {
 
     /// True if the group has no members, and no handed-out member ids.
     pub(crate) fn is_unused(&self) -> bool {
-        self.state == State::Empty && self.members.is_empty() && self.pending_joins.is_empty()
+        self.state == ClassicGroupState::Empty
+            && self.members.is_empty()
+            && self.pending_member_ids.is_empty()
     }
 
     /// True if the members are consumers, so that the coordinator can read their subscriptions.
@@ -186,7 +188,7 @@ impl ClassicGroup {
     }
 
     fn all_have_joined(&self) -> bool {
-        self.joining == self.members.len() && self.pending_joins.is_empty()
+        self.joining == self.members.len() && self.pending_member_ids.is_empty()
     }
 
     /// Returns the metadata of `member` for the chosen protocol.
@@ -212,7 +214,7 @@ impl ClassicGroup {
         instance_id: Option<&Arc<str>>,
     ) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
-            match self.statics.get(instance_id) {
+            match self.static_members.get(instance_id) {
                 None => return Err(ErrorCode::UNKNOWN_MEMBER_ID),
                 Some(current) if current != member_id => return Err(ErrorCode::FENCED_INSTANCE_ID),
                 Some(_) => {}
@@ -224,21 +226,23 @@ impl ClassicGroup {
     /// True if a member with these protocols can join: at least one protocol must be supported by all
     /// members.
     fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
-        if self.state == State::Empty {
+        if self.state == ClassicGroupState::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         let everyone = self.members.len();
         self.protocol_type.as_deref() == Some(protocol_type)
             && protocols
                 .iter()
-                .any(|protocol| self.offers.get(&protocol.name).copied().unwrap_or(0) == everyone)
+                .any(|protocol| self.protocol_support.get(&protocol.name).copied().unwrap_or(0) == everyone)
     }
 
     /// Returns the protocol that most members prefer among those that all support. A tie goes to the first
     /// name in sorted order.
     fn choose_protocol(&self) -> Option<Arc<str>> {
         let everyone = self.members.len();
-        let common = |protocol: &&Protocol| self.offers.get(&protocol.name).copied().unwrap_or(0) == everyone;
+        let common = |protocol: &&Protocol| {
+            self.protocol_support.get(&protocol.name).copied().unwrap_or(0) == everyone
+        };
         let mut votes: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         for vote in self.members.values().filter_map(|member| member.protocols.iter().find(common)) {
             *votes.entry(&vote.name).or_default() += 1;
@@ -251,9 +255,9 @@ impl ClassicGroup {
     fn insert(&mut self, member: Member) {
         self.count_offers(&member.protocols, true);
         self.joining += usize::from(member.join.is_some());
-        self.pending_joins.remove(&member.id);
+        self.pending_member_ids.remove(&member.id);
         if let Some(instance_id) = &member.instance_id {
-            self.statics.insert(instance_id.clone(), member.id.clone());
+            self.static_members.insert(instance_id.clone(), member.id.clone());
         }
         self.leader.get_or_insert_with(|| member.id.clone());
         self.members.insert(member.id.clone(), member);
@@ -261,15 +265,15 @@ impl ClassicGroup {
 
     /// Removes a member or a handed-out id. Another member becomes leader if the leader was removed.
     fn take(&mut self, member_id: &str) -> Option<Member> {
-        self.pending_joins.remove(member_id);
+        self.pending_member_ids.remove(member_id);
         self.pending_syncs.remove(member_id);
         let member = self.members.remove(member_id)?;
         self.count_offers(&member.protocols, false);
         self.joining -= usize::from(member.join.is_some());
         if let Some(instance_id) = &member.instance_id
-            && self.statics.get(instance_id) == Some(&member.id)
+            && self.static_members.get(instance_id) == Some(&member.id)
         {
-            self.statics.remove(instance_id);
+            self.static_members.remove(instance_id);
         }
         if self.is_leader(member_id) {
             self.leader = self.members.keys().next().cloned();
@@ -280,15 +284,15 @@ impl ClassicGroup {
     fn count_offers(&mut self, protocols: &[Protocol], more: bool) {
         let distinct: BTreeSet<&Arc<str>> = protocols.iter().map(|protocol| &protocol.name).collect_tree();
         for name in distinct {
-            let count = self.offers.entry(name.clone()).or_default();
+            let count = self.protocol_support.entry(name.clone()).or_default();
             *count = if more { *count + 1 } else { count.saturating_sub(1) };
             if *count == 0 {
-                self.offers.remove(name);
+                self.protocol_support.remove(name);
             }
         }
     }
 
-    fn enter(&mut self, state: State, wall_ms: i64) {
+    fn enter(&mut self, state: ClassicGroupState, wall_ms: i64) {
         self.previous = self.state;
         self.state = state;
         self.state_since_ms = Some(wall_ms);
@@ -310,7 +314,7 @@ impl ClassicGroup {
     /// Describes the group. Only a stable group shows subscriptions and assignments, because those of a
     /// rebalancing one are outdated (KAFKA-21648).
     pub(crate) fn describe(&self) -> DescribedGroup {
-        let stable = self.state == State::Stable;
+        let stable = self.state == ClassicGroupState::Stable;
         let member = |member: &Member| DescribedMember {
             member_id: member.id.clone(),
             group_instance_id: member.instance_id.clone(),

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 use ottla_types::ErrorCode;
 
 use super::ClassicGroup;
-use crate::{Answer, ClassicTimer, Record, State, turn::Turn};
+use crate::{ClassicGroupState, ClassicTimer, GroupResponse, Record, turn::DecisionContext};
 
 /// Delay of the first rebalance of an empty group, so that more members can join (KIP-134). The delay is
 /// extended by another round as long as new members keep joining, up to the rebalance timeout.
@@ -23,27 +23,29 @@ pub(super) struct InitialDelay {
 
 impl ClassicGroup {
     /// Starts a rebalance after a change that needs a new generation.
-    pub(super) fn rebalance(&mut self, turn: &mut Turn<'_, '_>, reason: &str) {
+    pub(super) fn rebalance(&mut self, turn: &mut DecisionContext<'_, '_>, reason: &str) {
         match self.state {
-            State::PreparingRebalance => self.complete_join_if_all_joined(turn),
-            State::Empty | State::CompletingRebalance | State::Stable => self.prepare(turn, reason),
+            ClassicGroupState::PreparingRebalance => self.complete_join_if_all_joined(turn),
+            ClassicGroupState::Empty | ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                self.prepare(turn, reason)
+            }
         }
     }
 
     /// Starts the join phase.
-    pub(super) fn prepare(&mut self, turn: &mut Turn<'_, '_>, reason: &str) {
+    pub(super) fn prepare(&mut self, turn: &mut DecisionContext<'_, '_>, reason: &str) {
         turn.notes.push(format!(
             "Preparing to rebalance group {} in state {} with old generation {} (reason: {reason})",
             self.id,
             self.state.name(),
             self.generation
         ));
-        if self.state == State::CompletingRebalance {
+        if self.state == ClassicGroupState::CompletingRebalance {
             self.fail_syncs(turn, ErrorCode::REBALANCE_IN_PROGRESS);
         }
         turn.timers.cancel(&self.timer(ClassicTimer::Sync));
-        let initial = self.state == State::Empty;
-        self.enter(State::PreparingRebalance, turn.wall_ms());
+        let initial = self.state == ClassicGroupState::Empty;
+        self.enter(ClassicGroupState::PreparingRebalance, turn.wall_ms());
         if initial {
             let delay_ms = i64::from(turn.config.initial_rebalance_delay_ms);
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
@@ -60,15 +62,18 @@ impl ClassicGroup {
 
     /// Ends the join phase when all known members have joined. The initial delay of an empty group is not cut
     /// short.
-    pub(super) fn complete_join_if_all_joined(&mut self, turn: &mut Turn<'_, '_>) {
-        if self.state == State::PreparingRebalance && self.initial_delay.is_none() && self.all_have_joined() {
+    pub(super) fn complete_join_if_all_joined(&mut self, turn: &mut DecisionContext<'_, '_>) {
+        if self.state == ClassicGroupState::PreparingRebalance
+            && self.initial_delay.is_none()
+            && self.all_have_joined()
+        {
             self.complete_join(turn);
         }
     }
 
     /// Handles the timeout of the join phase.
-    pub(crate) fn on_join_timeout(&mut self, turn: &mut Turn<'_, '_>) {
-        if self.state != State::PreparingRebalance {
+    pub(crate) fn on_join_timeout(&mut self, turn: &mut DecisionContext<'_, '_>) {
+        if self.state != ClassicGroupState::PreparingRebalance {
             return;
         }
         if let Some(delay) = self.initial_delay.as_mut()
@@ -85,12 +90,12 @@ impl ClassicGroup {
         self.complete_join(turn);
     }
 
-    fn wait_for_joins(&mut self, turn: &mut Turn<'_, '_>) {
+    fn wait_for_joins(&mut self, turn: &mut DecisionContext<'_, '_>) {
         turn.timers.set(self.timer(ClassicTimer::Join), turn.after(self.rebalance_timeout_ms()));
     }
 
     /// Ends the join phase with a new generation. Removes members that have not joined, except static ones.
-    fn complete_join(&mut self, turn: &mut Turn<'_, '_>) {
+    fn complete_join(&mut self, turn: &mut DecisionContext<'_, '_>) {
         turn.timers.cancel(&self.timer(ClassicTimer::Join));
         self.initial_delay = None;
         self.drop_absent(turn);
@@ -105,12 +110,12 @@ impl ClassicGroup {
         self.protocol = self.choose_protocol();
         self.subscribed = self.read_subscriptions();
         if self.members.is_empty() {
-            self.enter(State::Empty, turn.wall_ms());
+            self.enter(ClassicGroupState::Empty, turn.wall_ms());
             turn.notes.push(format!("Group {} with generation {} is now empty", self.id, self.generation));
             turn.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
             return;
         }
-        self.enter(State::CompletingRebalance, turn.wall_ms());
+        self.enter(ClassicGroupState::CompletingRebalance, turn.wall_ms());
         let id = &self.id;
         let generation = self.generation;
         let members = self.members.len();
@@ -119,7 +124,7 @@ impl ClassicGroup {
         turn.timers.set(self.timer(ClassicTimer::Sync), turn.after(self.rebalance_timeout_ms()));
     }
 
-    fn drop_absent(&mut self, turn: &mut Turn<'_, '_>) {
+    fn drop_absent(&mut self, turn: &mut DecisionContext<'_, '_>) {
         let absent = |member: &&super::Member| member.join.is_none() && !member.is_static();
         let absent: Vec<Arc<str>> =
             self.members.values().filter(absent).map(|member| member.id.clone()).collect();
@@ -137,7 +142,7 @@ impl ClassicGroup {
         true
     }
 
-    fn answer_joins(&mut self, turn: &mut Turn<'_, '_>) {
+    fn answer_joins(&mut self, turn: &mut DecisionContext<'_, '_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let member = self.members.get_mut(&id).expect("nobody leaves while joins are answered");
@@ -152,7 +157,7 @@ impl ClassicGroup {
     }
 
     /// Removes a member with its timer, and fails its waiting requests.
-    pub(super) fn remove(&mut self, turn: &mut Turn<'_, '_>, member_id: &Arc<str>) {
+    pub(super) fn remove(&mut self, turn: &mut DecisionContext<'_, '_>, member_id: &Arc<str>) {
         turn.timers.cancel(&self.timer(ClassicTimer::Session(member_id.clone())));
         let Some(member) = self.take(member_id) else { return };
         self.fail_requests(turn, member.join, member.sync);
@@ -160,17 +165,25 @@ impl ClassicGroup {
 
     /// Fails the pending requests of a removed member with `UNKNOWN_MEMBER_ID`, so that it rejoins without a
     /// member id.
-    fn fail_requests(&self, turn: &mut Turn<'_, '_>, join: Option<Token>, sync: Option<Token>) {
+    fn fail_requests(
+        &self,
+        turn: &mut DecisionContext<'_, '_>,
+        join: Option<RequestToken>,
+        sync: Option<RequestToken>,
+    ) {
         if let Some(waiting) = join {
             turn.refuse_join(waiting, &Arc::from(""), ErrorCode::UNKNOWN_MEMBER_ID);
         }
         if let Some(waiting) = sync {
-            turn.answer(waiting, Answer::Sync(crate::SyncAnswer::refusal(ErrorCode::UNKNOWN_MEMBER_ID)));
+            turn.answer(
+                waiting,
+                GroupResponse::Sync(crate::SyncResult::refusal(ErrorCode::UNKNOWN_MEMBER_ID)),
+            );
         }
     }
 
     /// Starts a rebalance if a loaded group is larger than `group.max.size`.
-    pub(crate) fn shrink_if_too_large(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn shrink_if_too_large(&mut self, turn: &mut DecisionContext<'_, '_>) {
         if self.members.len() > turn.config.max_size {
             self.rebalance(turn, "the group is larger than group.max.size");
         }

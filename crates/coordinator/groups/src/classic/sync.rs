@@ -3,23 +3,25 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 use ottla_types::ErrorCode;
 
 use super::ClassicGroup;
-use crate::{Answer, ClassicTimer, Record, State, SyncAnswer, SyncGroup, turn::Turn};
+use crate::{
+    ClassicGroupState, ClassicTimer, GroupResponse, Record, SyncGroup, SyncResult, turn::DecisionContext,
+};
 
 impl ClassicGroup {
     /// Handles a SyncGroup. The leader's request carries the assignments of all members.
-    pub(crate) fn sync(&mut self, turn: &mut Turn<'_, '_>, from: Token, sync: SyncGroup) {
+    pub(crate) fn sync(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, sync: SyncGroup) {
         if let Err(error) = self.validate_sync(&sync) {
             return turn.refuse_sync(from, error);
         }
         match self.state {
-            State::Empty => turn.refuse_sync(from, ErrorCode::UNKNOWN_MEMBER_ID),
-            State::PreparingRebalance => turn.refuse_sync(from, ErrorCode::REBALANCE_IN_PROGRESS),
-            State::CompletingRebalance => {
-                self.has_synced(turn, &sync.member_id);
+            ClassicGroupState::Empty => turn.refuse_sync(from, ErrorCode::UNKNOWN_MEMBER_ID),
+            ClassicGroupState::PreparingRebalance => turn.refuse_sync(from, ErrorCode::REBALANCE_IN_PROGRESS),
+            ClassicGroupState::CompletingRebalance => {
+                self.mark_synced(turn, &sync.member_id);
                 let member = self.members.get_mut(&sync.member_id).expect("the sync has been validated");
                 if let Some(older) = member.sync.replace(from) {
                     turn.refuse_sync(older, ErrorCode::REBALANCE_IN_PROGRESS);
@@ -28,8 +30,8 @@ impl ClassicGroup {
                     self.stabilize(turn, sync.assignments);
                 }
             }
-            State::Stable => {
-                self.has_synced(turn, &sync.member_id);
+            ClassicGroupState::Stable => {
+                self.mark_synced(turn, &sync.member_id);
                 self.answer_assignment(turn, from, &sync.member_id);
                 // The member measures its session from this response and keeps using its partitions for that
                 // long, so the coordinator must not expire it earlier.
@@ -59,7 +61,7 @@ impl ClassicGroup {
 
     /// Makes the group stable with the leader's assignments, writes the group's record, and completes all
     /// pending SyncGroup requests. Members without an assignment get an empty one.
-    fn stabilize(&mut self, turn: &mut Turn<'_, '_>, assignments: Vec<(Arc<str>, Bytes)>) {
+    fn stabilize(&mut self, turn: &mut DecisionContext<'_, '_>, assignments: Vec<(Arc<str>, Bytes)>) {
         let mut assignments: HashMap<Arc<str>, Bytes> = assignments.into_iter().collect();
         for member in self.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
@@ -72,7 +74,7 @@ impl ClassicGroup {
             self.members.len()
         ));
         turn.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
-        self.enter(State::Stable, turn.wall_ms());
+        self.enter(ClassicGroupState::Stable, turn.wall_ms());
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let member = self.members.get_mut(&id).expect("nobody leaves while syncs are answered");
@@ -83,17 +85,17 @@ impl ClassicGroup {
         }
     }
 
-    fn answer_assignment(&self, turn: &mut Turn<'_, '_>, to: Token, member_id: &str) {
-        let answer = SyncAnswer {
+    fn answer_assignment(&self, turn: &mut DecisionContext<'_, '_>, to: RequestToken, member_id: &str) {
+        let answer = SyncResult {
             error: ErrorCode::NONE,
             protocol_type: self.protocol_type.clone(),
             protocol_name: self.protocol.clone(),
             assignment: self.members[member_id].assignment.clone(),
         };
-        turn.answer(to, Answer::Sync(answer));
+        turn.answer(to, GroupResponse::Sync(answer));
     }
 
-    fn has_synced(&mut self, turn: &mut Turn<'_, '_>, member_id: &str) {
+    fn mark_synced(&mut self, turn: &mut DecisionContext<'_, '_>, member_id: &str) {
         self.pending_syncs.remove(member_id);
         if self.pending_syncs.is_empty() {
             turn.timers.cancel(&self.timer(ClassicTimer::Sync));
@@ -101,7 +103,7 @@ impl ClassicGroup {
     }
 
     /// Cancels the sync phase: clears all assignments and fails the waiting requests.
-    pub(super) fn fail_syncs(&mut self, turn: &mut Turn<'_, '_>, error: ErrorCode) {
+    pub(super) fn fail_syncs(&mut self, turn: &mut DecisionContext<'_, '_>, error: ErrorCode) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {
             let member = self.members.get_mut(&id).expect("nobody leaves while syncs are answered");
@@ -115,8 +117,9 @@ impl ClassicGroup {
 
     /// Handles the timeout of the sync phase: removes the members that have not sent SyncGroup, and starts a
     /// rebalance.
-    pub(crate) fn on_sync_timeout(&mut self, turn: &mut Turn<'_, '_>) {
-        if !matches!(self.state, State::CompletingRebalance | State::Stable) || self.pending_syncs.is_empty()
+    pub(crate) fn on_sync_timeout(&mut self, turn: &mut DecisionContext<'_, '_>) {
+        if !matches!(self.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable)
+            || self.pending_syncs.is_empty()
         {
             return;
         }
@@ -127,8 +130,8 @@ impl ClassicGroup {
     }
 
     /// Cancels a generation whose record the log refused. All members must join again.
-    pub(super) fn cancel_generation(&mut self, turn: &mut Turn<'_, '_>) {
-        if self.state == State::Stable {
+    pub(super) fn cancel_generation(&mut self, turn: &mut DecisionContext<'_, '_>) {
+        if self.state == ClassicGroupState::Stable {
             for member in self.members.values_mut() {
                 member.assignment = Bytes::new();
             }

@@ -13,10 +13,10 @@ use super::{
     embedded::{ClassicSubscription, write_assignment},
 };
 use crate::{
-    Heartbeat, JoinAnswer, JoinGroup, Protocol, SyncAnswer, SyncGroup,
+    Heartbeat, JoinGroup, JoinResult, Protocol, SyncGroup, SyncResult,
     classic::CONSUMER,
-    modern::{Admission, MemberHeartbeat, MemberState},
-    turn::Turn,
+    modern::{JoinProtocol, MemberHeartbeat, MemberState},
+    turn::DecisionContext,
 };
 
 impl JoinGroup {
@@ -46,10 +46,10 @@ impl ConsumerGroup {
 
     pub(crate) fn classic_join(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         join: JoinGroup,
         subscription: &ClassicSubscription,
-    ) -> Result<JoinAnswer, ApiError> {
+    ) -> Result<JoinResult, ApiError> {
         let only_asks_for_id = join.only_asks_for_id();
         let is_new = join.member_id.is_empty();
         let is_static = join.group_instance_id.is_some();
@@ -68,9 +68,9 @@ impl ConsumerGroup {
         if is_static && !is_new {
             self.check_member(id, member.instance_id.as_ref())?;
         }
-        self.make_room(turn, &member, Admission::Classic)?;
+        self.prepare_join(turn, &member, JoinProtocol::Classic)?;
         if only_asks_for_id {
-            return Ok(JoinAnswer::refusal(id, ErrorCode::MEMBER_ID_REQUIRED));
+            return Ok(JoinResult::refusal(id, ErrorCode::MEMBER_ID_REQUIRED));
         }
         let protocol_name = join.protocols.first().map(|protocol| protocol.name.clone());
         let classic =
@@ -88,20 +88,20 @@ impl ConsumerGroup {
         self.start_rebalance_timer(turn, id);
         let generation_id = self.current(id).epoch;
         let protocol_type = Some(CONSUMER.into());
-        Ok(JoinAnswer {
+        Ok(JoinResult {
             generation_id,
             protocol_type,
             protocol_name,
-            ..JoinAnswer::refusal(id, ErrorCode::NONE)
+            ..JoinResult::refusal(id, ErrorCode::NONE)
         })
     }
 
     /// Handles the SyncGroup of a classic member.
     pub(crate) fn classic_sync(
         &self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         sync: SyncGroup,
-    ) -> Result<SyncAnswer, ErrorCode> {
+    ) -> Result<SyncResult, ErrorCode> {
         let SyncGroup { member_id: id, protocol_type, protocol_name, .. } = sync;
         let protocol = self.check_classic(&id, sync.group_instance_id.as_ref(), sync.generation_id)?;
         if protocol_type.as_deref().is_some_and(|it| it != CONSUMER) {
@@ -122,11 +122,15 @@ impl ConsumerGroup {
         self.cancel_rebalance_timer(turn, &id);
         self.restart_session(turn, &id);
         let assignment = write_assignment(current.assigned.keys(), &protocol.metadata, &turn.cluster.image);
-        Ok(SyncAnswer { error: ErrorCode::NONE, protocol_type, protocol_name, assignment })
+        Ok(SyncResult { error: ErrorCode::NONE, protocol_type, protocol_name, assignment })
     }
 
     /// Handles the heartbeat of a classic member.
-    pub(crate) fn classic_heartbeat(&mut self, turn: &mut Turn<'_, '_>, heartbeat: &Heartbeat) -> ErrorCode {
+    pub(crate) fn classic_heartbeat(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        heartbeat: &Heartbeat,
+    ) -> ErrorCode {
         let id = &heartbeat.member_id;
         if let Err(error) =
             self.check_classic(id, heartbeat.group_instance_id.as_ref(), heartbeat.generation_id)
@@ -140,7 +144,7 @@ impl ConsumerGroup {
         }
         // Classic heartbeats must also drive the assignment, because a group that cannot be downgraded may
         // have only classic members.
-        self.follow_topics(turn, false);
+        self.bump_epoch_if_needed(turn, false);
         self.assign(turn);
         let current = self.current(id);
         let can_go_on = match current.state {

@@ -4,11 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
-use super::{ConsumerAnswer, ConsumerGroup, ConsumerHeartbeat, Subscription};
+use super::{ConsumerGroup, ConsumerHeartbeat, ConsumerHeartbeatResult, Subscription};
 use crate::{
     GroupsConfig,
-    modern::{AWAY_EPOCH, LEAVE_EPOCH, MemberHeartbeat},
-    turn::Turn,
+    modern::{LEAVE_EPOCH, MemberHeartbeat, STATIC_LEAVE_EPOCH},
+    turn::DecisionContext,
 };
 
 /// True if the topic names total more than 1 MiB, in which case the member's record would not fit into a
@@ -34,7 +34,7 @@ impl ConsumerHeartbeat {
             return invalid(
                 "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.",
             );
-        } else if epoch < AWAY_EPOCH {
+        } else if epoch < STATIC_LEAVE_EPOCH {
             return invalid("MemberEpoch is invalid.");
         } else if self.topics.as_deref().is_some_and(is_too_large) {
             return invalid("SubscribedTopicNames is larger than 1 MiB. Use a regular expression.");
@@ -63,15 +63,15 @@ impl ConsumerHeartbeat {
 impl ConsumerGroup {
     pub(crate) fn heartbeat(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         mut beat: ConsumerHeartbeat,
-    ) -> Result<ConsumerAnswer, ApiError> {
+    ) -> Result<ConsumerHeartbeatResult, ApiError> {
         if beat.member.member_id.is_empty() {
             beat.member.member_id = TopicId(uuid::Uuid::from_u128(turn.ctx.random_u128())).to_string().into();
         }
         self.admit(turn, &beat.member, beat.owned.as_ref())?;
         if let Some(regex) = beat.regex.as_ref()
-            && let Some(mistake) = &beat.regex_mistake
+            && let Some(mistake) = &beat.regex_error
         {
             let message = format!(
                 "SubscribedTopicRegex `{}` is not a valid regular expression: {mistake}.",
@@ -93,20 +93,20 @@ impl ConsumerGroup {
         self.assign(turn);
         let id = &beat.member.member_id;
         let changed = self.reconcile(turn, id, beat.owned.as_ref(), resubscribed);
-        Ok(self.confirm(turn, id, changed || beat.is_full()))
+        Ok(self.complete_heartbeat(turn, id, changed || beat.is_full()))
     }
 
     /// Stores a member's data, and bumps the group epoch if its subscription or the topic metadata has
     /// changed. Returns true if the subscription has changed.
     pub(super) fn subscribe(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         member: &MemberHeartbeat,
         change: impl FnOnce(&mut Subscription),
     ) -> bool {
-        let assignor = self.own.assignor(turn.config);
+        let assignor = self.type_state.assignor(turn.config);
         let Some(former) = self.update(turn, member, change) else {
-            self.follow_topics(turn, false);
+            self.bump_epoch_if_needed(turn, false);
             return false;
         };
         let old = &former.details;
@@ -117,20 +117,21 @@ impl ConsumerGroup {
             self.drop_unused_regexes(turn);
         }
         // For a new regular expression, the epoch is bumped only once the expression is resolved.
-        let is_resolved = new.details.regex.is_empty() || self.own.resolved.contains_key(&new.details.regex);
-        let other_assignor = assignor != self.own.assignor(turn.config);
-        self.follow_topics(turn, other_topics || (other_regex && is_resolved) || other_assignor);
+        let is_resolved =
+            new.details.regex.is_empty() || self.type_state.resolved.contains_key(&new.details.regex);
+        let other_assignor = assignor != self.type_state.assignor(turn.config);
+        self.bump_epoch_if_needed(turn, other_topics || (other_regex && is_resolved) || other_assignor);
         other_topics || other_regex
     }
 
     /// Bumps the group epoch if `needs_epoch` is true, or if the metadata of the subscribed topics has
     /// changed.
-    pub(super) fn follow_topics(&mut self, turn: &mut Turn<'_, '_>, needs_epoch: bool) {
+    pub(super) fn bump_epoch_if_needed(&mut self, turn: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
         let version = Some(turn.cluster.topics_version);
         if std::mem::replace(&mut self.topics_version, version) == version && !needs_epoch {
             return;
         }
-        let hash = self.own.hash(turn);
+        let hash = self.type_state.hash(turn);
         if needs_epoch || hash != self.topics_hash() {
             self.next_epoch(turn, hash, ());
             turn.check_expiry_within(&self.id, 0);

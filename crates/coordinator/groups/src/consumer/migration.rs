@@ -15,17 +15,25 @@ use super::{
 use crate::{
     Member, MemberSnapshot,
     classic::ClassicGroup,
-    modern::{Current, GroupEpoch, GroupState, MemberState, MemberView, ModernRecord, Profile, TargetEpoch},
-    turn::Turn,
+    modern::{
+        CurrentAssignment, GroupEpoch, GroupState, MemberMetadata, MemberState, MemberView, ModernRecord,
+        TargetEpoch,
+    },
+    turn::DecisionContext,
 };
 
 impl ConsumerGroup {
     /// True if the group may be downgraded to a classic group once the members `gone` have left and `added`
     /// classic members have joined.
-    pub(crate) fn may_downgrade_without(&self, turn: &Turn<'_, '_>, gone: &[Arc<str>], added: usize) -> bool {
+    pub(crate) fn may_downgrade_without(
+        &self,
+        turn: &DecisionContext<'_, '_>,
+        gone: &[Arc<str>],
+        added: usize,
+    ) -> bool {
         let is_classic = |id: &Arc<str>| self.profiles.get(id).is_some_and(|it| it.details.classic.is_some());
         turn.config.consumer.migration_policy.downgrade
-            && !self.own.skips_downgrade
+            && !self.type_state.skips_downgrade
             && (added == 0 || !gone.iter().all(is_classic))
             && if added == 0 {
                 self.len().saturating_sub(gone.len()) <= turn.config.max_size
@@ -76,7 +84,7 @@ pub(crate) fn downgraded(
 /// Converts a classic group and its members to a consumer group. The error says why that is not possible.
 pub(crate) fn upgraded(
     classic: &ClassicGroup,
-    turn: &mut Turn<'_, '_>,
+    turn: &mut DecisionContext<'_, '_>,
 ) -> Result<ConsumerGroup, &'static str> {
     if !turn.config.consumer.migration_policy.upgrade {
         return Err("online upgrade is disabled");
@@ -91,7 +99,7 @@ pub(crate) fn upgraded(
     // Give each partition to one member only, because Kafka cannot load a group in which two members own the
     // same partition.
     let mut taken = HashSet::new();
-    let is_stable = classic.state == crate::State::Stable;
+    let is_stable = classic.state == crate::ClassicGroupState::Stable;
     for member in &mut members {
         member.partitions.retain(|partition| taken.insert(*partition));
     }
@@ -104,16 +112,17 @@ pub(crate) fn upgraded(
     }
     let mut group = ConsumerGroup::new(classic.id.clone());
     let epoch = classic.generation;
-    for (id, Upgraded { profile, partitions, .. }) in classic.members.keys().zip(members) {
+    for (id, UpgradedMember { profile, partitions, .. }) in classic.members.keys().zip(members) {
         let assigned = partitions.iter().map(|partition| (*partition, epoch)).collect_tree();
-        let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
+        let current =
+            CurrentAssignment { epoch, previous_epoch: epoch, assigned, ..CurrentAssignment::default() };
         group.apply(ModernRecord::Member(id.clone(), Some(Arc::new(profile))));
         group.apply(ModernRecord::Target(id.clone(), Some(Arc::new(partitions))));
         group.apply(ModernRecord::Current(id.clone(), Some(Arc::new(current))));
     }
     // If the classic group's assignment is incomplete, store a hash that does not match. That bumps the group
     // epoch, and the new target assignment covers all partitions.
-    let topics = group.own.existing_topics(&turn.cluster.image);
+    let topics = group.type_state.existing_topics(&turn.cluster.image);
     let is_complete = is_stable
         && topics.values().all(|it| {
             it.iter().all(|(partition, _)| taken.contains(&TopicPartitionId { topic: it.id, partition }))
@@ -127,15 +136,19 @@ pub(crate) fn upgraded(
 }
 
 /// A member of a classic group, converted for the consumer group.
-struct Upgraded {
-    profile: Profile<Consumer>,
+struct UpgradedMember {
+    profile: MemberMetadata<Consumer>,
     /// The assignment from the leader.
     partitions: BTreeSet<TopicPartitionId>,
     /// The partitions that the member reported as owned in its last JoinGroup.
     claimed: BTreeSet<TopicPartitionId>,
 }
 
-fn upgraded_member(classic: &ClassicGroup, member: &Member, image: &Image) -> Result<Upgraded, &'static str> {
+fn upgraded_member(
+    classic: &ClassicGroup,
+    member: &Member,
+    image: &Image,
+) -> Result<UpgradedMember, &'static str> {
     const MALFORMED: &str = "the embedded consumer protocol is malformed";
     let (partitions, user_data) = read_assignment(member.assignment.clone(), image).ok_or(MALFORMED)?;
     if !user_data.is_empty() {
@@ -150,7 +163,7 @@ fn upgraded_member(classic: &ClassicGroup, member: &Member, image: &Image) -> Re
     let subscription = metadata.and_then(|it| ClassicSubscription::read(it, image)).ok_or(MALFORMED)?;
     let details =
         ClassicDetails { session_timeout_ms: member.session_timeout_ms, protocols: member.protocols.clone() };
-    let profile = Profile {
+    let profile = MemberMetadata {
         instance_id: member.instance_id.clone(),
         rack_id: subscription.rack_id,
         client_id: member.client_id.clone(),
@@ -162,5 +175,5 @@ fn upgraded_member(classic: &ClassicGroup, member: &Member, image: &Image) -> Re
             ..Default::default()
         },
     };
-    Ok(Upgraded { profile, partitions, claimed: subscription.owned })
+    Ok(UpgradedMember { profile, partitions, claimed: subscription.owned })
 }

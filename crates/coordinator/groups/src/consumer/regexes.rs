@@ -7,8 +7,10 @@ use ottla_config::Pattern;
 use ottla_metadata::Image;
 use ottla_types::{CollectTree, Millis};
 
-use super::{ConsumerCommand, ConsumerFact, ConsumerGroup, Resolved, ResolvedRegex, TopicFilter};
-use crate::{Command, Work, modern::ModernRecord, turn::Turn};
+use super::{
+    ConsumerCommand, ConsumerGroup, ConsumerGroupRecord, ResolvedRegex, ResolvedRegexes, TopicFilter,
+};
+use crate::{Command, Work, modern::ModernRecord, turn::DecisionContext};
 
 /// Minimum and maximum interval in milliseconds between two refreshes that are caused by changes of topics or
 /// ACLs. Within these bounds the interval is one millisecond per topic, so that refreshing takes a constant
@@ -23,13 +25,13 @@ const BATCH_BYTES: usize = 256 << 10;
 /// The state of a group's refreshes. It is not persisted, so a new coordinator resolves all expressions
 /// again.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Refresh {
+pub(super) struct RegexRefresh {
     job: Option<u64>,
-    /// Start time of the last refresh of all expressions, and the `names_version` that it used.
+    /// Start time of the last refresh of all expressions, and the `regex_inputs_version` that it used.
     last: Option<(Millis, u64)>,
 }
 
-impl Refresh {
+impl RegexRefresh {
     /// Makes the next heartbeat resolve all expressions again.
     pub(super) fn repeat(&mut self) {
         self.last = None;
@@ -37,22 +39,27 @@ impl Refresh {
 }
 
 impl ConsumerGroup {
-    pub(super) fn drop_unused_regexes(&mut self, turn: &mut Turn<'_, '_>) {
-        let unused = self.own.resolved.keys().filter(|regex| !self.own.regexes.contains_key(*regex));
+    pub(super) fn drop_unused_regexes(&mut self, turn: &mut DecisionContext<'_, '_>) {
+        let unused =
+            self.type_state.resolved.keys().filter(|regex| !self.type_state.regexes.contains_key(*regex));
         for regex in unused.cloned().collect::<Vec<_>>() {
-            self.put(turn, ModernRecord::Own(ConsumerFact::Regex(regex, None)));
+            self.put(turn, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, None)));
         }
     }
 
     /// Starts resolving the new expressions, or all of them if the topics may have changed. As in Kafka,
     /// topics are filtered by the permissions of the member whose heartbeat starts the work.
-    pub(super) fn resolve_regexes(&mut self, turn: &mut Turn<'_, '_>, may_describe: Option<&TopicFilter>) {
-        let state = &mut self.own;
+    pub(super) fn resolve_regexes(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        may_describe: Option<&TopicFilter>,
+    ) {
+        let state = &mut self.type_state;
         if state.regexes.is_empty() || state.refresh.job.is_some() {
             return;
         }
         let image = turn.cluster.image.clone();
-        let version = turn.cluster.names_version;
+        let version = turn.cluster.regex_inputs_version;
         let now = turn.ctx.now;
         let pause_ms =
             i64::try_from(image.topics.len()).unwrap_or(i64::MAX).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS);
@@ -68,8 +75,10 @@ impl ConsumerGroup {
         let group_id = self.id.clone();
         let job = (turn.ctx.rng)();
         let resolved_at_ms = turn.wall_ms();
-        state.refresh =
-            Refresh { job: Some(job), last: if is_due { Some((now, version)) } else { state.refresh.last } };
+        state.refresh = RegexRefresh {
+            job: Some(job),
+            last: if is_due { Some((now, version)) } else { state.refresh.last },
+        };
         let may_describe = may_describe.cloned();
         turn.work.push(Work::compute(move || {
             let resolve = |regex: &Arc<str>| {
@@ -78,7 +87,7 @@ impl ConsumerGroup {
                 (regex.clone(), Arc::new(ResolvedRegex { topics, metadata_offset, resolved_at_ms }))
             };
             let regexes = wanted.iter().map(resolve).collect();
-            Command::Consumer(ConsumerCommand::Resolved(Resolved {
+            Command::Consumer(ConsumerCommand::Resolved(ResolvedRegexes {
                 group_id: group_id.clone(),
                 job,
                 regexes,
@@ -87,8 +96,8 @@ impl ConsumerGroup {
     }
 
     /// Writes records for the expressions that are new or whose topics have changed.
-    pub(crate) fn resolved(&mut self, turn: &mut Turn<'_, '_>, resolved: Resolved) {
-        if self.own.refresh.job.take_if(|job| *job == resolved.job).is_none() {
+    pub(crate) fn resolved(&mut self, turn: &mut DecisionContext<'_, '_>, resolved: ResolvedRegexes) {
+        if self.type_state.refresh.job.take_if(|job| *job == resolved.job).is_none() {
             return;
         }
         // A member that has switched to an expression that matches nothing may still have a target
@@ -102,11 +111,13 @@ impl ConsumerGroup {
         let mut needs_epoch = false;
         let mut bytes = 0;
         for (regex, new) in resolved.regexes {
-            let old = self.own.resolved.get(&regex);
-            if !self.own.regexes.contains_key(&regex) || old.is_some_and(|old| old.topics == new.topics) {
+            let old = self.type_state.resolved.get(&regex);
+            if !self.type_state.regexes.contains_key(&regex)
+                || old.is_some_and(|old| old.topics == new.topics)
+            {
                 continue;
             } else if bytes > BATCH_BYTES {
-                self.own.refresh.repeat();
+                self.type_state.refresh.repeat();
                 break;
             }
             needs_epoch |= old.is_some()
@@ -114,9 +125,9 @@ impl ConsumerGroup {
                 || self.is_assigning()
                 || with_target.contains(&regex);
             bytes += regex.len() + new.topics.iter().map(|topic| topic.len()).sum::<usize>();
-            self.put(turn, ModernRecord::Own(ConsumerFact::Regex(regex, Some(new))));
+            self.put(turn, ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, Some(new))));
         }
-        self.follow_topics(turn, needs_epoch);
+        self.bump_epoch_if_needed(turn, needs_epoch);
     }
 }
 

@@ -7,12 +7,12 @@ use std::{
 
 use ottla_types::{ErrorCode, TopicId};
 
-use super::{Group, Members};
-use crate::{OffsetDeleteTopic, Record, turn::Turn};
+use super::{Group, GroupMembership};
+use crate::{OffsetDeleteTopic, Record, turn::DecisionContext};
 
 impl Group {
     /// Deletes the group and all its offsets. Returns `NON_EMPTY_GROUP` if the group has members.
-    pub(crate) fn delete(&self, turn: &mut Turn<'_, '_>) -> ErrorCode {
+    pub(crate) fn delete(&self, turn: &mut DecisionContext<'_, '_>) -> ErrorCode {
         if !self.members.is_empty() {
             return ErrorCode::NON_EMPTY_GROUP;
         }
@@ -36,14 +36,14 @@ impl Group {
     /// `GROUP_ID_NOT_FOUND` for a share group.
     pub(crate) fn delete_offsets(
         &self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         topics: &[OffsetDeleteTopic],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         match &self.members {
-            Members::Classic(group) if !self.members.is_empty() && !group.has_consumers() => {
+            GroupMembership::Classic(group) if !self.members.is_empty() && !group.has_consumers() => {
                 return Err(ErrorCode::NON_EMPTY_GROUP);
             }
-            Members::Share(_) => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            GroupMembership::Share(_) => return Err(ErrorCode::GROUP_ID_NOT_FOUND),
             _ => {}
         }
         let before = turn.records.len();
@@ -68,7 +68,7 @@ impl Group {
 
     /// Deletes the offsets of deleted topics, but keeps offsets for a newer topic of the same name. `ids`
     /// maps the names of the deleted topics to their ids.
-    pub(crate) fn delete_topics(&self, turn: &mut Turn<'_, '_>, ids: &HashMap<&str, TopicId>) {
+    pub(crate) fn delete_topics(&self, turn: &mut DecisionContext<'_, '_>, ids: &HashMap<&str, TopicId>) {
         let before = turn.records.len();
         for topic in self.offsets.topic_names() {
             let Some(id) = ids.get(&**topic) else { continue };
@@ -79,14 +79,14 @@ impl Group {
         self.check_soon_if_deleted(turn, before);
     }
 
-    fn delete_offset(&self, turn: &mut Turn<'_, '_>, topic: &Arc<str>, partition: i32) {
+    fn delete_offset(&self, turn: &mut DecisionContext<'_, '_>, topic: &Arc<str>, partition: i32) {
         let group = self.id.clone();
         let topic = topic.clone();
         turn.records.push(Record::OffsetTombstone { group, topic, partition });
     }
 
     /// Schedules an expiry check if offsets were deleted. The check deletes an empty group without offsets.
-    fn check_soon_if_deleted(&self, turn: &mut Turn<'_, '_>, before: usize) {
+    fn check_soon_if_deleted(&self, turn: &mut DecisionContext<'_, '_>, before: usize) {
         if turn.records.len() > before {
             turn.check_expiry_within(&self.id, 0);
         }

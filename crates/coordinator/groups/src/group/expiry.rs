@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use super::{Group, Members};
-use crate::{CommittedOffset, Record, State, Timer, turn::Turn};
+use super::{Group, GroupMembership};
+use crate::{ClassicGroupState, CommittedOffset, Record, Timer, turn::DecisionContext};
 
 /// The point in time from which an offset's retention is measured.
-enum Base<'a> {
+enum RetentionStart<'a> {
     /// Offsets of this group do not expire now.
     Never,
     /// The time when the group became empty, or the commit time if that is unknown.
@@ -17,30 +17,37 @@ enum Base<'a> {
     /// The commit time, because the group never had members.
     Commit,
     /// The commit time. Offsets of topics that these members subscribe to do not expire.
-    Unread(&'a Members),
+    CommitIfUnsubscribed(&'a GroupMembership),
 }
 
-fn base(members: &Members) -> Base<'_> {
-    let Members::Classic(group) = members else { return Base::Unread(members) };
+fn base(members: &GroupMembership) -> RetentionStart<'_> {
+    let GroupMembership::Classic(group) = members else {
+        return RetentionStart::CommitIfUnsubscribed(members);
+    };
     match (&group.protocol_type, group.state, &group.subscribed) {
-        (None, _, _) => Base::Commit,
-        (Some(_), State::Empty, _) => Base::Emptied(group.state_since_ms),
-        (Some(_), State::Stable, Some(_)) => Base::Unread(members),
-        _ => Base::Never,
+        (None, _, _) => RetentionStart::Commit,
+        (Some(_), ClassicGroupState::Empty, _) => RetentionStart::Emptied(group.state_since_ms),
+        (Some(_), ClassicGroupState::Stable, Some(_)) => RetentionStart::CommitIfUnsubscribed(members),
+        _ => RetentionStart::Never,
     }
 }
 
 /// Returns the wall-clock time at which this offset expires, or `None` if it cannot expire in the group's
 /// current state.
-fn expires_at(base: &Base<'_>, topic: &Arc<str>, offset: &CommittedOffset, retention_ms: i64) -> Option<i64> {
+fn expires_at(
+    base: &RetentionStart<'_>,
+    topic: &Arc<str>,
+    offset: &CommittedOffset,
+    retention_ms: i64,
+) -> Option<i64> {
     let from = match base {
-        Base::Never => return None,
-        Base::Unread(members) if members.is_subscribed_to(topic) => return None,
-        Base::Unread(_) | Base::Commit => offset.commit_timestamp_ms,
+        RetentionStart::Never => return None,
+        RetentionStart::CommitIfUnsubscribed(members) if members.is_subscribed_to(topic) => return None,
+        RetentionStart::CommitIfUnsubscribed(_) | RetentionStart::Commit => offset.commit_timestamp_ms,
         // A mirrored group is empty here although it may have members in the source cluster, so a later
         // commit extends the retention.
-        Base::Emptied(Some(since)) if offset.is_copied => offset.commit_timestamp_ms.max(*since),
-        Base::Emptied(since) => since.unwrap_or(offset.commit_timestamp_ms),
+        RetentionStart::Emptied(Some(since)) if offset.is_mirrored => offset.commit_timestamp_ms.max(*since),
+        RetentionStart::Emptied(since) => since.unwrap_or(offset.commit_timestamp_ms),
     };
     Some(offset.expire_timestamp_ms.unwrap_or_else(|| from.saturating_add(retention_ms)))
 }
@@ -48,22 +55,26 @@ fn expires_at(base: &Base<'_>, topic: &Arc<str>, offset: &CommittedOffset, reten
 impl Group {
     /// Returns the state that determines which offsets of a classic group can expire. Modern groups instead
     /// request a check themselves when their topics change.
-    pub(crate) fn expiry_inputs(&self) -> Option<(State, i32)> {
-        if let Members::Classic(group) = &self.members { Some((group.state, group.generation)) } else { None }
+    pub(crate) fn expiry_inputs(&self) -> Option<(ClassicGroupState, i32)> {
+        if let GroupMembership::Classic(group) = &self.members {
+            Some((group.state, group.generation))
+        } else {
+            None
+        }
     }
 
     /// True for a classic group that never had a member.
     pub(crate) fn is_new(&self) -> bool {
-        self.expiry_inputs() == Some((State::Empty, 0))
+        self.expiry_inputs() == Some((ClassicGroupState::Empty, 0))
     }
 
     /// True if the group has no members, and is of a type that expires.
     fn is_idle(&self) -> bool {
-        self.members.is_empty() && !matches!(self.members, Members::Share(_))
+        self.members.is_empty() && !matches!(self.members, GroupMembership::Share(_))
     }
 
     /// Reschedules the next expiry check, or cancels it if nothing can expire.
-    pub(crate) fn schedule_expiry(&self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn schedule_expiry(&self, turn: &mut DecisionContext<'_, '_>) {
         let timer = Timer::Expiry(self.id.clone());
         let retention_ms = turn.config.offsets_retention_ms;
         let base = base(&self.members);
@@ -85,7 +96,7 @@ impl Group {
 
     /// Deletes expired offsets. The wall clock may have changed since the timer was set, so each offset is
     /// compared again.
-    pub(crate) fn expire(&self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn expire(&self, turn: &mut DecisionContext<'_, '_>) {
         let now = turn.earliest_ms();
         let base = base(&self.members);
         let retention_ms = turn.config.offsets_retention_ms;

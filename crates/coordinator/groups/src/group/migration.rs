@@ -3,37 +3,37 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 use ottla_types::{ApiError, ErrorCode};
 
-use super::{Group, Members};
+use super::{Group, GroupMembership};
 use crate::{
-    Answer, GroupSnapshot, JoinGroup, LeavingMember, LeftMember,
+    GroupResponse, GroupSnapshot, JoinGroup, LeavingMember, LeftMember,
     classic::{CONSUMER, ClassicGroup},
     consumer::{
         embedded::ClassicSubscription,
         migration::{downgraded, upgraded},
     },
     modern::ModernTimer,
-    turn::Turn,
+    turn::DecisionContext,
 };
 
 impl Group {
     /// Turns a classic group with members into a consumer group. Does nothing for other types.
-    pub(crate) fn upgrade(&mut self, turn: &mut Turn<'_, '_>) -> Result<(), ApiError> {
-        let Members::Classic(classic) = &self.members else { return Ok(()) };
+    pub(crate) fn upgrade(&mut self, turn: &mut DecisionContext<'_, '_>) -> Result<(), ApiError> {
+        let GroupMembership::Classic(classic) = &self.members else { return Ok(()) };
         let group = upgraded(classic, turn).map_err(|reason| {
             let message =
                 format!("Cannot upgrade classic group {} to consumer group because {reason}.", self.id);
             ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
         })?;
         turn.notes.push(format!("Upgrading classic group {} to a consumer group", self.id));
-        self.change_type(turn, Members::Consumer(Box::new(group)));
+        self.change_type(turn, GroupMembership::Consumer(Box::new(group)));
         Ok(())
     }
 
-    pub(crate) fn on_consumer_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
-        if let Members::Consumer(group) = &self.members
+    pub(crate) fn on_consumer_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
+        if let GroupMembership::Consumer(group) = &self.members
             && let Some((ids, reason)) = group.overdue(turn, timer)
         {
             self.remove_consumers(turn, &ids, reason);
@@ -42,9 +42,14 @@ impl Group {
 
     /// Removes members of a consumer group; `ids` are sorted. If only classic members stay, the group becomes
     /// a classic group.
-    pub(crate) fn remove_consumers(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>], reason: &str) {
+    pub(crate) fn remove_consumers(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        ids: &[Arc<str>],
+        reason: &str,
+    ) {
         debug_assert!(ids.is_sorted(), "the ids are sorted for the binary search");
-        let Members::Consumer(group) = &mut self.members else { return };
+        let GroupMembership::Consumer(group) = &mut self.members else { return };
         let stayer = group.profiles.iter().find(|(id, _)| ids.binary_search(id).is_err());
         let classic = stayer.and_then(|(_, profile)| profile.details.classic.as_ref());
         let protocol = match classic {
@@ -54,7 +59,7 @@ impl Group {
             _ => None,
         };
         let Some(protocol) = protocol else {
-            group.own.skips_downgrade = false;
+            group.type_state.skips_downgrade = false;
             return group.remove(turn, ids, reason);
         };
         // The record of the downgraded group still contains the leaving members. If the coordinator fails
@@ -67,8 +72,8 @@ impl Group {
     /// Handles a static classic member that replaces the last member of the consumer protocol.
     fn downgrade_for_static_member(
         &mut self,
-        turn: &mut Turn<'_, '_>,
-        from: Token,
+        turn: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
         join: JoinGroup,
         protocol: &Arc<str>,
         is_settled: bool,
@@ -81,11 +86,15 @@ impl Group {
         }
     }
 
-    fn downgrade(&mut self, turn: &mut Turn<'_, '_>, protocol: &Arc<str>) -> Option<&mut ClassicGroup> {
-        let Members::Consumer(group) = &mut self.members else { return None };
+    fn downgrade(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        protocol: &Arc<str>,
+    ) -> Option<&mut ClassicGroup> {
+        let GroupMembership::Consumer(group) = &mut self.members else { return None };
         // If the log refuses the downgrade, the undo restores the consumer group with this flag set, so that
         // the downgrade is not retried forever.
-        group.own.skips_downgrade = true;
+        group.type_state.skips_downgrade = true;
         let members = group.members();
         let session_ms = group.session_timeout_ms(turn);
         let snapshot = GroupSnapshot {
@@ -102,20 +111,20 @@ impl Group {
         turn.notes.push(format!("Downgrading consumer group {} to a classic group", self.id));
         self.change_type(
             turn,
-            Members::Classic(Box::new(ClassicGroup::converted(self.id.clone(), &snapshot))),
+            GroupMembership::Classic(Box::new(ClassicGroup::converted(self.id.clone(), &snapshot))),
         );
-        if let Members::Classic(classic) = &mut self.members { Some(classic) } else { None }
+        if let GroupMembership::Classic(classic) = &mut self.members { Some(classic) } else { None }
     }
 
     /// Handles a JoinGroup for a consumer group with members.
     pub(crate) fn join_consumer_group(
         &mut self,
-        turn: &mut Turn<'_, '_>,
-        from: Token,
+        turn: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
         join: JoinGroup,
     ) -> Result<(), ApiError> {
         let inconsistent = || ApiError::from(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
-        let Members::Consumer(group) = &mut self.members else { return Err(inconsistent()) };
+        let GroupMembership::Consumer(group) = &mut self.members else { return Err(inconsistent()) };
         group.check_no_expulsion(turn)?;
         let policy = turn.config.consumer.migration_policy;
         if !(policy.upgrade || policy.downgrade) || &*join.protocol_type != CONSUMER {
@@ -143,7 +152,7 @@ impl Group {
             }
             _ => {
                 let answer = group.classic_join(turn, join, &subscription)?;
-                turn.answer(from, Answer::Join(answer));
+                turn.answer(from, GroupResponse::Join(answer));
             }
         }
         Ok(())
@@ -152,10 +161,10 @@ impl Group {
     /// Handles a LeaveGroup for a consumer group. Admin tools use it to remove members of either protocol.
     pub(crate) fn leave_consumer_group(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         all: Vec<LeavingMember>,
     ) -> Vec<LeftMember> {
-        let Members::Consumer(group) = &self.members else {
+        let GroupMembership::Consumer(group) = &self.members else {
             return all.into_iter().map(LeftMember::unknown).collect();
         };
         let mut ids = Vec::new();

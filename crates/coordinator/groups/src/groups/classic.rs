@@ -2,50 +2,51 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::{Ctx, Decision, Token};
+use ottla_state_machine::{Ctx, Decision, RequestToken};
 use ottla_types::{ApiError, ErrorCode};
 
-use super::{Decided, Groups};
+use super::{GroupDecision, Groups};
 use crate::{
-    Answer, ClassicCommand, DescribedGroup, GroupSnapshot, GroupType, Heartbeat, JoinAnswer, JoinGroup,
-    LeaveAnswer, LeaveGroup, LeftMember, Record, SyncAnswer, SyncGroup,
-    group::{Group, Members},
-    turn::Turn,
+    ClassicCommand, DescribedGroup, GroupResponse, GroupSnapshot, GroupType, Heartbeat, JoinGroup,
+    JoinResult, LeaveGroup, LeaveResult, LeftMember, Record, SyncGroup, SyncResult,
+    group::{Group, GroupMembership},
+    turn::DecisionContext,
 };
 
 impl Groups {
     pub(crate) fn decide_classic(
         &mut self,
         ctx: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         command: ClassicCommand,
-    ) -> Decided {
+    ) -> GroupDecision {
         match command {
             ClassicCommand::Join(join) => self.join(ctx, from, join),
             ClassicCommand::Sync(sync) => self.sync(ctx, from, sync),
             ClassicCommand::Heartbeat(heartbeat) => self.heartbeat(ctx, from, &heartbeat),
             ClassicCommand::Leave(leave) => self.leave(ctx, from, leave),
             ClassicCommand::Describe(group) => {
-                Decision::answer(from, Answer::Describe(self.describe(&group.0)))
+                Decision::answer(from, GroupResponse::Describe(self.describe(&group.0)))
             }
         }
     }
 
-    fn join(&mut self, ctx: &mut Ctx<'_>, from: Token, join: JoinGroup) -> Decided {
+    fn join(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, join: JoinGroup) -> GroupDecision {
         let id = join.group_id.clone();
         let member_id = join.member_id.clone();
-        let refuse = |error| Decision::answer(from, Answer::Join(JoinAnswer::refusal(&member_id, error)));
+        let refuse =
+            |error| Decision::answer(from, GroupResponse::Join(JoinResult::refusal(&member_id, error)));
         // As in Kafka, an error from a group of another type does not echo the member id.
         let refuse_without_id =
-            |error| Decision::answer(from, Answer::Join(JoinAnswer::refusal(&Arc::default(), error)));
+            |error| Decision::answer(from, GroupResponse::Join(JoinResult::refusal(&Arc::default(), error)));
         let members = self.groups.get(&id).map(|group| &group.members);
         match members {
             _ if id.is_empty() => return refuse(ErrorCode::INVALID_GROUP_ID),
             _ if !self.shared.config.allows_session(join.session_timeout_ms) => {
                 return refuse(ErrorCode::INVALID_SESSION_TIMEOUT);
             }
-            Some(Members::Classic(_)) => {}
-            Some(Members::Consumer(group)) if !group.is_empty() => {}
+            Some(GroupMembership::Classic(_)) => {}
+            Some(GroupMembership::Consumer(group)) if !group.is_empty() => {}
             Some(other) if other.group_type() == GroupType::Share || !other.is_empty() => {
                 return refuse_without_id(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             }
@@ -60,45 +61,45 @@ impl Groups {
         }
     }
 
-    fn sync(&mut self, ctx: &mut Ctx<'_>, from: Token, sync: SyncGroup) -> Decided {
+    fn sync(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, sync: SyncGroup) -> GroupDecision {
         let id = sync.group_id.clone();
         match self.find(&id) {
             Ok(()) => self.on_group(ctx, &id, |group, turn| match &mut group.members {
-                Members::Classic(group) => group.sync(turn, from, sync),
-                Members::Consumer(group) => {
-                    let answer = group.classic_sync(turn, sync).unwrap_or_else(SyncAnswer::refusal);
-                    turn.answer(from, Answer::Sync(answer));
+                GroupMembership::Classic(group) => group.sync(turn, from, sync),
+                GroupMembership::Consumer(group) => {
+                    let answer = group.classic_sync(turn, sync).unwrap_or_else(SyncResult::refusal);
+                    turn.answer(from, GroupResponse::Sync(answer));
                 }
                 _ => turn.refuse_sync(from, ErrorCode::UNKNOWN_MEMBER_ID),
             }),
-            Err(error) => Decision::answer(from, Answer::Sync(SyncAnswer::refusal(error))),
+            Err(error) => Decision::answer(from, GroupResponse::Sync(SyncResult::refusal(error))),
         }
     }
 
-    fn heartbeat(&mut self, ctx: &mut Ctx<'_>, from: Token, heartbeat: &Heartbeat) -> Decided {
+    fn heartbeat(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, heartbeat: &Heartbeat) -> GroupDecision {
         match self.find(&heartbeat.group_id) {
             Ok(()) => self.on_group(ctx, &heartbeat.group_id, |group, turn| {
                 let error = match &mut group.members {
-                    Members::Classic(group) => group.heartbeat(turn, heartbeat),
-                    Members::Consumer(group) => group.classic_heartbeat(turn, heartbeat),
+                    GroupMembership::Classic(group) => group.heartbeat(turn, heartbeat),
+                    GroupMembership::Consumer(group) => group.classic_heartbeat(turn, heartbeat),
                     _ => ErrorCode::UNKNOWN_MEMBER_ID,
                 };
-                turn.answer(from, Answer::Heartbeat(error));
+                turn.answer(from, GroupResponse::Heartbeat(error));
             }),
-            Err(error) => Decision::answer(from, Answer::Heartbeat(error)),
+            Err(error) => Decision::answer(from, GroupResponse::Heartbeat(error)),
         }
     }
 
-    fn leave(&mut self, ctx: &mut Ctx<'_>, from: Token, leave: LeaveGroup) -> Decided {
-        let left = |members| Answer::Leave(LeaveAnswer { error: ErrorCode::NONE, members });
-        let refused = |error| Answer::Leave(LeaveAnswer { error, members: Vec::new() });
+    fn leave(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, leave: LeaveGroup) -> GroupDecision {
+        let left = |members| GroupResponse::Leave(LeaveResult { error: ErrorCode::NONE, members });
+        let refused = |error| GroupResponse::Leave(LeaveResult { error, members: Vec::new() });
         let unknown = |leave: LeaveGroup| leave.members.into_iter().map(LeftMember::unknown).collect();
         let id = leave.group_id.clone();
         match self.find(&id) {
             Ok(()) => self.on_group(ctx, &id, |group, turn| {
                 let members = match &mut group.members {
-                    Members::Classic(group) => group.leave(turn, leave.members),
-                    Members::Consumer(modern) => match modern.check_no_expulsion(turn) {
+                    GroupMembership::Classic(group) => group.leave(turn, leave.members),
+                    GroupMembership::Consumer(modern) => match modern.check_no_expulsion(turn) {
                         Ok(()) => group.leave_consumer_group(turn, leave.members),
                         Err(error) => return turn.answer(from, refused(error.code)),
                     },
@@ -113,7 +114,7 @@ impl Groups {
 
     fn describe(&self, id: &Arc<str>) -> Result<DescribedGroup, ApiError> {
         match self.members_of(id)? {
-            Members::Classic(group) => Ok(group.describe()),
+            GroupMembership::Classic(group) => Ok(group.describe()),
             _ => Err(GroupType::Classic.mismatch(id)),
         }
     }
@@ -135,8 +136,8 @@ impl Group {
     /// Handles a JoinGroup. A group of another type without members becomes a classic group.
     fn join(
         &mut self,
-        turn: &mut Turn<'_, '_>,
-        from: Token,
+        turn: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
         join: JoinGroup,
         mut is_new: bool,
     ) -> Result<(), ApiError> {
@@ -144,11 +145,11 @@ impl Group {
             if !self.members.is_empty() {
                 return self.join_consumer_group(turn, from, join);
             }
-            self.change_type(turn, Members::new(GroupType::Classic, &self.id));
+            self.change_type(turn, GroupMembership::new(GroupType::Classic, &self.id));
             is_new = true;
         }
         let before = turn.records.len();
-        if let Members::Classic(group) = &mut self.members {
+        if let GroupMembership::Classic(group) = &mut self.members {
             group.join(turn, from, join);
         }
         if is_new && turn.records.len() == before {

@@ -1,48 +1,48 @@
 //! Dispatches commands to consumer groups.
 
-use ottla_state_machine::{Ctx, Decision, Token};
+use ottla_state_machine::{Ctx, Decision, RequestToken};
 use ottla_types::ApiError;
 
-use super::{Decided, Groups};
+use super::{GroupDecision, Groups};
 use crate::{
-    Answer, GroupType,
-    consumer::{ConsumerAnswer, ConsumerCommand, ConsumerHeartbeat, DescribedConsumerGroup},
-    group::{Group, Members},
-    turn::Turn,
+    GroupResponse, GroupType,
+    consumer::{ConsumerCommand, ConsumerHeartbeat, ConsumerHeartbeatResult, DescribedConsumerGroup},
+    group::{Group, GroupMembership},
+    turn::DecisionContext,
 };
 
 impl Groups {
     pub(crate) fn decide_consumer(
         &mut self,
         ctx: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         command: ConsumerCommand,
-    ) -> Decided {
+    ) -> GroupDecision {
         match command {
             ConsumerCommand::Heartbeat(heartbeat) => {
                 if let Err(error) = heartbeat.check(&self.shared.config) {
-                    return Decision::answer(from, Answer::ConsumerHeartbeat(Err(error)));
+                    return Decision::answer(from, GroupResponse::ConsumerHeartbeat(Err(error)));
                 }
                 let id = heartbeat.member.group_id.clone();
                 let is_new = !self.groups.contains_key(&heartbeat.member.group_id);
                 let (mut decision, answer) =
                     self.change(ctx, &id, |group, turn| group.consumer_heartbeat(turn, heartbeat, is_new));
-                decision.answers.push((from, Answer::ConsumerHeartbeat(answer)));
+                decision.responses.push((from, GroupResponse::ConsumerHeartbeat(answer)));
                 decision
             }
             ConsumerCommand::Describe(group) => {
-                Decision::answer(from, Answer::ConsumerDescribe(self.describe_consumers(&group.0)))
+                Decision::answer(from, GroupResponse::ConsumerDescribe(self.describe_consumers(&group.0)))
             }
             ConsumerCommand::Assigned(assigned) => {
                 self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
-                    if let Members::Consumer(group) = &mut group.members {
+                    if let GroupMembership::Consumer(group) = &mut group.members {
                         group.assigned(turn, assigned);
                     }
                 })
             }
             ConsumerCommand::Resolved(resolved) => {
                 self.on_group(ctx, &resolved.group_id.clone(), |group, turn| {
-                    if let Members::Consumer(group) = &mut group.members {
+                    if let GroupMembership::Consumer(group) = &mut group.members {
                         group.resolved(turn, resolved);
                     }
                 })
@@ -51,12 +51,12 @@ impl Groups {
     }
 
     fn describe_consumers(&self, id: &str) -> Result<DescribedConsumerGroup, ApiError> {
-        let Members::Consumer(group) = self.members_of(id)? else {
+        let GroupMembership::Consumer(group) = self.members_of(id)? else {
             return Err(GroupType::Consumer.mismatch(id));
         };
         Ok(DescribedConsumerGroup {
             group: group.describe(),
-            assignor: group.own.assignor(&self.shared.config),
+            assignor: group.type_state.assignor(&self.shared.config),
         })
     }
 }
@@ -64,16 +64,16 @@ impl Groups {
 impl Group {
     fn consumer_heartbeat(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         heartbeat: ConsumerHeartbeat,
         is_new: bool,
-    ) -> Result<ConsumerAnswer, ApiError> {
+    ) -> Result<ConsumerHeartbeatResult, ApiError> {
         let member = &heartbeat.member;
         if member.joins() && !is_new && !self.members.is_empty() {
             self.upgrade(turn)?;
         }
         self.open_modern(turn, GroupType::Consumer, member, is_new)?;
-        let Members::Consumer(group) = &mut self.members else {
+        let GroupMembership::Consumer(group) = &mut self.members else {
             return Err(GroupType::Consumer.mismatch(&self.id));
         };
         if !member.leaves() {
@@ -82,6 +82,6 @@ impl Group {
         if group.leave(turn, member)? {
             self.remove_consumers(turn, std::slice::from_ref(&member.member_id), "it has left");
         }
-        Ok(member.farewell())
+        Ok(member.leave_response())
     }
 }

@@ -1,33 +1,40 @@
 //! Committed offsets that a mirror replicates from its source cluster (ADR 0079).
 
-use ottla_state_machine::{Ctx, Decision, Token};
+use ottla_state_machine::{Ctx, Decision, RequestToken};
 use ottla_types::{ErrorCode, TopicPartition};
 
-use super::{Decided, Groups};
+use super::{GroupDecision, Groups};
 use crate::{
-    Answer, CommitPartition, CommitTopic, CommittedOffset, CopyOffsets, LowerOffsets, OffsetCommitAnswer,
-    Record,
-    group::{Group, Members},
+    CapMirroredOffsets, CommitMirroredOffsets, CommitPartition, CommitTopic, CommittedOffset, GroupResponse,
+    OffsetCommitResult, Record,
+    group::{Group, GroupMembership},
     offsets,
-    turn::Turn,
+    turn::DecisionContext,
 };
 
-impl CopyOffsets {
+impl CommitMirroredOffsets {
     /// How many times per retention period an unchanged offset is rewritten, so that it does not expire.
     pub const RENEWALS_PER_RETENTION: i64 = 8;
 }
 
-fn needs_renewal(turn: &Turn<'_, '_>, old: &CommittedOffset) -> bool {
+fn needs_renewal(turn: &DecisionContext<'_, '_>, old: &CommittedOffset) -> bool {
     let age_ms = turn.wall_ms().saturating_sub(old.commit_timestamp_ms);
-    old.is_copied && age_ms >= turn.config.offsets_retention_ms / CopyOffsets::RENEWALS_PER_RETENTION
+    old.is_mirrored
+        && age_ms >= turn.config.offsets_retention_ms / CommitMirroredOffsets::RENEWALS_PER_RETENTION
 }
 
 impl Groups {
-    pub(super) fn copy_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, copy: &CopyOffsets) -> Decided {
-        let answer =
-            |error, topics| Answer::OffsetCommit(OffsetCommitAnswer { error, topics, first_of: None });
+    pub(super) fn copy_offsets(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        copy: &CommitMirroredOffsets,
+    ) -> GroupDecision {
+        let answer = |error, topics| {
+            GroupResponse::OffsetCommit(OffsetCommitResult { error, topics, first_commit_group: None })
+        };
         let group = self.groups.get(&copy.commit.group_id);
-        if group.is_some_and(|group| matches!(group.members, Members::Share(_))) {
+        if group.is_some_and(|group| matches!(group.members, GroupMembership::Share(_))) {
             return Decision::answer(from, answer(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, Vec::new()));
         }
         if let Err(error) = offsets::check_size(&copy.commit) {
@@ -46,7 +53,12 @@ impl Groups {
         turn.finish()
     }
 
-    pub(super) fn lower_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, lower: &LowerOffsets) -> Decided {
+    pub(super) fn lower_offsets(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        lower: &CapMirroredOffsets,
+    ) -> GroupDecision {
         let mut turn = self.shared.turn(ctx);
         let offsets = self.groups.get(&lower.group_id).map(|group| &group.offsets);
         for (topic, partition, old) in offsets.into_iter().flat_map(|it| it.iter()) {
@@ -66,16 +78,16 @@ impl Groups {
                 turn.records.push(Record::Offset { group, topic: at.topic, partition, value });
             }
         }
-        turn.answer(from, Answer::Done(ErrorCode::NONE));
+        turn.answer(from, GroupResponse::Done(ErrorCode::NONE));
         turn.finish()
     }
 }
 
 /// Adds the record for one partition, if it needs one.
 fn copy_one(
-    turn: &mut Turn<'_, '_>,
+    turn: &mut DecisionContext<'_, '_>,
     group: Option<&Group>,
-    copy: &CopyOffsets,
+    copy: &CommitMirroredOffsets,
     topic: &CommitTopic,
     wanted: &CommitPartition,
 ) -> ErrorCode {
@@ -85,7 +97,7 @@ fn copy_one(
         (!members.is_empty() && members.is_subscribed_to(&topic.name))
             || offsets.is_unstable(&topic.name, partition)
     });
-    if is_read_here || old.is_some_and(|old| !old.is_copied && old.commit_timestamp_ms >= copy.since_ms) {
+    if is_read_here || old.is_some_and(|old| !old.is_mirrored && old.commit_timestamp_ms >= copy.since_ms) {
         return ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC;
     }
     if wanted.metadata.encode_utf16().count() > turn.config.offset_metadata_max_bytes {
@@ -99,7 +111,7 @@ fn copy_one(
         commit_timestamp_ms: now,
         expire_timestamp_ms: None,
         topic_id: topic.topic_id,
-        is_copied: true,
+        is_mirrored: true,
     };
     let is_current = old.is_some_and(|old| {
         !needs_renewal(turn, old) && value == CommittedOffset { commit_timestamp_ms: now, ..old.clone() }

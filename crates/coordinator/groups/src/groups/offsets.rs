@@ -1,13 +1,13 @@
 //! Dispatches the requests about committed offsets, and handles those for groups that do not exist.
 
-use ottla_state_machine::{Ctx, Decision, Token};
+use ottla_state_machine::{Ctx, Decision, RequestToken};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId};
 
-use super::{Decided, Groups};
+use super::{GroupDecision, Groups};
 use crate::{
-    Answer, EndTransaction, OffsetCommit, OffsetCommitAnswer, OffsetDelete, OffsetDeleteAnswer, OffsetFetch,
-    OffsetFetchAnswer, OffsetsCommand, Positions, Record,
-    group::Members,
+    EndTransaction, FetchBackupOffsets, GroupResponse, OffsetCommit, OffsetCommitResult, OffsetDelete,
+    OffsetDeleteResult, OffsetFetch, OffsetFetchResult, OffsetsCommand, Record,
+    group::GroupMembership,
     offsets::{self, OffsetTable},
 };
 
@@ -15,19 +15,21 @@ impl Groups {
     pub(crate) fn decide_offsets(
         &mut self,
         ctx: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         command: OffsetsCommand,
-    ) -> Decided {
+    ) -> GroupDecision {
         match command {
             OffsetsCommand::Commit(commit) => self.commit(ctx, from, &commit, None),
             OffsetsCommand::TxnCommit(txn) => self.commit(ctx, from, &txn.commit, Some(txn.producer)),
             OffsetsCommand::EndTransaction(end) => self.end_transaction(ctx, from, &end),
-            OffsetsCommand::Fetch(fetch) => Decision::answer(from, Answer::OffsetFetch(self.fetch(&fetch))),
-            OffsetsCommand::Positions(Positions(id)) => {
+            OffsetsCommand::Fetch(fetch) => {
+                Decision::answer(from, GroupResponse::OffsetFetch(self.fetch(&fetch)))
+            }
+            OffsetsCommand::Positions(FetchBackupOffsets(id)) => {
                 let topics = self.groups.get(&id).map(|group| group.offsets.positions()).unwrap_or_default();
                 Decision::answer(
                     from,
-                    Answer::OffsetFetch(OffsetFetchAnswer { error: ErrorCode::NONE, topics }),
+                    GroupResponse::OffsetFetch(OffsetFetchResult { error: ErrorCode::NONE, topics }),
                 )
             }
             OffsetsCommand::Delete(delete) => self.delete_offsets(ctx, from, &delete),
@@ -40,10 +42,10 @@ impl Groups {
     fn commit(
         &mut self,
         ctx: &mut Ctx<'_>,
-        from: Token,
+        from: RequestToken,
         commit: &OffsetCommit,
         producer: Option<(ProducerId, ProducerEpoch)>,
-    ) -> Decided {
+    ) -> GroupDecision {
         let group = self.groups.get(&commit.group_id);
         let is_first =
             group.is_none_or(|it| commit.topics.iter().any(|topic| !it.offsets.has_topic(&topic.name)));
@@ -59,7 +61,7 @@ impl Groups {
         let (error, topics) = match valid.and_then(|()| offsets::check_size(commit)) {
             Err(error) => (error, Vec::new()),
             Ok(()) => {
-                if let (Some(Members::Classic(group)), None) = (members, producer) {
+                if let (Some(GroupMembership::Classic(group)), None) = (members, producer) {
                     group.restart_session_after_commit(&mut turn, &commit.member_id);
                 }
                 let errors = offsets::commit(&mut turn, commit);
@@ -75,39 +77,52 @@ impl Groups {
         };
         if let Some(producer) = producer {
             let offsets = std::mem::take(&mut turn.records).into_iter().map(Box::new);
-            turn.records.extend(offsets.map(|offset| Record::Pending { producer, offset }));
+            turn.records.extend(offsets.map(|offset| Record::TransactionalOffset { producer, offset }));
         }
         let first_of = (is_first && error == ErrorCode::NONE).then(|| commit.group_id.clone());
-        turn.answer(from, Answer::OffsetCommit(OffsetCommitAnswer { error, topics, first_of }));
+        turn.answer(
+            from,
+            GroupResponse::OffsetCommit(OffsetCommitResult { error, topics, first_commit_group: first_of }),
+        );
         turn.finish()
     }
 
-    fn end_transaction(&mut self, ctx: &mut Ctx<'_>, from: Token, end: &EndTransaction) -> Decided {
+    fn end_transaction(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        end: &EndTransaction,
+    ) -> GroupDecision {
         let mut turn = self.shared.turn(ctx);
         // Offsets in open transactions do not expire, so these groups may have no expiry check scheduled.
         for group in self.open.groups(end.producer.0) {
             turn.check_expiry_within(group, 0);
         }
         turn.records.push(Record::TransactionEnd { producer: end.producer, marker: end.marker });
-        turn.answer(from, Answer::Done(ErrorCode::NONE));
+        turn.answer(from, GroupResponse::Done(ErrorCode::NONE));
         turn.finish()
     }
 
-    pub(crate) fn fetch(&self, fetch: &OffsetFetch) -> OffsetFetchAnswer {
+    pub(crate) fn fetch(&self, fetch: &OffsetFetch) -> OffsetFetchResult {
         let group = self.groups.get(&fetch.group_id);
         let nothing = OffsetTable::default();
         if let Some(Err(error)) = group.map(|group| group.members.validate_fetch(fetch)) {
-            return OffsetFetchAnswer { error, topics: Vec::new() };
+            return OffsetFetchResult { error, topics: Vec::new() };
         }
         let offsets = group.map_or(&nothing, |group| &group.offsets);
         let topics = match &fetch.topics {
             Some(topics) => offsets.fetch(topics, fetch.require_stable),
             None => offsets.fetch_all(fetch.require_stable),
         };
-        OffsetFetchAnswer { error: ErrorCode::NONE, topics }
+        OffsetFetchResult { error: ErrorCode::NONE, topics }
     }
 
-    fn delete_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, delete: &OffsetDelete) -> Decided {
+    fn delete_offsets(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        delete: &OffsetDelete,
+    ) -> GroupDecision {
         let mut turn = self.shared.turn(ctx);
         let deleted = match self.groups.get(&delete.group_id) {
             _ if delete.group_id.is_empty() => Err(ErrorCode::INVALID_GROUP_ID),
@@ -115,10 +130,10 @@ impl Groups {
             Some(group) => group.delete_offsets(&mut turn, &delete.topics),
         };
         let answer = match deleted {
-            Ok(topics) => OffsetDeleteAnswer { error: ErrorCode::NONE, topics },
-            Err(error) => OffsetDeleteAnswer { error, topics: Vec::new() },
+            Ok(topics) => OffsetDeleteResult { error: ErrorCode::NONE, topics },
+            Err(error) => OffsetDeleteResult { error, topics: Vec::new() },
         };
-        turn.answer(from, Answer::OffsetDelete(answer));
+        turn.answer(from, GroupResponse::OffsetDelete(answer));
         turn.finish()
     }
 }

@@ -7,7 +7,7 @@ use ottla_types::ProducerId;
 use super::Groups;
 use crate::{
     CommittedOffset, GroupType, Record,
-    group::{Group, Members},
+    group::{Group, GroupMembership},
     memory,
 };
 
@@ -15,15 +15,15 @@ use crate::{
 /// the log has a later offset by then.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenTransactions {
-    by_producer: HashMap<ProducerId, HashMap<OffsetKey, Pending>>,
-    /// Number of offset commits seen in the log so far. It orders the commits: [`Pending::at`] is its value
+    by_producer: HashMap<ProducerId, HashMap<OffsetKey, PendingOffset>>,
+    /// Number of offset commits seen in the log so far. It orders the commits: [`TransactionalOffset::at`] is its value
     /// when that offset was written.
     written: u64,
 }
 
 /// An offset in an open transaction.
 #[derive(Clone, Debug)]
-struct Pending {
+struct PendingOffset {
     /// The position of the commit in log order. A later commit has a higher number.
     at: u64,
     /// `None` if a later offset was committed before the transaction ended.
@@ -41,16 +41,21 @@ impl OpenTransactions {
 
     /// Estimates the bytes of all offsets in open transactions.
     pub(super) fn memory(&self) -> usize {
-        let bytes = |((_, topic, _), pending): (&OffsetKey, &Pending)| {
+        let bytes = |((_, topic, _), pending): (&OffsetKey, &PendingOffset)| {
             let metadata = pending.value.as_ref().map_or(0, |value| memory::text(&value.metadata));
             memory::PENDING_OFFSET + memory::text(topic) + metadata
         };
         self.by_producer.values().flatten().map(bytes).sum()
     }
 
-    fn write(&mut self, producer: ProducerId, key: OffsetKey, value: CommittedOffset) -> Option<Pending> {
+    fn write(
+        &mut self,
+        producer: ProducerId,
+        key: OffsetKey,
+        value: CommittedOffset,
+    ) -> Option<PendingOffset> {
         self.written += 1;
-        let pending = Pending { at: self.written, value: Some(value) };
+        let pending = PendingOffset { at: self.written, value: Some(value) };
         self.by_producer.entry(producer).or_default().insert(key, pending)
     }
 
@@ -81,7 +86,9 @@ impl Groups {
             Record::OffsetTombstone { group, topic, partition } => {
                 self.replay_tombstone(&(group, topic, partition));
             }
-            Record::Pending { producer: (id, _), offset } => self.replay_transactional(id, *offset),
+            Record::TransactionalOffset { producer: (id, _), offset } => {
+                self.replay_transactional(id, *offset)
+            }
             Record::TransactionEnd { producer: (id, _), marker } => self.replay_marker(id, marker.commit),
         }
     }
@@ -99,7 +106,7 @@ impl Groups {
                 missing.retain(|tombstone| *tombstone != record);
             }
         } else if group.members.group_type() != group_type {
-            let former = mem::replace(&mut group.members, Members::new(group_type, &id));
+            let former = mem::replace(&mut group.members, GroupMembership::new(group_type, &id));
             if former.has_records() {
                 self.missing_tombstones.entry(id.clone()).or_default().extend(former.tombstones());
             }
@@ -107,7 +114,7 @@ impl Groups {
         group.members.apply(record);
         if !group.members.has_records() {
             // The offsets of a deleted group remain until their own tombstones are replayed.
-            group.members = Members::new(GroupType::Classic, &id);
+            group.members = GroupMembership::new(GroupType::Classic, &id);
             if group.offsets.is_empty() {
                 self.groups.remove(&id);
             }
@@ -171,7 +178,7 @@ impl Groups {
     fn remove_if_empty(&mut self, group: &Arc<str>) {
         let nothing = |entry: &Group| {
             entry.offsets.is_empty()
-                && matches!(&entry.members, Members::Classic(it) if it.protocol_type.is_none())
+                && matches!(&entry.members, GroupMembership::Classic(it) if it.protocol_type.is_none())
         };
         if self.groups.get(group).is_some_and(nothing) {
             self.groups.remove(group);

@@ -2,45 +2,55 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_state_machine::{Ctx, Decision, Token};
+use ottla_state_machine::{Ctx, Decision, RequestToken};
 use ottla_types::ApiError;
 
-use super::{Decided, Groups};
+use super::{GroupDecision, Groups};
 use crate::{
-    Answer, GroupType,
-    group::{Group, Members},
-    modern::{Described, ModernTimer},
+    GroupResponse, GroupType,
+    group::{Group, GroupMembership},
+    modern::{DescribedModernGroup, ModernTimer},
     share::{
         AlterShareOffsets, DeleteShareOffsets, DescribeShareGroup, HasShareMember, InitializedPartitions,
         ShareCommand, ShareGroup, ShareHeartbeat,
-        jobs::{Asked, Request},
+        jobs::{AdminRequest, PendingAdminRequest},
     },
-    turn::Turn,
+    turn::DecisionContext,
 };
 
 impl Groups {
-    pub(crate) fn decide_share(&mut self, ctx: &mut Ctx<'_>, from: Token, command: ShareCommand) -> Decided {
+    pub(crate) fn decide_share(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        command: ShareCommand,
+    ) -> GroupDecision {
         match command {
             ShareCommand::Heartbeat(heartbeat) => self.share_heartbeat(ctx, from, &heartbeat),
             ShareCommand::Describe(DescribeShareGroup(id)) => {
-                let described =
-                    |group: &ShareGroup| Described { state: group.shown_state(), ..group.describe() };
-                Decision::answer(from, Answer::ShareDescribe(self.share_group(&id).map(described)))
+                let described = |group: &ShareGroup| DescribedModernGroup {
+                    state: group.shown_state(),
+                    ..group.describe()
+                };
+                Decision::answer(from, GroupResponse::ShareDescribe(self.share_group(&id).map(described)))
             }
             ShareCommand::HasMember(HasShareMember { group_id, member_id }) => {
                 let has = self.share_group(&group_id).is_ok_and(|it| it.profiles.contains_key(&member_id));
-                Decision::answer(from, Answer::ShareMember(Ok(has)))
+                Decision::answer(from, GroupResponse::ShareMember(Ok(has)))
             }
             ShareCommand::Partitions(InitializedPartitions(id)) => {
-                let topics = self.share_group(&id).map(|it| it.own.state_partitions().initialized.clone());
+                let topics =
+                    self.share_group(&id).map(|it| it.type_state.state_partitions().initialized.clone());
                 let mut topics = topics.unwrap_or_default();
                 topics.retain(|id, _| self.shared.cluster.image.topic_by_id(*id).is_some());
-                Decision::answer(from, Answer::SharePartitions(topics))
+                Decision::answer(from, GroupResponse::SharePartitions(topics))
             }
             ShareCommand::AlterOffsets(alter) => self.alter_share_offsets(ctx, from, alter),
-            ShareCommand::DeleteOffsets(DeleteShareOffsets { group_id, topics }) => {
-                self.ask_share(ctx, &group_id, Asked { from, request: Request::DeleteOffsets(topics) })
-            }
+            ShareCommand::DeleteOffsets(DeleteShareOffsets { group_id, topics }) => self.ask_share(
+                ctx,
+                &group_id,
+                PendingAdminRequest { from, request: AdminRequest::DeleteOffsets(topics) },
+            ),
             ShareCommand::Assigned(assigned) => {
                 self.on_group(ctx, &assigned.group_id.clone(), |group, turn| {
                     group.on_share(turn, |group, turn| group.assigned(turn, assigned));
@@ -56,29 +66,39 @@ impl Groups {
 
     pub(crate) fn share_group(&self, id: &str) -> Result<&ShareGroup, ApiError> {
         match self.members_of(id)? {
-            Members::Share(group) => Ok(&**group),
+            GroupMembership::Share(group) => Ok(&**group),
             _ => Err(GroupType::Share.mismatch(id)),
         }
     }
 
     /// Deletes the state of a share group's partitions, and then the group.
-    pub(crate) fn delete_share_group(&mut self, ctx: &mut Ctx<'_>, from: Token, id: &Arc<str>) -> Decided {
-        self.ask_share(ctx, id, Asked { from, request: Request::DeleteGroup })
+    pub(crate) fn delete_share_group(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        id: &Arc<str>,
+    ) -> GroupDecision {
+        self.ask_share(ctx, id, PendingAdminRequest { from, request: AdminRequest::DeleteGroup })
     }
 
-    fn alter_share_offsets(&mut self, ctx: &mut Ctx<'_>, from: Token, alter: AlterShareOffsets) -> Decided {
+    fn alter_share_offsets(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        alter: AlterShareOffsets,
+    ) -> GroupDecision {
         let AlterShareOffsets { group_id, mut topics } = alter;
         topics.retain(|_, topic| !topic.partitions.is_empty());
         let is_new = !self.groups.contains_key(&group_id);
         if is_new && topics.is_empty() {
-            return Decision::answer(from, Answer::ShareOffsetsAlter(Ok(BTreeMap::new())));
+            return Decision::answer(from, GroupResponse::ShareOffsetsAlter(Ok(BTreeMap::new())));
         }
-        let asked = Asked { from, request: Request::AlterOffsets(topics) };
+        let asked = PendingAdminRequest { from, request: AdminRequest::AlterOffsets(topics) };
         if !is_new {
             return self.ask_share(ctx, &group_id, asked);
         }
-        let create = |group: &mut Group, turn: &mut Turn<'_, '_>| {
-            group.members = Members::new(GroupType::Share, &group.id);
+        let create = |group: &mut Group, turn: &mut DecisionContext<'_, '_>| {
+            group.members = GroupMembership::new(GroupType::Share, &group.id);
             group.on_share(turn, |group, turn| group.enqueue(turn, asked));
             Ok(())
         };
@@ -86,26 +106,33 @@ impl Groups {
     }
 
     /// Queues a request that needs the share coordinators in its group.
-    fn ask_share(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>, asked: Asked) -> Decided {
+    fn ask_share(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>, asked: PendingAdminRequest) -> GroupDecision {
         if let Err(error) = self.share_group(id) {
             return Decision::answer(asked.from, asked.request.refusal(error));
         }
         self.on_group(ctx, id, |group, turn| group.on_share(turn, |group, turn| group.enqueue(turn, asked)))
     }
 
-    fn share_heartbeat(&mut self, ctx: &mut Ctx<'_>, from: Token, beat: &ShareHeartbeat) -> Decided {
+    fn share_heartbeat(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        from: RequestToken,
+        beat: &ShareHeartbeat,
+    ) -> GroupDecision {
         if let Err(error) = beat.check() {
-            return Decision::answer(from, Answer::ShareHeartbeat(Err(error)));
+            return Decision::answer(from, GroupResponse::ShareHeartbeat(Err(error)));
         }
         let is_new = !self.groups.contains_key(&beat.member.group_id);
         let (mut decision, result) = self.change(ctx, &beat.member.group_id, |group: &mut Group, turn| {
             group.open_modern(turn, GroupType::Share, &beat.member, is_new)?;
             match &mut group.members {
-                Members::Share(group) => group.heartbeat(turn, from, beat),
+                GroupMembership::Share(group) => group.heartbeat(turn, from, beat),
                 _ => Err(GroupType::Share.mismatch(&beat.member.group_id)),
             }
         });
-        decision.answers.extend(result.err().map(|error| (from, Answer::ShareHeartbeat(Err(error)))));
+        decision
+            .responses
+            .extend(result.err().map(|error| (from, GroupResponse::ShareHeartbeat(Err(error)))));
         decision
     }
 }
@@ -113,21 +140,25 @@ impl Groups {
 impl Group {
     /// Runs `rule` on a share group. Then starts the next job, and completes the delayed joins that no longer
     /// need to wait.
-    fn on_share(&mut self, turn: &mut Turn<'_, '_>, rule: impl FnOnce(&mut ShareGroup, &mut Turn<'_, '_>)) {
-        let Members::Share(group) = &mut self.members else { return };
+    fn on_share(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        rule: impl FnOnce(&mut ShareGroup, &mut DecisionContext<'_, '_>),
+    ) {
+        let GroupMembership::Share(group) = &mut self.members else { return };
         rule(group, turn);
         match group.advance(turn) {
             Some(deleter) => {
                 let error = self.delete(turn);
-                turn.answer(deleter, Answer::Done(error));
+                turn.answer(deleter, GroupResponse::Done(error));
             }
             None => group.answer_joins(turn, false),
         }
     }
 
-    pub(crate) fn on_share_timer(&mut self, turn: &mut Turn<'_, '_>, timer: &ModernTimer) {
+    pub(crate) fn on_share_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
         self.on_share(turn, |group, turn| {
-            if *timer == ModernTimer::HeldJoins {
+            if *timer == ModernTimer::DelayedJoins {
                 group.answer_joins(turn, true);
             } else if let Some((ids, reason)) = group.overdue(turn, timer) {
                 group.remove(turn, &ids, reason);

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ottla_state_machine::Ask;
+use ottla_state_machine::CoreRequest;
 use proptest::prelude::*;
 
 use super::*;
 use crate::{
     ClassicCommand, CommitPartition, CommitTopic, DeleteGroup, Heartbeat, JoinGroup, LeaveGroup,
-    LeavingMember, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetFetchAnswer, Protocol,
-    SyncAnswer, SyncGroup, classic::ClassicGroup,
+    LeavingMember, OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, OffsetFetchResult, Protocol,
+    SyncGroup, SyncResult, classic::ClassicGroup,
 };
 
 fn classic(group: &Group) -> &ClassicGroup {
-    let Members::Classic(group) = &group.members else { panic!("all requests are classic") };
+    let GroupMembership::Classic(group) = &group.members else { panic!("all requests are classic") };
     group
 }
 
@@ -62,8 +62,8 @@ struct World {
     groups: Groups,
     now: i64,
     drawn: u64,
-    asked: BTreeMap<Token, i64>,
-    joins: BTreeSet<Token>,
+    asked: BTreeMap<RequestToken, i64>,
+    joins: BTreeSet<RequestToken>,
     next: u64,
     members: Vec<(Arc<str>, i32, Option<Arc<str>>)>,
     log: Vec<Record>,
@@ -112,9 +112,9 @@ impl World {
         result
     }
 
-    fn ask(&mut self, question: impl Ask<Groups>) -> Vec<Answer> {
+    fn ask(&mut self, question: impl CoreRequest<Groups>) -> Vec<GroupResponse> {
         let command = question.command();
-        let token = Token(self.next);
+        let token = RequestToken(self.next);
         self.next += 1;
         self.asked.insert(token, self.now);
         if matches!(command, Command::Classic(ClassicCommand::Join(_))) {
@@ -123,7 +123,7 @@ impl World {
         self.turn(token, command)
     }
 
-    fn turn(&mut self, token: Token, command: Command) -> Vec<Answer> {
+    fn turn(&mut self, token: RequestToken, command: Command) -> Vec<GroupResponse> {
         let mut decision = self.with_ctx(|groups, ctx| groups.decide(ctx, token, command));
         if self.refuse && !decision.records.is_empty() {
             self.refuse = false;
@@ -132,18 +132,18 @@ impl World {
         }
         self.groups.accept(&decision.records);
         self.log.extend(decision.records);
-        for (token, answer) in &decision.answers {
+        for (token, answer) in &decision.responses {
             assert!(self.asked.remove(token).is_some(), "{token:?} is answered twice or was never asked");
             self.joins.remove(token);
             self.heard(answer);
         }
         let oldest = self.joins.iter().filter_map(|token| self.asked.get(token)).min();
         assert!(oldest.is_none_or(|asked| self.now - asked <= LONGEST_WAIT_MS), "a join waits for too long");
-        decision.answers.into_iter().map(|(_, answer)| answer).collect()
+        decision.responses.into_iter().map(|(_, answer)| answer).collect()
     }
 
-    fn heard(&mut self, answer: &Answer) {
-        if let Answer::Join(join) = answer {
+    fn heard(&mut self, answer: &GroupResponse) {
+        if let GroupResponse::Join(join) = answer {
             if join.error == ErrorCode::NONE {
                 assert!(join.generation_id >= self.highest, "generations only go up");
                 self.highest = join.generation_id;
@@ -176,7 +176,7 @@ impl World {
         while let Some(at) = self.groups.deadline().filter(|at| at.0 <= until) {
             self.now = self.now.max(at.0);
             for command in self.groups.due(Millis(self.now)) {
-                self.turn(Token(u64::MAX), command);
+                self.turn(RequestToken(u64::MAX), command);
             }
             self.check();
         }
@@ -244,7 +244,7 @@ impl World {
             assignments: all,
         });
         for answer in answers {
-            if let Answer::Sync(SyncAnswer { error: ErrorCode::NONE, assignment, .. }) = answer {
+            if let GroupResponse::Sync(SyncResult { error: ErrorCode::NONE, assignment, .. }) = answer {
                 let word = String::from_utf8(assignment.to_vec()).expect("our own words");
                 let generation = before.expect("a sync that succeeds has a group");
                 // The assignment is empty if the leader did not know the new id of a static member that
@@ -274,7 +274,7 @@ impl World {
     fn delete(&mut self) {
         let has_members = self.groups.groups.get("g").is_some_and(|group| !classic(group).members.is_empty());
         let answers = self.ask(DeleteGroup("g".into()));
-        if answers == [Answer::Done(ErrorCode::NONE)] {
+        if answers == [GroupResponse::Done(ErrorCode::NONE)] {
             assert!(!has_members, "a group with members stays");
             assert!(!self.groups.groups.contains_key("g"));
             // A new group of this name starts with generation 0.
@@ -288,7 +288,7 @@ impl World {
         self.ask(OffsetDelete { group_id: "g".into(), topics });
     }
 
-    fn offsets(groups: &Groups) -> OffsetFetchAnswer {
+    fn offsets(groups: &Groups) -> OffsetFetchResult {
         groups.fetch(&OffsetFetch {
             group_id: "g".into(),
             member_id: None,

@@ -2,10 +2,10 @@
 
 use ottla_types::ErrorCode;
 
-use super::{ModernGroup, Rules};
+use super::{GroupTypeRules, ModernGroup};
 use crate::{NO_GENERATION, OffsetCommit, OffsetFetch};
 
-impl<K: Rules> ModernGroup<K> {
+impl<K: GroupTypeRules> ModernGroup<K> {
     /// Checks that the client may commit. An older epoch is valid for the partitions that the member has
     /// owned since that epoch (KIP-1251), so that a commit does not fail just because a heartbeat overtook
     /// it.
@@ -35,10 +35,9 @@ impl<K: Rules> ModernGroup<K> {
         };
         let has_had_all = || {
             commit.topics.iter().all(|topic| {
-                topic
-                    .partitions
-                    .iter()
-                    .all(|it| K::reader(&self.own, topic, it.partition).is_some_and(has_had))
+                topic.partitions.iter().all(|it| {
+                    K::required_for_commit(&self.type_state, topic, it.partition).is_some_and(has_had)
+                })
             })
         };
         if sent == current.epoch || (sent < current.epoch && has_had_all()) {

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::{ModernGroup, Profile, Rules};
+use super::{GroupTypeRules, MemberMetadata, ModernGroup};
 use crate::memory::{ENTRY, MEMBER, MEMBER_MAPS, text, texts};
 
-impl<K: Rules> ModernGroup<K> {
+impl<K: GroupTypeRules> ModernGroup<K> {
     /// Estimates the bytes of the members and their assignments.
     pub(crate) fn memory(&self) -> usize {
-        let member = |(id, profile): (&Arc<str>, &Arc<Profile<K>>)| {
+        let member = |(id, profile): (&Arc<str>, &Arc<MemberMetadata<K>>)| {
             let names =
                 text(id) + text(&profile.client_id) + texts(&profile.instance_id) + texts(&profile.rack_id);
             MEMBER + names + K::details_memory(&profile.details)
@@ -17,6 +17,6 @@ impl<K: Rules> ModernGroup<K> {
         let targets: usize = self.targets.values().map(|target| target.len()).sum();
         let currents: usize = self.currents.values().map(|it| it.assigned.len() + it.revoking.len()).sum();
         let entries = targets + currents + self.holders.len();
-        MEMBER_MAPS + members + ENTRY * entries + K::state_memory(&self.own)
+        MEMBER_MAPS + members + ENTRY * entries + K::state_memory(&self.type_state)
     }
 }

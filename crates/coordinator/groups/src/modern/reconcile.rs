@@ -12,34 +12,38 @@ use std::{
 use ottla_metadata::Image;
 use ottla_types::CollectTree;
 
-use super::{Current, JOIN_EPOCH, MemberState, ModernGroup, ModernRecord, Profile, Rules, SMALL};
-use crate::turn::Turn;
+use super::{
+    CurrentAssignment, GroupTypeRules, JOIN_EPOCH, MAX_INLINE_ASSIGNMENT_SIZE, MemberMetadata, MemberState,
+    ModernGroup, ModernRecord,
+};
+use crate::turn::DecisionContext;
 
 /// The inputs of one reconciliation step for one member.
-struct Step<'a, K: Rules> {
+struct ReconcileStep<'a, K: GroupTypeRules> {
     group: &'a ModernGroup<K>,
     image: &'a Image,
     id: &'a str,
-    profile: &'a Profile<K>,
-    current: &'a Current<K>,
+    profile: &'a MemberMetadata<K>,
+    current: &'a CurrentAssignment<K>,
     /// The partitions that the member reports as owned. `None` if it sent no report, which confirms no
     /// revocation.
     owned: Option<&'a BTreeSet<K::Assignable>>,
 }
 
-impl<K: Rules> ModernGroup<K> {
+impl<K: GroupTypeRules> ModernGroup<K> {
     /// Performs the member's next reconciliation step. Returns true if its assignment has changed.
     /// `resubscribed` is true if the member may have unsubscribed from topics.
     pub(crate) fn reconcile(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         id: &Arc<str>,
         owned: Option<&BTreeSet<K::Assignable>>,
         resubscribed: bool,
     ) -> bool {
         let current = self.current(id);
         let Some(profile) = self.profiles.get(id) else { return false };
-        let step = Step { group: self, image: &turn.cluster.image, id, profile, current: &current, owned };
+        let step =
+            ReconcileStep { group: self, image: &turn.cluster.image, id, profile, current: &current, owned };
 
         let is_paused = self.paused_until.is_some_and(|until| turn.ctx.now < until)
             && current.epoch > JOIN_EPOCH
@@ -67,11 +71,14 @@ impl<K: Rules> ModernGroup<K> {
         changed
     }
 
-    /// True if a member, or the static member that it replaces, has or gets more than [`SMALL`] partitions.
+    /// True if a member, or the static member that it replaces, has or gets more than [`MAX_INLINE_ASSIGNMENT_SIZE`] partitions.
     pub(crate) fn is_large_member(&self, id: &Arc<str>, instance_id: Option<&Arc<str>>) -> bool {
         let id = self.static_member(instance_id).unwrap_or(id);
-        self.targets.get(id).is_some_and(|target| target.len() > SMALL)
-            || self.currents.get(id).is_some_and(|it| it.assigned.len() + it.revoking.len() > SMALL)
+        self.targets.get(id).is_some_and(|target| target.len() > MAX_INLINE_ASSIGNMENT_SIZE)
+            || self
+                .currents
+                .get(id)
+                .is_some_and(|it| it.assigned.len() + it.revoking.len() > MAX_INLINE_ASSIGNMENT_SIZE)
     }
 
     /// True if the member is waiting for a partition that another member still owns.
@@ -83,7 +90,7 @@ impl<K: Rules> ModernGroup<K> {
     }
 }
 
-impl<K: Rules> Step<'_, K> {
+impl<K: GroupTypeRules> ReconcileStep<'_, K> {
     /// True if the member may still be using one of the `revoking` partitions. If a response was lost, the
     /// member may report a Streams task in its previous role, which counts too.
     fn owns_any(
@@ -93,12 +100,12 @@ impl<K: Rules> Step<'_, K> {
     ) -> bool {
         let Some(owned) = self.owned else { return !revoking.is_empty() };
         let has_old_copy =
-            |item| K::other_copies(item).any(|it| owned.contains(&it) && !assigned.contains_key(&it));
+            |item| K::other_roles(item).any(|it| owned.contains(&it) && !assigned.contains_key(&it));
         revoking.keys().any(|item| owned.contains(item) || has_old_copy(item))
     }
 
     /// True if no other member has an exclusive partition that is new in `next`.
-    fn takes_only_free(&self, next: &Current<K>) -> bool {
+    fn takes_only_free(&self, next: &CurrentAssignment<K>) -> bool {
         let is_new =
             |item: &&K::Assignable| K::is_exclusive(item) && !self.current.assigned.contains_key(item);
         next.assigned
@@ -108,13 +115,13 @@ impl<K: Rules> Step<'_, K> {
     }
 
     fn wants(&self, item: &K::Assignable) -> bool {
-        K::wants(&self.group.own, self.image, self.profile, item)
+        K::is_subscribed(&self.group.type_state, self.image, self.profile, item)
     }
 
     /// Revokes the partitions of topics that the member has unsubscribed from. This needs no new target
     /// assignment.
-    fn without_dropped_topics(&self) -> Option<Current<K>> {
-        let mut next = Current { previous_epoch: self.current.epoch, ..self.current.clone() };
+    fn without_dropped_topics(&self) -> Option<CurrentAssignment<K>> {
+        let mut next = CurrentAssignment { previous_epoch: self.current.epoch, ..self.current.clone() };
         let mut revoking = next.revoking.clone();
         revoking.extend(next.assigned.extract_if(.., |item, _| !self.wants(item)));
         if next.assigned.len() == self.current.assigned.len() {
@@ -127,7 +134,7 @@ impl<K: Rules> Step<'_, K> {
         Some(next)
     }
 
-    fn next(&self) -> Current<K> {
+    fn next(&self) -> CurrentAssignment<K> {
         let target = self.group.targets.get(self.id).into_iter().flat_map(|target| target.iter());
         let target: Vec<&K::Assignable> = target.filter(|item| self.wants(item)).collect();
         let in_target = |item: &K::Assignable| target.binary_search_by(|it| (*it).cmp(item)).is_ok();
@@ -135,7 +142,7 @@ impl<K: Rules> Step<'_, K> {
         // Keep a standby task that is about to get another role until it does, so that its local state is not
         // lost.
         let is_bridge = |item: &K::Assignable| {
-            !K::is_exclusive(item) && K::other_copies(item).any(|copy| in_target(&copy))
+            !K::is_exclusive(item) && K::other_roles(item).any(|copy| in_target(&copy))
         };
         let revoking: BTreeMap<_, _> =
             assigned.extract_if(.., |item, _| !in_target(item) && !is_bridge(item)).collect_tree();
@@ -147,19 +154,19 @@ impl<K: Rules> Step<'_, K> {
             // An active task that becomes a standby is assigned in its new role right away, so that it keeps
             // its local state too.
             let is_demoted =
-                |item: &&K::Assignable| K::other_copies(item).any(|copy| revoking.contains_key(&copy));
+                |item: &&K::Assignable| K::other_roles(item).any(|copy| revoking.contains_key(&copy));
             assigned.extend(free.into_iter().filter(is_demoted).map(|item| (item.clone(), 0)));
             let state = MemberState::Unrevoked;
-            return Current { epoch: previous_epoch, previous_epoch, state, assigned, revoking };
+            return CurrentAssignment { epoch: previous_epoch, previous_epoch, state, assigned, revoking };
         }
         let epoch = self.group.target_epoch();
         for item in free {
-            for copy in K::other_copies(item) {
+            for copy in K::other_roles(item) {
                 assigned.remove(&copy);
             }
             assigned.insert(item.clone(), if K::is_exclusive(item) { epoch } else { 0 });
         }
         let state = if blocked.is_empty() { MemberState::Stable } else { MemberState::Unreleased };
-        Current { epoch, previous_epoch, state, assigned, revoking: BTreeMap::new() }
+        CurrentAssignment { epoch, previous_epoch, state, assigned, revoking: BTreeMap::new() }
     }
 }

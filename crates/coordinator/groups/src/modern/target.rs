@@ -2,27 +2,34 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Assigned, GroupEpoch, MemberView, ModernGroup, ModernRecord, Rules, TargetEpoch};
-use crate::{Work, turn::Turn};
+use super::{
+    ComputedAssignment, GroupEpoch, GroupTypeRules, MemberView, ModernGroup, ModernRecord, TargetEpoch,
+};
+use crate::{Work, turn::DecisionContext};
 
 /// Largest [`Assignor::size`] that is computed under the shard's lock, which takes about a millisecond. A
 /// larger assignment is computed in the background, and the heartbeat that starts it does not wait for it.
-pub(crate) const SMALL: usize = 4096;
+pub(crate) const MAX_INLINE_ASSIGNMENT_SIZE: usize = 4096;
 
 /// Computes the partitions of each member.
 type Assign<K> =
     Box<dyn Fn(&[MemberView<K>]) -> Vec<BTreeSet<<K as super::GroupKind>::Assignable>> + Send + Sync>;
 
 /// An assignor with all inputs except the members.
-pub(crate) struct Assignor<K: Rules> {
+pub(crate) struct Assignor<K: GroupTypeRules> {
     /// An estimate of the cost: the number of partitions, plus members times topics.
     pub(crate) size: usize,
     pub(crate) assign: Assign<K>,
 }
 
-impl<K: Rules> ModernGroup<K> {
+impl<K: GroupTypeRules> ModernGroup<K> {
     /// Bumps the group epoch, which makes a new target assignment necessary.
-    pub(crate) fn next_epoch(&mut self, turn: &mut Turn<'_, '_>, topics_hash: i64, metadata: K::Metadata) {
+    pub(crate) fn next_epoch(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        topics_hash: i64,
+        metadata: K::Metadata,
+    ) {
         let epoch = self.group_epoch().saturating_add(1);
         self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata })));
     }
@@ -30,13 +37,14 @@ impl<K: Rules> ModernGroup<K> {
     /// Bumps the group epoch if the member owns a subscribed partition that is in no member's target. That
     /// means that a target record is missing from the log, and the partition would have no owner once the
     /// member revokes it.
-    pub(super) fn replace_lost_target(&mut self, turn: &mut Turn<'_, '_>, id: &str) {
+    pub(super) fn replace_lost_target(&mut self, turn: &mut DecisionContext<'_, '_>, id: &str) {
         let Some(profile) = self.profiles.get(id) else { return };
         let current = self.current(id);
         let own_target = self.targets.get(id).cloned().unwrap_or_default();
         let mut extra = BTreeSet::new();
         for item in current.assigned.keys().filter(|item| !own_target.contains(*item)) {
-            if K::is_exclusive(item) && K::wants(&self.own, &turn.cluster.image, profile, item) {
+            if K::is_exclusive(item) && K::is_subscribed(&self.type_state, &turn.cluster.image, profile, item)
+            {
                 extra.insert(item);
             }
         }
@@ -59,12 +67,12 @@ impl<K: Rules> ModernGroup<K> {
     }
 
     /// True if a new target assignment is needed, but the last one is too recent (KIP-1263).
-    pub(crate) fn waits_for_interval(&self, turn: &Turn<'_, '_>) -> bool {
+    pub(crate) fn waits_for_interval(&self, turn: &DecisionContext<'_, '_>) -> bool {
         let Some(target) = self.target.filter(|target| target.epoch < self.group_epoch()) else {
             return false;
         };
         let own = turn.cluster.group_value(&self.id, K::KEYS.assignment_interval);
-        let interval_ms = K::config(turn.config).assignment_interval_ms.or_own(own);
+        let interval_ms = K::config(turn.config).assignment_interval_ms.with_override(own);
         // Use the absolute value, because the timestamp can be in the future if the clock was set back or if
         // another broker wrote it.
         let age_ms = turn.wall_ms().saturating_sub(target.computed_at_ms).saturating_abs();
@@ -72,14 +80,14 @@ impl<K: Rules> ModernGroup<K> {
     }
 
     /// Computes a new target assignment if the group needs one, or starts its computation.
-    pub(crate) fn assign(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn assign(&mut self, turn: &mut DecisionContext<'_, '_>) {
         if !self.waits_for_interval(turn) {
             self.assign_now(turn);
         }
     }
 
     /// Works like [`assign`](Self::assign), but does not wait for the assignment interval.
-    pub(crate) fn assign_now(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn assign_now(&mut self, turn: &mut DecisionContext<'_, '_>) {
         if self.target_epoch() >= self.group_epoch() || self.job.is_some() {
             return;
         }
@@ -97,11 +105,11 @@ impl<K: Rules> ModernGroup<K> {
                 true => (member.id.clone(), member.target.clone()),
                 false => (member.id.clone(), Arc::new(items)),
             });
-            Assigned { group_id: group_id.clone(), job, epoch, targets: targets.collect() }
+            ComputedAssignment { group_id: group_id.clone(), job, epoch, targets: targets.collect() }
         };
         self.job = Some(job);
-        self.is_job_void = false;
-        if size > SMALL && may_offload {
+        self.is_job_stale = false;
+        if size > MAX_INLINE_ASSIGNMENT_SIZE && may_offload {
             turn.work.push(Work::compute(move || K::command(run())));
         } else {
             self.assigned(turn, run());
@@ -110,8 +118,8 @@ impl<K: Rules> ModernGroup<K> {
 
     /// Writes the records of a computed target assignment. If members have joined or left during the
     /// computation, the group epoch is already higher, so another assignment follows.
-    pub(crate) fn assigned(&mut self, turn: &mut Turn<'_, '_>, assigned: Assigned<K>) {
-        if self.job.take_if(|job| *job == assigned.job).is_none() || self.is_job_void {
+    pub(crate) fn assigned(&mut self, turn: &mut DecisionContext<'_, '_>, assigned: ComputedAssignment<K>) {
+        if self.job.take_if(|job| *job == assigned.job).is_none() || self.is_job_stale {
             return;
         }
         let epoch = assigned.epoch;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use ottla_types::{ApiError, ErrorCode};
 
-use super::{ModernGroup, ModernTimer, Rules};
-use crate::{Timer, turn::Turn};
+use super::{GroupTypeRules, ModernGroup, ModernTimer};
+use crate::{Timer, turn::DecisionContext};
 
 /// Minimum delay in milliseconds before the removal of a member is retried, after the log has refused it.
 const RETRY_MS: i32 = 1_000;
@@ -17,53 +17,53 @@ const RETRY_MS: i32 = 1_000;
 /// log.
 const PAUSE_MS: i64 = 10_000;
 
-impl<K: Rules> ModernGroup<K> {
+impl<K: GroupTypeRules> ModernGroup<K> {
     pub(crate) fn timer(&self, timer: ModernTimer) -> Timer {
         Timer::Modern(self.id.clone(), timer)
     }
 
     /// Returns the session timeout in milliseconds of the members that do not use the classic protocol.
-    pub(crate) fn session_timeout_ms(&self, turn: &Turn<'_, '_>) -> i32 {
+    pub(crate) fn session_timeout_ms(&self, turn: &DecisionContext<'_, '_>) -> i32 {
         K::config(turn.config)
             .session_timeout_ms
-            .or_own(turn.cluster.group_value(&self.id, K::KEYS.session_timeout))
+            .with_override(turn.cluster.group_value(&self.id, K::KEYS.session_timeout))
     }
 
-    pub(crate) fn restart_session(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+    pub(crate) fn restart_session(&self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
         let classic = self.profiles.get(id).and_then(|profile| K::classic_session_ms(profile));
         let timeout_ms = classic.unwrap_or_else(|| self.session_timeout_ms(turn));
         turn.timers.set(self.timer(ModernTimer::Session(id.clone())), turn.after(timeout_ms.into()));
     }
 
     /// Starts the member's rebalance timeout, unless it runs already.
-    pub(crate) fn start_rebalance_timer(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+    pub(crate) fn start_rebalance_timer(&self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
         let timer = self.timer(ModernTimer::Rebalance(id.clone()));
         if let (Some(profile), None) = (self.profiles.get(id), turn.timers.get(&timer)) {
             turn.timers.set(timer, turn.after(profile.rebalance_timeout_ms.into()));
         }
     }
 
-    pub(crate) fn cancel_rebalance_timer(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+    pub(crate) fn cancel_rebalance_timer(&self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
         turn.timers.cancel(&self.timer(ModernTimer::Rebalance(id.clone())));
     }
 
-    pub(super) fn cancel_timers(&self, turn: &mut Turn<'_, '_>, id: &Arc<str>) {
+    pub(super) fn cancel_timers(&self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
         turn.timers.cancel(&self.timer(ModernTimer::Session(id.clone())));
         self.cancel_rebalance_timer(turn, id);
     }
 
     /// Starts the timers of all members, after they were loaded, converted or restored.
-    pub(crate) fn start_timers(&mut self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn start_timers(&mut self, turn: &mut DecisionContext<'_, '_>) {
         let ids: Vec<Arc<str>> = self.ids().into_iter().cloned().collect();
         self.resume(turn, &ids);
     }
 
     /// Starts the missing timers of these members. Background work may be based on another state of the
     /// group, so its results are discarded and it starts again.
-    pub(crate) fn resume(&mut self, turn: &mut Turn<'_, '_>, ids: &[Arc<str>]) {
-        self.is_job_void = true;
+    pub(crate) fn resume(&mut self, turn: &mut DecisionContext<'_, '_>, ids: &[Arc<str>]) {
+        self.is_job_stale = true;
         self.topics_version = None;
-        K::forget(&mut self.own);
+        K::reset_cached_state(&mut self.type_state);
         for id in ids.iter().filter(|id| self.has_member(id)) {
             if turn.timers.get(&self.timer(ModernTimer::Session(id.clone()))).is_none() {
                 self.restart_session(turn, id);
@@ -82,22 +82,25 @@ impl<K: Rules> ModernGroup<K> {
 
     /// Stops handing out partitions for a while, because a record was too large for the log. Every retry
     /// would be just as expensive for the shard.
-    pub(crate) fn pause(&mut self, turn: &Turn<'_, '_>) {
+    pub(crate) fn pause(&mut self, turn: &DecisionContext<'_, '_>) {
         self.paused_until = Some(turn.after(PAUSE_MS));
     }
 
-    pub(crate) fn stop_timers(&self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn stop_timers(&self, turn: &mut DecisionContext<'_, '_>) {
         self.ids().into_iter().for_each(|id| self.cancel_timers(turn, id));
-        for timer in
-            [ModernTimer::Expulsion, ModernTimer::InitialDelay, ModernTimer::HeldJoins, ModernTimer::StateJob]
-        {
+        for timer in [
+            ModernTimer::Expulsion,
+            ModernTimer::InitialDelay,
+            ModernTimer::DelayedJoins,
+            ModernTimer::StateJob,
+        ] {
             turn.timers.cancel(&self.timer(timer));
         }
     }
 
     /// Schedules the immediate removal of the inconsistent members of a loaded group, which bumps the group
     /// epoch.
-    pub(crate) fn expel_inconsistent(&self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn expel_inconsistent(&self, turn: &mut DecisionContext<'_, '_>) {
         if self.currents.keys().any(|id| self.is_inconsistent(id)) {
             turn.timers.set(self.timer(ModernTimer::Expulsion), turn.after(0));
         }
@@ -106,7 +109,7 @@ impl<K: Rules> ModernGroup<K> {
     /// Refuses a request while the removal of inconsistent members is pending. A new assignment would hide
     /// the inconsistency, and the member to be removed would keep using its partitions alongside their next
     /// owner.
-    pub(crate) fn check_no_expulsion(&self, turn: &Turn<'_, '_>) -> Result<(), ApiError> {
+    pub(crate) fn check_no_expulsion(&self, turn: &DecisionContext<'_, '_>) -> Result<(), ApiError> {
         match turn.timers.get(&self.timer(ModernTimer::Expulsion)) {
             Some(_) => Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()),
             None => Ok(()),
@@ -151,7 +154,7 @@ impl<K: Rules> ModernGroup<K> {
     /// Returns the members that must be removed because a timer has expired, sorted, and the reason.
     pub(crate) fn overdue(
         &self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         timer: &ModernTimer,
     ) -> Option<(Vec<Arc<str>>, &'static str)> {
         match timer {
@@ -179,7 +182,7 @@ impl<K: Rules> ModernGroup<K> {
                 turn.timers.set(self.timer(ModernTimer::Expulsion), turn.after(RETRY_MS.into()));
                 Some((ids, "its stored assignment is inconsistent with the rest of the group"))
             }
-            ModernTimer::InitialDelay | ModernTimer::HeldJoins | ModernTimer::StateJob => None,
+            ModernTimer::InitialDelay | ModernTimer::DelayedJoins | ModernTimer::StateJob => None,
         }
     }
 }

@@ -56,10 +56,10 @@ impl Record {
             }
             Self::Group { group, value } => (group_key(group)?, Some(encode_group(value)?)),
             Self::GroupTombstone { group } => (group_key(group)?, None),
-            Self::Consumer(group, fact) => consumer::encode(wire(group), fact)?,
-            Self::Streams(group, fact) => streams::encode(wire(group), fact)?,
-            Self::Share(group, fact) => share::encode(wire(group), fact)?,
-            Self::Pending { offset, .. } => offset.try_encode()?,
+            Self::Consumer(group, record) => consumer::encode(wire(group), record)?,
+            Self::Streams(group, record) => streams::encode(wire(group), record)?,
+            Self::Share(group, record) => share::encode(wire(group), record)?,
+            Self::TransactionalOffset { offset, .. } => offset.try_encode()?,
             Self::TransactionEnd { marker, .. } => {
                 let kind = if marker.commit { ControlType::Commit } else { ControlType::Abort };
                 let value = encode_marker(&EndTxnMarker { coordinator_epoch: marker.coordinator_epoch });
@@ -142,7 +142,7 @@ fn encode_offset(value: &CommittedOffset) -> Result<Bytes, EncodeError> {
         Some(at) => encode_versioned(EXPIRING_OFFSET_VERSION, &record.with_expire_timestamp(at)),
         None => {
             let mut record = record.with_leader_epoch(value.leader_epoch).with_topic_id(value.topic_id.0);
-            if value.is_copied {
+            if value.is_mirrored {
                 record.unknown_tagged_fields.insert(COPIED_TAG, Bytes::new());
             }
             encode_versioned(OFFSET_VERSION, &record)
@@ -187,7 +187,7 @@ fn decode_offset(
         commit_timestamp_ms: value.commit_timestamp,
         expire_timestamp_ms: Some(value.expire_timestamp).filter(|at| *at != -1),
         topic_id: TopicId(value.topic_id),
-        is_copied: value.unknown_tagged_fields.contains_key(&COPIED_TAG),
+        is_mirrored: value.unknown_tagged_fields.contains_key(&COPIED_TAG),
     };
     Ok(Record::Offset { group, topic, partition, value })
 }

@@ -20,7 +20,7 @@ type Partitions = BTreeSet<TopicPartitionId>;
 
 /// A member, as the assignor sees it.
 #[derive(Debug)]
-struct Reader<'a> {
+struct Subscriber<'a> {
     /// The member's topics. Equal subscriptions have the same order.
     topics: Vec<TopicId>,
     /// The last target assignment. Its partitions may be deleted, or no longer subscribed.
@@ -42,13 +42,16 @@ pub(super) fn assign_members(
                 topics.push(topic.id);
             }
         }
-        readers.push(Reader { topics, previous: &member.target });
+        readers.push(Subscriber { topics, previous: &member.target });
     }
     assign(&readers, &partitions)
 }
 
 /// Returns the partitions of each reader. `partitions` has the sorted partitions of the readers' topics.
-fn assign(readers: &[Reader<'_>], partitions: &BTreeMap<TopicId, Vec<TopicPartitionId>>) -> Vec<Partitions> {
+fn assign(
+    readers: &[Subscriber<'_>],
+    partitions: &BTreeMap<TopicId, Vec<TopicPartitionId>>,
+) -> Vec<Partitions> {
     let mut targets = vec![Partitions::new(); readers.len()];
     let mut by_topic: BTreeMap<TopicId, Vec<usize>> = BTreeMap::new();
     for (index, reader) in readers.iter().enumerate() {

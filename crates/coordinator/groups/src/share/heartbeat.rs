@@ -3,15 +3,15 @@
 use std::{collections::BTreeSet, mem, sync::Arc};
 
 use ottla_metadata::Image;
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
 
 use super::{Share, ShareGroup, ShareHeartbeat};
 use crate::{
-    Answer,
+    GroupResponse,
     consumer::is_too_large,
-    modern::{LEAVE_EPOCH, ModernTimer, Rules},
-    turn::Turn,
+    modern::{GroupTypeRules, LEAVE_EPOCH, ModernTimer},
+    turn::DecisionContext,
 };
 
 /// Maximum time in milliseconds that the response to a join is delayed for its partitions, after which it is
@@ -40,8 +40,8 @@ impl ShareGroup {
     /// Responds to a heartbeat, or delays the response to a join. On an error, the caller must respond.
     pub(crate) fn heartbeat(
         &mut self,
-        turn: &mut Turn<'_, '_>,
-        from: Token,
+        turn: &mut DecisionContext<'_, '_>,
+        from: RequestToken,
         beat: &ShareHeartbeat,
     ) -> Result<(), ApiError> {
         let member = &beat.member;
@@ -49,7 +49,7 @@ impl ShareGroup {
         if member.leaves() {
             self.leave(turn, member)?;
             self.remove(turn, std::slice::from_ref(id), "it has left");
-            turn.answer(from, Answer::ShareHeartbeat(Ok(member.farewell())));
+            turn.answer(from, GroupResponse::ShareHeartbeat(Ok(member.leave_response())));
             return Ok(());
         }
         // Members report no partitions, so the previous epoch is always valid.
@@ -60,7 +60,7 @@ impl ShareGroup {
             }
         });
         let resubscribed = former.is_some_and(|former| former.details != self.profiles[id].details);
-        self.follow_topics(turn, resubscribed);
+        self.bump_epoch_if_needed(turn, resubscribed);
         if member.joins() && self.join_must_wait(turn, id) {
             self.hold(turn, from, id);
         } else {
@@ -74,13 +74,13 @@ impl ShareGroup {
 
     /// Bumps the group epoch if `needs_epoch` is true, or if the metadata of the subscribed topics has
     /// changed. Also starts initializing the state of new partitions.
-    fn follow_topics(&mut self, turn: &mut Turn<'_, '_>, needs_epoch: bool) {
+    fn bump_epoch_if_needed(&mut self, turn: &mut DecisionContext<'_, '_>, needs_epoch: bool) {
         let version = Some(turn.cluster.topics_version);
         let seen = mem::replace(&mut self.topics_version, version);
         if seen == version && !needs_epoch {
             return;
         }
-        let hash = self.own.hash(turn);
+        let hash = self.type_state.hash(turn);
         if needs_epoch
             || hash != self.topics_hash()
             || (seen.is_none() && self.has_unassigned_partitions(&turn.cluster.image))
@@ -95,18 +95,18 @@ impl ShareGroup {
     /// a later heartbeat.
     fn has_unassigned_partitions(&self, image: &Image) -> bool {
         let members = self.members();
-        let state = self.own.state_partitions();
+        let state = self.type_state.state_partitions();
         let assigned: BTreeSet<TopicPartitionId> =
             members.iter().flat_map(|it| &*it.target).copied().collect();
-        let topics = self.own.existing_topics(image);
+        let topics = self.type_state.existing_topics(image);
         self.group_epoch() == self.target_epoch()
             && topics.iter().flat_map(|topic| state.usable(topic)).any(|tp| !assigned.contains(&tp))
     }
 
     /// Computes a target assignment if one is needed. A member without partitions does not wait for the
     /// assignment interval, unless the interval was configured explicitly.
-    fn assign_for(&mut self, turn: &mut Turn<'_, '_>, id: &str) {
-        if self.own.is_altering() {
+    fn assign_for(&mut self, turn: &mut DecisionContext<'_, '_>, id: &str) {
+        if self.type_state.is_altering() {
             // Assign nothing while offsets are being altered, because the new offsets would take back records
             // that the member has acquired.
             return;
@@ -123,53 +123,59 @@ impl ShareGroup {
 
     /// True if the response to a join should be delayed, because the member is about to get more partitions.
     /// Starts the assignment if the state of all its partitions is initialized.
-    fn join_must_wait(&mut self, turn: &mut Turn<'_, '_>, id: &str) -> bool {
+    fn join_must_wait(&mut self, turn: &mut DecisionContext<'_, '_>, id: &str) -> bool {
         let Some(profile) = self.profiles.get(id) else { return false };
-        let state = self.own.state_partitions();
+        let state = self.type_state.state_partitions();
         let mut topics = profile.details.iter().filter_map(|name| turn.cluster.image.topic(name));
-        if self.own.is_altering() || topics.any(|topic| state.missing(topic).next().is_some()) {
+        if self.type_state.is_altering() || topics.any(|topic| state.missing(topic).next().is_some()) {
             return true;
         }
         self.assign_for(turn, id);
         self.is_assigning()
     }
 
-    fn hold(&mut self, turn: &mut Turn<'_, '_>, from: Token, id: &Arc<str>) {
+    fn hold(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, id: &Arc<str>) {
         self.restart_session(turn, id);
-        let timer = self.timer(ModernTimer::HeldJoins);
+        let timer = self.timer(ModernTimer::DelayedJoins);
         if turn.timers.get(&timer).is_none() {
             turn.timers.set(timer, turn.after(HOLD_MS));
         }
-        if let Some(earlier) = self.own.joins.insert(id.clone(), from) {
+        if let Some(earlier) = self.type_state.joins.insert(id.clone(), from) {
             self.answer_member(turn, earlier, id, true);
         }
     }
 
     /// Completes the delayed joins whose partitions are ready, or all of them if `is_late` is true.
-    pub(crate) fn answer_joins(&mut self, turn: &mut Turn<'_, '_>, is_late: bool) {
-        for (id, from) in mem::take(&mut self.own.joins) {
+    pub(crate) fn answer_joins(&mut self, turn: &mut DecisionContext<'_, '_>, is_late: bool) {
+        for (id, from) in mem::take(&mut self.type_state.joins) {
             if !self.profiles.contains_key(&id) {
-                turn.answer(from, Answer::ShareHeartbeat(Err(ErrorCode::UNKNOWN_MEMBER_ID.into())));
+                turn.answer(from, GroupResponse::ShareHeartbeat(Err(ErrorCode::UNKNOWN_MEMBER_ID.into())));
             } else if !is_late && self.join_must_wait(turn, &id) {
-                self.own.joins.insert(id, from);
+                self.type_state.joins.insert(id, from);
             } else {
                 self.answer_member(turn, from, &id, true);
             }
         }
-        if self.own.joins.is_empty() {
-            turn.timers.cancel(&self.timer(ModernTimer::HeldJoins));
+        if self.type_state.joins.is_empty() {
+            turn.timers.cancel(&self.timer(ModernTimer::DelayedJoins));
         }
     }
 
     /// Reconciles the member and sends the response. If `is_full` is true, the response contains the
     /// assignment even if it is unchanged.
-    fn answer_member(&mut self, turn: &mut Turn<'_, '_>, to: Token, id: &Arc<str>, is_full: bool) {
+    fn answer_member(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        to: RequestToken,
+        id: &Arc<str>,
+        is_full: bool,
+    ) {
         self.assign_for(turn, id);
         // A deleted topic is removed from the member's assignment even while the next target assignment is
         // delayed.
         let may_lose_topics = is_full || self.target_epoch() < self.group_epoch();
         let changed = self.reconcile(turn, id, Some(&BTreeSet::new()), may_lose_topics);
-        let answer = self.confirm(turn, id, changed || is_full);
-        turn.answer(to, Answer::ShareHeartbeat(Ok(answer)));
+        let answer = self.complete_heartbeat(turn, id, changed || is_full);
+        turn.answer(to, GroupResponse::ShareHeartbeat(Ok(answer)));
     }
 }

@@ -20,17 +20,17 @@ use std::{
     sync::Arc,
 };
 
-use ottla_state_machine::Token;
+use ottla_state_machine::RequestToken;
 use ottla_types::{ApiError, Backoff, CollectTree, ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use super::{
-    ShareGroup, Sharing, StartOffsets, StateChange, StateChanged, StatePartitions, StateWork,
+    ShareGroup, ShareGroupState, StartOffsets, StateChange, StateChanged, StatePartitions, StateWork,
     partitions::partition_ids,
 };
 use crate::{
-    Answer, DeletedTopic, Record, Work,
+    DeletedTopic, GroupResponse, Record, Work,
     modern::{GroupEpoch, ModernRecord, ModernTimer},
-    turn::Turn,
+    turn::DecisionContext,
 };
 
 /// Maximum number of requests that wait for a group's job. Further ones get `COORDINATOR_LOAD_IN_PROGRESS`.
@@ -46,59 +46,59 @@ const UNKNOWN_START: Offset = -1;
 
 /// An admin request that involves the share coordinators. It is allowed only while the group is empty.
 #[derive(Clone, Debug)]
-pub(crate) enum Request {
+pub(crate) enum AdminRequest {
     AlterOffsets(BTreeMap<TopicId, StartOffsets>),
     DeleteOffsets(BTreeSet<TopicId>),
     DeleteGroup,
 }
 
-impl Request {
-    pub(crate) fn refusal(&self, error: ApiError) -> Answer {
+impl AdminRequest {
+    pub(crate) fn refusal(&self, error: ApiError) -> GroupResponse {
         match self {
-            Self::AlterOffsets(_) => Answer::ShareOffsetsAlter(Err(error)),
-            Self::DeleteOffsets(_) => Answer::ShareOffsetsDelete(Err(error)),
-            Self::DeleteGroup => Answer::Done(error.code),
+            Self::AlterOffsets(_) => GroupResponse::ShareOffsetsAlter(Err(error)),
+            Self::DeleteOffsets(_) => GroupResponse::ShareOffsetsDelete(Err(error)),
+            Self::DeleteGroup => GroupResponse::Done(error.code),
         }
     }
 }
 
 /// An admin request, with the token that its response goes to.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
-    pub(crate) from: Token,
-    pub(crate) request: Request,
+pub(crate) struct PendingAdminRequest {
+    pub(crate) from: RequestToken,
+    pub(crate) request: AdminRequest,
 }
 
-impl Asked {
-    fn refuse(&self, turn: &mut Turn<'_, '_>, error: ApiError) {
+impl PendingAdminRequest {
+    fn refuse(&self, turn: &mut DecisionContext<'_, '_>, error: ApiError) {
         turn.answer(self.from, self.request.refusal(error));
     }
 }
 
 /// A job, planned or running.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Job {
+pub(super) struct StateJob {
     id: u64,
     /// Partitions that get new state, with their start offsets.
     starts: BTreeMap<TopicPartitionId, Offset>,
     /// Topics whose state is deleted.
     deletes: BTreeSet<TopicId>,
     /// `None` if the group has started the job by itself.
-    asked: Option<Asked>,
+    asked: Option<PendingAdminRequest>,
     /// Topics of the request that have no state to delete.
     unknown: BTreeSet<TopicId>,
 }
 
-impl Job {
+impl StateJob {
     fn alters(&self) -> bool {
-        matches!(self.asked, Some(Asked { request: Request::AlterOffsets(_), .. }))
+        matches!(self.asked, Some(PendingAdminRequest { request: AdminRequest::AlterOffsets(_), .. }))
     }
 }
 
-impl Sharing {
+impl ShareGroupState {
     /// True while the running job is for an AlterShareGroupOffsets request.
     pub(super) fn is_altering(&self) -> bool {
-        self.job.as_ref().is_some_and(Job::alters)
+        self.job.as_ref().is_some_and(StateJob::alters)
     }
 }
 
@@ -107,31 +107,31 @@ fn not_empty() -> ApiError {
 }
 
 impl ShareGroup {
-    pub(crate) fn enqueue(&mut self, turn: &mut Turn<'_, '_>, asked: Asked) {
+    pub(crate) fn enqueue(&mut self, turn: &mut DecisionContext<'_, '_>, asked: PendingAdminRequest) {
         if !self.is_empty() {
             asked.refuse(turn, not_empty());
-        } else if self.own.queue.len() >= MAX_QUEUE {
+        } else if self.type_state.queue.len() >= MAX_QUEUE {
             asked.refuse(turn, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into());
         } else {
-            self.own.queue.push_back(asked);
+            self.type_state.queue.push_back(asked);
         }
     }
 
     /// Starts the next job. If a DeleteGroups request has no state left to delete, returns its token, and the
     /// caller must delete the group.
-    pub(crate) fn advance(&mut self, turn: &mut Turn<'_, '_>) -> Option<Token> {
-        if !self.own.deleted.is_empty() {
-            let mut state = StatePartitions::clone(&self.own.state_partitions());
-            mem::take(&mut self.own.deleted).iter().for_each(|topic| state.forget(topic));
-            self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
+    pub(crate) fn advance(&mut self, turn: &mut DecisionContext<'_, '_>) -> Option<RequestToken> {
+        if !self.type_state.deleted.is_empty() {
+            let mut state = StatePartitions::clone(&self.type_state.state_partitions());
+            mem::take(&mut self.type_state.deleted).iter().for_each(|topic| state.forget(topic));
+            self.put(turn, ModernRecord::Specific(Some(Arc::new(state))));
         }
-        while self.own.job.is_none()
-            && let Some(asked) = self.own.queue.pop_front()
+        while self.type_state.job.is_none()
+            && let Some(asked) = self.type_state.queue.pop_front()
         {
-            let has_state = self.own.state_partitions().topics().next().is_some();
+            let has_state = self.type_state.state_partitions().topics().next().is_some();
             if !self.is_empty() {
                 asked.refuse(turn, not_empty());
-            } else if matches!(asked.request, Request::DeleteGroup) && !has_state {
+            } else if matches!(asked.request, AdminRequest::DeleteGroup) && !has_state {
                 self.fail_waiting(turn, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
                 self.stop_timers(turn);
                 return Some(asked.from);
@@ -143,11 +143,11 @@ impl ShareGroup {
         None
     }
 
-    fn start_request(&mut self, turn: &mut Turn<'_, '_>, asked: Asked) {
-        let mut job = Job::default();
-        let mut state = StatePartitions::clone(&self.own.state_partitions());
+    fn start_request(&mut self, turn: &mut DecisionContext<'_, '_>, asked: PendingAdminRequest) {
+        let mut job = StateJob::default();
+        let mut state = StatePartitions::clone(&self.type_state.state_partitions());
         match &asked.request {
-            Request::AlterOffsets(topics) => {
+            AdminRequest::AlterOffsets(topics) => {
                 for (id, topic) in topics {
                     for (partition, start) in &topic.partitions {
                         let tp = TopicPartitionId { topic: *id, partition: *partition };
@@ -156,10 +156,10 @@ impl ShareGroup {
                     }
                 }
             }
-            Request::DeleteOffsets(topics) => {
+            AdminRequest::DeleteOffsets(topics) => {
                 (job.deletes, job.unknown) = topics.iter().copied().partition(|topic| state.has(topic));
             }
-            Request::DeleteGroup => job.deletes = state.topics().collect_tree(),
+            AdminRequest::DeleteGroup => job.deletes = state.topics().collect_tree(),
         }
         job.deletes.iter().for_each(|topic| state.begin_deleting(*topic));
         job.asked = Some(asked);
@@ -172,14 +172,15 @@ impl ShareGroup {
 
     /// Starts a job that no client has requested: it finishes pending deletions, and initializes the
     /// partitions that members subscribe to.
-    pub(super) fn start_own_job(&mut self, turn: &mut Turn<'_, '_>) {
-        if self.own.job.is_some() || turn.timers.get(&self.timer(ModernTimer::StateJob)).is_some() {
+    pub(super) fn start_own_job(&mut self, turn: &mut DecisionContext<'_, '_>) {
+        if self.type_state.job.is_some() || turn.timers.get(&self.timer(ModernTimer::StateJob)).is_some() {
             return;
         }
-        let before = self.own.state_partitions();
-        let mut job = Job { deletes: before.deleting.keys().copied().collect_tree(), ..Job::default() };
+        let before = self.type_state.state_partitions();
+        let mut job =
+            StateJob { deletes: before.deleting.keys().copied().collect_tree(), ..StateJob::default() };
         let mut state = StatePartitions::clone(&before);
-        let topics = self.own.existing_topics(&turn.cluster.image);
+        let topics = self.type_state.existing_topics(&turn.cluster.image);
         for topic in topics.into_iter().filter(|topic| !before.deleting.contains_key(&topic.id)) {
             // As in Kafka, a partition that is added to a topic of the group is read from its beginning.
             let start = if before.initialized.contains_key(&topic.id) { 0 } else { UNKNOWN_START };
@@ -194,13 +195,13 @@ impl ShareGroup {
     }
 
     /// Writes the record of `state`, even if it is unchanged, and hands the job's requests to the driver.
-    fn start(&mut self, turn: &mut Turn<'_, '_>, job: Job, state: StatePartitions) {
+    fn start(&mut self, turn: &mut DecisionContext<'_, '_>, job: StateJob, state: StatePartitions) {
         let has_new_epoch =
             turn.records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Epoch(_))));
         if !has_new_epoch && !job.starts.is_empty() {
             self.raise_epoch(turn, 1);
         }
-        self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
+        self.put(turn, ModernRecord::Specific(Some(Arc::new(state))));
         let state_epoch = self.group_epoch();
         let starts =
             job.starts.iter().map(|(tp, &start)| (*tp, StateChange::Initialize { state_epoch, start }));
@@ -211,7 +212,7 @@ impl ShareGroup {
         let changes: BTreeMap<_, _> = starts.chain(deletes).collect_tree();
         let group_id = self.id.clone();
         let id = (turn.ctx.rng)();
-        self.own.job = Some(Job { id, ..job });
+        self.type_state.job = Some(StateJob { id, ..job });
         if changes.is_empty() {
             // The topics are gone, and so is their state.
             self.finish_job(turn, StateChanged { group_id, job: id, errors: BTreeMap::new() });
@@ -220,17 +221,17 @@ impl ShareGroup {
         }
     }
 
-    fn raise_epoch(&mut self, turn: &mut Turn<'_, '_>, step: i32) {
+    fn raise_epoch(&mut self, turn: &mut DecisionContext<'_, '_>, step: i32) {
         let epoch = self.group_epoch().saturating_add(step);
         let topics_hash = self.topics_hash();
         self.put(turn, ModernRecord::Epoch(Some(GroupEpoch { epoch, topics_hash, metadata: () })));
     }
 
     /// Writes the result of a job to the log.
-    pub(crate) fn finish_job(&mut self, turn: &mut Turn<'_, '_>, result: StateChanged) {
-        let Some(job) = self.own.job.take_if(|job| job.id == result.job) else { return };
+    pub(crate) fn finish_job(&mut self, turn: &mut DecisionContext<'_, '_>, result: StateChanged) {
+        let Some(job) = self.type_state.job.take_if(|job| job.id == result.job) else { return };
         let errors = result.errors;
-        let before = self.own.state_partitions();
+        let before = self.type_state.state_partitions();
         let failed: BTreeSet<TopicId> = errors.keys().map(|tp| tp.topic).collect_tree();
         let mut state = StatePartitions::clone(&before);
         state.deleting.retain(|topic, _| failed.contains(topic) || !job.deletes.contains(topic));
@@ -243,7 +244,7 @@ impl ShareGroup {
         job.starts.keys().filter(|tp| !has_failed(tp)).for_each(|tp| state.end_initializing(*tp));
         let has_more = state.initialized != before.initialized && !self.is_empty();
         if state != *before {
-            self.put(turn, ModernRecord::Own(Some(Arc::new(state))));
+            self.put(turn, ModernRecord::Specific(Some(Arc::new(state))));
         }
         if errors.values().any(|error| error.code == ErrorCode::FENCED_STATE_EPOCH) {
             // A deleted group with the same id has left state behind. Double the group epoch on each attempt
@@ -256,62 +257,77 @@ impl ShareGroup {
         }
         match errors.values().next() {
             Some(error) => self.pause_jobs(turn, error),
-            None => self.own.failures = 0,
+            None => self.type_state.failures = 0,
         }
         self.report(turn, job, errors);
     }
 
-    fn pause_jobs(&mut self, turn: &mut Turn<'_, '_>, error: &ApiError) {
+    fn pause_jobs(&mut self, turn: &mut DecisionContext<'_, '_>, error: &ApiError) {
         let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
-        let pause_ms = Backoff::from_millis(FIRST_PAUSE_MS, longest_ms).wait_ms(self.own.failures);
-        self.own.failures = self.own.failures.saturating_add(1);
+        let pause_ms = Backoff::from_millis(FIRST_PAUSE_MS, longest_ms).wait_ms(self.type_state.failures);
+        self.type_state.failures = self.type_state.failures.saturating_add(1);
         turn.notes
             .push(format!("Failed to change the state of partitions of share group {}: {error}", self.id));
         turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
     }
 
     /// Responds to the request that started the job, if there is one.
-    fn report(&mut self, turn: &mut Turn<'_, '_>, job: Job, errors: BTreeMap<TopicPartitionId, ApiError>) {
+    fn report(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        job: StateJob,
+        errors: BTreeMap<TopicPartitionId, ApiError>,
+    ) {
         let Some(asked) = job.asked else { return };
         match asked.request {
-            Request::AlterOffsets(_) => turn.answer(asked.from, Answer::ShareOffsetsAlter(Ok(errors))),
-            Request::DeleteOffsets(_) => {
+            AdminRequest::AlterOffsets(_) => {
+                turn.answer(asked.from, GroupResponse::ShareOffsetsAlter(Ok(errors)))
+            }
+            AdminRequest::DeleteOffsets(_) => {
                 let text = "There is no offset information to delete.";
                 let unknown = (job.unknown.into_iter())
                     .map(|topic| (topic, ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)));
                 let failed = errors.into_iter().map(|(tp, error)| (tp.topic, error));
-                turn.answer(asked.from, Answer::ShareOffsetsDelete(Ok(unknown.chain(failed).collect_tree())));
+                turn.answer(
+                    asked.from,
+                    GroupResponse::ShareOffsetsDelete(Ok(unknown.chain(failed).collect_tree())),
+                );
             }
-            Request::DeleteGroup => match errors.into_values().next() {
+            AdminRequest::DeleteGroup => match errors.into_values().next() {
                 Some(error) => asked.refuse(turn, error),
                 // Queue the request again to recheck the group, because a member may have joined in the
                 // meantime.
-                None => self.own.queue.push_front(asked),
+                None => self.type_state.queue.push_front(asked),
             },
         }
     }
 
-    fn fail_waiting(&mut self, turn: &mut Turn<'_, '_>, error: ErrorCode) {
-        for asked in mem::take(&mut self.own.queue) {
+    fn fail_waiting(&mut self, turn: &mut DecisionContext<'_, '_>, error: ErrorCode) {
+        for asked in mem::take(&mut self.type_state.queue) {
             asked.refuse(turn, error.into());
         }
-        for from in mem::take(&mut self.own.joins).into_values() {
-            turn.answer(from, Answer::ShareHeartbeat(Err(error.into())));
+        for from in mem::take(&mut self.type_state.joins).into_values() {
+            turn.answer(from, GroupResponse::ShareHeartbeat(Err(error.into())));
         }
     }
 
     /// Cancels the job of a decision whose `records` the log has refused, and fails the pending requests.
-    pub(crate) fn withdraw(&mut self, turn: &mut Turn<'_, '_>, records: &[Record], error: ErrorCode) {
+    pub(crate) fn cancel_refused_job(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        records: &[Record],
+        error: ErrorCode,
+    ) {
         if let Some(index) = turn.work.iter().position(|work| matches!(work, Work::State(_))) {
             turn.work.remove(index);
-            self.own.queue.extend(self.own.job.take().and_then(|job| job.asked));
+            self.type_state.queue.extend(self.type_state.job.take().and_then(|job| job.asked));
         }
         self.fail_waiting(turn, error);
-        turn.timers.cancel(&self.timer(ModernTimer::HeldJoins));
+        turn.timers.cancel(&self.timer(ModernTimer::DelayedJoins));
         // `UNKNOWN_SERVER_ERROR` is the code for a batch that is too large. The next attempt would most
         // likely fail too, so use the longest backoff.
         let is_too_large = error == ErrorCode::UNKNOWN_SERVER_ERROR
-            && records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Own(_))));
+            && records.iter().any(|it| matches!(it, Record::Share(_, ModernRecord::Specific(_))));
         let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
         let pause_ms = if is_too_large { longest_ms } else { REFUSED_PAUSE_MS };
         turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
@@ -319,19 +335,19 @@ impl ShareGroup {
 
     /// Resumes the deletions that a previous coordinator has begun. Its other unfinished jobs are restarted
     /// by heartbeats.
-    pub(crate) fn start_leading(&self, turn: &mut Turn<'_, '_>) {
+    pub(crate) fn start_leading(&self, turn: &mut DecisionContext<'_, '_>) {
         self.expel_inconsistent(turn);
-        if !self.own.state_partitions().deleting.is_empty() {
+        if !self.type_state.state_partitions().deleting.is_empty() {
             turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(0));
         }
     }
 
     /// Schedules the removal of deleted topics from the group's record. A topic that is merely absent from
     /// the image is kept, because its partitions would be initialized again if it appeared later.
-    pub(crate) fn forget_topics(&mut self, turn: &mut Turn<'_, '_>, deleted: &[DeletedTopic]) {
-        let state = self.own.state_partitions();
-        self.own.deleted.extend(deleted.iter().map(|topic| topic.id).filter(|id| state.has(id)));
-        if !self.own.deleted.is_empty() {
+    pub(crate) fn forget_topics(&mut self, turn: &mut DecisionContext<'_, '_>, deleted: &[DeletedTopic]) {
+        let state = self.type_state.state_partitions();
+        self.type_state.deleted.extend(deleted.iter().map(|topic| topic.id).filter(|id| state.has(id)));
+        if !self.type_state.deleted.is_empty() {
             turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(0));
         }
     }

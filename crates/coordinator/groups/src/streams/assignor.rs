@@ -25,22 +25,22 @@ struct Placement<'a> {
     partition: i32,
     is_stateful: bool,
     /// The members that held the task before, best candidate first.
-    hints: Vec<Hint>,
+    hints: Vec<PreviousHolder>,
     /// The member with the active copy, and then those with standby copies.
     copies: Vec<usize>,
 }
 
 /// A member that held a task before, so that its process probably still has the task's state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Hint {
-    source: Source,
+struct PreviousHolder {
+    source: HolderKind,
     /// The changelog offset that the member has reported for the task.
     offset: Reverse<Option<i64>>,
     member: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
+enum HolderKind {
     /// The member had the active copy in the previous target assignment.
     LastActive,
     /// The member had a standby or warm-up copy in the previous target assignment.
@@ -112,24 +112,25 @@ fn add_hints(
     debug_assert!(tasks.is_sorted_by_key(|task| (task.subtopology, task.partition)), "the tasks are sorted");
     for (member, view) in members.iter().enumerate() {
         let reported = offsets.get(&view.id).map(|it| &*it.offsets);
-        let mut add = |source: Source, subtopology: &Arc<str>, partition: i32| {
+        let mut add = |source: HolderKind, subtopology: &Arc<str>, partition: i32| {
             let found =
                 tasks.binary_search_by(|it| (it.subtopology, it.partition).cmp(&(subtopology, partition)));
             if let Ok(at) = found {
                 let offset = reported.and_then(|it| it.get(&(subtopology.clone(), partition))).copied();
-                tasks[at].hints.push(Hint { source, offset: Reverse(offset), member });
+                tasks[at].hints.push(PreviousHolder { source, offset: Reverse(offset), member });
             }
         };
         for task in view.target.iter() {
-            let source = if task.role == Role::Active { Source::LastActive } else { Source::LastStandby };
+            let source =
+                if task.role == Role::Active { HolderKind::LastActive } else { HolderKind::LastStandby };
             add(source, &task.subtopology, task.partition);
         }
         let held = view.current.assigned.keys().chain(view.current.revoking.keys());
         for task in held.filter(|task| !view.target.contains(*task)) {
-            add(Source::State, &task.subtopology, task.partition);
+            add(HolderKind::State, &task.subtopology, task.partition);
         }
         for (subtopology, partition) in reported.into_iter().flat_map(|it| it.keys()) {
-            add(Source::State, subtopology, *partition);
+            add(HolderKind::State, subtopology, *partition);
         }
     }
     for task in tasks {

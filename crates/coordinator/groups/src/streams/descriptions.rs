@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ottla_types::{ApiError, ErrorCode, Millis};
 
 use super::{DescribedStreamsGroup, StreamsGroup, UpdateDescription};
-use crate::turn::Turn;
+use crate::turn::DecisionContext;
 
 /// Maximum size of a description in bytes. A larger one is refused.
 const MAX_BYTES: usize = 1 << 20;
@@ -17,7 +17,7 @@ pub(super) enum Description {
     #[default]
     Missing,
     /// The description was requested from a member, which has until this time to send it.
-    Asked(Millis),
+    Requested(Millis),
     Stored(Bytes),
     /// The description is too large.
     Refused,
@@ -25,21 +25,21 @@ pub(super) enum Description {
 
 impl StreamsGroup {
     /// True if the response to this heartbeat should request the description from the member.
-    pub(super) fn ask_for_description(&mut self, turn: &Turn<'_, '_>) -> bool {
-        let asks = match self.own.description {
+    pub(super) fn ask_for_description(&mut self, turn: &DecisionContext<'_, '_>) -> bool {
+        let asks = match self.type_state.description {
             _ if !turn.config.streams.keeps_descriptions => false,
             Description::Missing => true,
-            Description::Asked(until) => until <= turn.ctx.now,
+            Description::Requested(until) => until <= turn.ctx.now,
             Description::Stored(_) | Description::Refused => false,
         };
         if asks {
-            self.own.description = Description::Asked(turn.after(ASK_AGAIN_MS));
+            self.type_state.description = Description::Requested(turn.after(ASK_AGAIN_MS));
         }
         asks
     }
 
     pub(crate) fn describe_application(&self) -> DescribedStreamsGroup {
-        let own = &self.own;
+        let own = &self.type_state;
         DescribedStreamsGroup {
             group: self.describe(),
             topology: own.topology.clone(),
@@ -51,7 +51,7 @@ impl StreamsGroup {
 
     pub(crate) fn store_description(&mut self, update: UpdateDescription) -> Result<(), ApiError> {
         let UpdateDescription { group_id, member_id, topology_epoch, description } = update;
-        let epoch = self.own.topology.as_ref().map_or(-1, |topology| topology.epoch);
+        let epoch = self.type_state.topology.as_ref().map_or(-1, |topology| topology.epoch);
         if !self.profiles.contains_key(&member_id) {
             let message = format!("Member {member_id} is not a member of group {group_id}.");
             return Err(ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message));
@@ -60,10 +60,10 @@ impl StreamsGroup {
                 "Topology epoch {topology_epoch} does not match the group's current topology epoch {epoch}."
             ));
         } else if description.len() > MAX_BYTES {
-            self.own.description = Description::Refused;
+            self.type_state.description = Description::Refused;
             return invalid(format!("The topology description has more than {MAX_BYTES} bytes."));
         }
-        self.own.description = Description::Stored(description);
+        self.type_state.description = Description::Stored(description);
         Ok(())
     }
 }

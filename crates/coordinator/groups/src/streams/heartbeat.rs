@@ -5,15 +5,15 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_types::{ApiError, ErrorCode};
 
 use super::{
-    ConfiguredTopology, Endpoints, Process, Status, StatusCode, Streams, StreamsAnswer, StreamsGroup,
-    StreamsHeartbeat, Task,
+    ConfiguredTopology, Endpoints, Process, Status, StatusCode, Streams, StreamsGroup, StreamsHeartbeat,
+    StreamsHeartbeatResult, Task,
 };
 use crate::{
     modern::{
-        AWAY_EPOCH, Current, MemberAnswer, MemberHeartbeat, MemberState, ModernRecord, ModernTimer,
-        Rules as _,
+        CurrentAssignment, GroupTypeRules as _, MemberHeartbeat, MemberHeartbeatResult, MemberState,
+        ModernRecord, ModernTimer, STATIC_LEAVE_EPOCH,
     },
-    turn::Turn,
+    turn::DecisionContext,
 };
 
 /// Maximum number of internal topics that one heartbeat creates. Later heartbeats create the rest.
@@ -35,7 +35,7 @@ impl StreamsHeartbeat {
     pub fn check_member(member: &MemberHeartbeat) -> Result<(), ApiError> {
         member.check(true)?;
         let epoch = member.member_epoch;
-        if epoch < AWAY_EPOCH {
+        if epoch < STATIC_LEAVE_EPOCH {
             return Err(invalid(format!("MemberEpoch is {epoch}, but must be greater than or equal to -2.")));
         }
         Ok(())
@@ -73,8 +73,8 @@ impl StreamsHeartbeat {
 }
 
 /// Returns a response in which only the fields common to all modern groups are filled in.
-fn answer_with(member: MemberAnswer<Streams>) -> StreamsAnswer {
-    StreamsAnswer {
+fn answer_with(member: MemberHeartbeatResult<Streams>) -> StreamsHeartbeatResult {
+    StreamsHeartbeatResult {
         member,
         status: Vec::new(),
         missing_topics: Vec::new(),
@@ -90,18 +90,18 @@ impl StreamsGroup {
     /// Handles any heartbeat. `is_new` is true if the group did not exist before.
     pub(crate) fn on_heartbeat(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         heartbeat: &StreamsHeartbeat,
         is_new: bool,
-    ) -> Result<StreamsAnswer, ApiError> {
+    ) -> Result<StreamsHeartbeatResult, ApiError> {
         let member = &heartbeat.member;
         if !member.leaves() {
             let mut answer = self.heartbeat(turn, heartbeat)?;
             if is_new {
                 // As in Kafka, a new group starts with endpoints epoch 0 and without reported task offsets.
-                self.own.endpoints_epoch = 0;
+                self.type_state.endpoints_epoch = 0;
                 answer.endpoints_epoch = 0;
-                self.own.task_offsets.clear();
+                self.type_state.task_offsets.clear();
             }
             return Ok(answer);
         }
@@ -110,14 +110,14 @@ impl StreamsGroup {
         if is_gone {
             self.remove(turn, std::slice::from_ref(&member.member_id), "it has left");
         }
-        Ok(answer_with(member.farewell()))
+        Ok(answer_with(member.leave_response()))
     }
 
     fn heartbeat(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         beat: &StreamsHeartbeat,
-    ) -> Result<StreamsAnswer, ApiError> {
+    ) -> Result<StreamsHeartbeatResult, ApiError> {
         let id = &beat.member.member_id;
         let was_empty = self.is_empty();
         self.admit(turn, &beat.member, beat.owned.as_ref())?;
@@ -136,26 +136,26 @@ impl StreamsGroup {
             }
             None => *before != profile,
         });
-        let topology = self.follow_topology(turn, beat, needs_epoch)?;
-        self.note_reports(beat);
+        let topology = self.refresh_topology(turn, beat, needs_epoch)?;
+        self.record_task_offsets(beat);
         let delay = self.assign_after_delay(turn, was_empty);
         let changed = self.reconcile(turn, id, beat.owned.as_ref(), false);
         let endpoint = profile.details.endpoint.as_ref();
         if before.and_then(|before| before.details.endpoint.clone()).as_ref() != endpoint
             || (changed && endpoint.is_some())
         {
-            self.own.endpoints_epoch = self.own.endpoints_epoch.wrapping_add(1);
+            self.type_state.endpoints_epoch = self.type_state.endpoints_epoch.wrapping_add(1);
         }
         // If the member's tasks differ from its assignment, it may have missed a response, so the assignment
         // is sent again.
         let differs = beat.owned.as_ref().is_some_and(|owned| !self.current(id).assigned.keys().eq(owned));
-        let member = self.confirm(turn, id, beat.member.joins() || changed || differs);
+        let member = self.complete_heartbeat(turn, id, beat.member.joins() || changed || differs);
         let status = self.status(beat, &profile.details, delay);
         let is_stale = status.iter().any(|status| status.code == StatusCode::StaleTopology);
         let config = &turn.config.streams;
         let own_interval = turn.cluster.group_value(&self.id, "streams.task.offset.interval.ms");
         let own_lag = turn.cluster.group_value(&self.id, "streams.acceptable.recovery.lag");
-        Ok(StreamsAnswer {
+        Ok(StreamsHeartbeatResult {
             // A member with an older topology did not request these topics, so they must not be created with
             // its permissions.
             missing_topics: topology
@@ -164,9 +164,10 @@ impl StreamsGroup {
                 .take(if is_stale { 0 } else { MAX_MISSING })
                 .cloned()
                 .collect(),
-            endpoints_epoch: self.own.endpoints_epoch,
-            endpoints: (beat.endpoints_epoch != self.own.endpoints_epoch).then(|| self.endpoints(topology)),
-            task_offset_interval_ms: config.task_offset_interval_ms.or_own(own_interval),
+            endpoints_epoch: self.type_state.endpoints_epoch,
+            endpoints: (beat.endpoints_epoch != self.type_state.endpoints_epoch)
+                .then(|| self.endpoints(topology)),
+            task_offset_interval_ms: config.task_offset_interval_ms.with_override(own_interval),
             acceptable_recovery_lag: own_lag.unwrap_or(config.acceptable_recovery_lag),
             wants_description: beat.knows_descriptions && !is_stale && self.ask_for_description(turn),
             status,
@@ -177,7 +178,11 @@ impl StreamsGroup {
     /// Handles a member whose process id has changed, by taking away the tasks of which the new process
     /// already holds another copy. Unless the member is joining, it may still be running those tasks, so it
     /// is fenced instead.
-    fn change_process(&mut self, turn: &mut Turn<'_, '_>, member: &MemberHeartbeat) -> Result<(), ApiError> {
+    fn change_process(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        member: &MemberHeartbeat,
+    ) -> Result<(), ApiError> {
         let id = &member.member_id;
         let current = self.current(id);
         let is_blocked = |task: &Task| Streams::must_wait(self, id, task);
@@ -188,7 +193,8 @@ impl StreamsGroup {
             let message = format!("Member {id} must rejoin, because its new process already has its tasks.");
             return Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, message));
         }
-        let mut next = Current { state: MemberState::Unreleased, ..Current::clone(&current) };
+        let mut next =
+            CurrentAssignment { state: MemberState::Unreleased, ..CurrentAssignment::clone(&current) };
         next.assigned.retain(|task, _| !is_blocked(task));
         self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(next))));
         Ok(())
@@ -196,7 +202,11 @@ impl StreamsGroup {
 
     /// Computes the target assignment, unless a setting delays it. In that case, returns the setting's name
     /// for the status message.
-    fn assign_after_delay(&mut self, turn: &mut Turn<'_, '_>, was_empty: bool) -> Option<&'static str> {
+    fn assign_after_delay(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        was_empty: bool,
+    ) -> Option<&'static str> {
         let timer = self.timer(ModernTimer::InitialDelay);
         if was_empty && turn.timers.get(&timer).is_none() {
             let own = turn.cluster.group_value(&self.id, "streams.initial.rebalance.delay.ms");
@@ -219,7 +229,7 @@ impl StreamsGroup {
     fn status(&self, beat: &StreamsHeartbeat, process: &Process, delay: Option<&str>) -> Vec<Status> {
         let mut all = Vec::new();
         let own = process.topology_epoch;
-        let epoch = self.own.topology.as_ref().map_or(-1, |it| it.epoch);
+        let epoch = self.type_state.topology.as_ref().map_or(-1, |it| it.epoch);
         if own < epoch {
             let detail =
                 format!("The member's topology epoch {own} is behind the group's topology epoch {epoch}.");
@@ -231,8 +241,8 @@ impl StreamsGroup {
                 format!("Assignment delayed due to the configured {delay}."),
             ));
         }
-        all.extend(self.own.configured.iter().flat_map(|topology| topology.problem.clone()));
-        if let Some(id) = &self.own.stopped_by {
+        all.extend(self.type_state.configured.iter().flat_map(|topology| topology.problem.clone()));
+        if let Some(id) = &self.type_state.shutdown_requested_by {
             let detail = format!(
                 "Streams group member {id} encountered a fatal error and requested a shutdown for the entire application."
             );

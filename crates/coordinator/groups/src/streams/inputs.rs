@@ -9,7 +9,7 @@ use super::{
     AssignorSettings, ConfiguredTopology, MAX_SUBTOPOLOGY_ID, OffsetsByTask, StreamsGroup, StreamsHeartbeat,
     StreamsMetadata, Task, Topology, heartbeat::invalid,
 };
-use crate::{modern::ModernRecord, turn::Turn};
+use crate::{modern::ModernRecord, turn::DecisionContext};
 
 /// Number of offsets that a member may report beyond the number of tasks. Further ones are ignored.
 const SPARE_OFFSETS: usize = 100;
@@ -25,16 +25,16 @@ impl StreamsGroup {
     /// Stores the first topology that a member sends, and checks later ones against it.
     fn accept_topology(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         sent: Option<&Arc<Topology>>,
     ) -> Result<Arc<Topology>, ApiError> {
-        match (self.own.topology.clone(), sent) {
+        match (self.type_state.topology.clone(), sent) {
             (Some(known), Some(sent)) if sent.epoch >= known.epoch && *sent != known => {
                 Err(invalid("Topology updates are not supported yet."))
             }
             (Some(known), _) => Ok(known),
             (None, Some(sent)) => {
-                self.put(turn, ModernRecord::Own(Some(sent.clone())));
+                self.put(turn, ModernRecord::Specific(Some(sent.clone())));
                 Ok(sent.clone())
             }
             // The topology's record was lost to corruption. Fencing makes the member rejoin, which sends the
@@ -45,19 +45,19 @@ impl StreamsGroup {
 
     /// Configures the topology against the cluster's topics. Bumps the group epoch if `needs_epoch` is true,
     /// or if an input of the assignment has changed.
-    pub(super) fn follow_topology(
+    pub(super) fn refresh_topology(
         &mut self,
-        turn: &mut Turn<'_, '_>,
+        turn: &mut DecisionContext<'_, '_>,
         beat: &StreamsHeartbeat,
         needs_epoch: bool,
     ) -> Result<Arc<ConfiguredTopology>, ApiError> {
         let topology = self.accept_topology(turn, beat.topology.as_ref())?;
         let version = Some(turn.cluster.topics_version);
         let mut hash = self.topics_hash();
-        if self.topics_version != version || self.own.configured.is_none() {
+        if self.topics_version != version || self.type_state.configured.is_none() {
             hash = turn.cluster.hash(topology.required_topics());
         }
-        let configured = match &self.own.configured {
+        let configured = match &self.type_state.configured {
             Some(configured) if hash == self.topics_hash() => configured.clone(),
             _ => Arc::new(topology.configure(&turn.cluster.image)?),
         };
@@ -66,7 +66,7 @@ impl StreamsGroup {
             beat.owned.iter().flatten().try_for_each(|task| check_task(task, &configured))?;
         }
         self.topics_version = version;
-        self.own.configured = Some(configured.clone());
+        self.type_state.configured = Some(configured.clone());
         let metadata = StreamsMetadata {
             validated_topology_epoch: is_ready.then_some(topology.epoch),
             settings: Some(self.settings(turn)),
@@ -77,12 +77,12 @@ impl StreamsGroup {
         Ok(configured)
     }
 
-    fn settings(&self, turn: &Turn<'_, '_>) -> AssignorSettings {
+    fn settings(&self, turn: &DecisionContext<'_, '_>) -> AssignorSettings {
         let config = &turn.config.streams;
         let own_tags = turn.cluster.group_value::<String>(&self.id, "streams.rack.aware.assignment.tags");
         AssignorSettings {
             standby_replicas: (config.standby_replicas)
-                .or_own(turn.cluster.group_value(&self.id, "streams.num.standby.replicas")),
+                .with_override(turn.cluster.group_value(&self.id, "streams.num.standby.replicas")),
             rack_aware_tags: own_tags
                 .map_or_else(|| config.rack_aware_tags.clone(), |tags| AssignorSettings::tags(&tags)),
         }
@@ -90,24 +90,24 @@ impl StreamsGroup {
 
     pub(super) fn note_shutdown(&mut self, beat: &StreamsHeartbeat) {
         if beat.shutdown_application {
-            self.own.stopped_by.get_or_insert_with(|| beat.member.member_id.clone());
+            self.type_state.shutdown_requested_by.get_or_insert_with(|| beat.member.member_id.clone());
         }
     }
 
-    pub(super) fn note_reports(&mut self, beat: &StreamsHeartbeat) {
+    pub(super) fn record_task_offsets(&mut self, beat: &StreamsHeartbeat) {
         self.note_shutdown(beat);
         if beat.member.joins() {
             // Remove the task offsets left behind by replaced static members and by joins that the log
             // refused.
             let profiles = &self.profiles;
-            self.own.task_offsets.retain(|id, _| profiles.contains_key(id));
+            self.type_state.task_offsets.retain(|id, _| profiles.contains_key(id));
         }
         if beat.task_offsets.is_some() || beat.task_end_offsets.is_some() {
             let subtopologies =
-                self.own.configured.iter().flat_map(|topology| topology.subtopologies.values());
+                self.type_state.configured.iter().flat_map(|topology| topology.subtopologies.values());
             let most =
                 subtopologies.map(|it| it.tasks.unsigned_abs() as usize).sum::<usize>() + SPARE_OFFSETS;
-            let reported = self.own.task_offsets.entry(beat.member.member_id.clone()).or_default();
+            let reported = self.type_state.task_offsets.entry(beat.member.member_id.clone()).or_default();
             if let Some(offsets) = &beat.task_offsets {
                 reported.offsets = bounded(offsets, most);
             }

@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use bytes::Bytes;
 use ottla_types::TopicPartitionId;
 
-use super::modern::{Assigned, Described, GroupKind, MemberAnswer, MemberHeartbeat};
+use super::modern::{
+    ComputedAssignment, DescribedModernGroup, GroupKind, MemberHeartbeat, MemberHeartbeatResult,
+};
 use crate::Protocol;
 
 /// Marker type for consumer groups.
@@ -16,10 +18,13 @@ impl GroupKind for Consumer {
     type Assignable = TopicPartitionId;
     type Details = Subscription;
     type Metadata = ();
-    type Own = ConsumerFact;
+    type Own = ConsumerGroupRecord;
 
-    fn is_tombstone(own: &ConsumerFact) -> bool {
-        matches!(own, ConsumerFact::Regex(_, None) | ConsumerFact::OldTopics(None))
+    fn is_tombstone(own: &ConsumerGroupRecord) -> bool {
+        matches!(
+            own,
+            ConsumerGroupRecord::Regex(_, None) | ConsumerGroupRecord::LegacyPartitionMetadata(None)
+        )
     }
 }
 
@@ -47,12 +52,12 @@ pub struct ClassicDetails {
 
 /// Records that only consumer groups have. `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConsumerFact {
+pub enum ConsumerGroupRecord {
     /// A regular expression and its topics.
     Regex(Arc<str>, Option<Arc<ResolvedRegex>>),
     /// The encoded topic metadata that Kafka 4.0 stored for a group. It is only kept so that a tombstone can
     /// be written for it.
-    OldTopics(Option<Bytes>),
+    LegacyPartitionMetadata(Option<Bytes>),
 }
 
 /// The topics that match a regular expression.
@@ -74,9 +79,9 @@ pub enum ConsumerCommand {
     /// ConsumerGroupDescribe (69).
     Describe(DescribeConsumerGroup),
     /// A target assignment has been computed. This event has no response.
-    Assigned(Assigned<Consumer>),
+    Assigned(ComputedAssignment<Consumer>),
     /// Regular expressions have been resolved. This event has no response.
-    Resolved(Resolved),
+    Resolved(ResolvedRegexes),
 }
 
 /// `ConsumerGroupHeartbeat` (68). `None` means unchanged since the last heartbeat.
@@ -92,7 +97,7 @@ pub struct ConsumerHeartbeat {
     pub regex: Option<Arc<str>>,
     /// The error message if `regex` is not a valid `ottla_config::Pattern`. The caller compiles the
     /// expression, so that this happens outside the shard's lock.
-    pub regex_mistake: Option<Arc<str>>,
+    pub regex_error: Option<Arc<str>>,
     /// The name of the assignor that the member prefers.
     pub assignor: Option<Arc<str>>,
     /// The partitions that the member currently owns.
@@ -112,7 +117,7 @@ impl fmt::Debug for TopicFilter {
 }
 
 /// Response to ConsumerGroupHeartbeat.
-pub type ConsumerAnswer = MemberAnswer<Consumer>;
+pub type ConsumerHeartbeatResult = MemberHeartbeatResult<Consumer>;
 
 /// Describes the consumer group with this id. Fails with `GROUP_ID_NOT_FOUND` if the group does not exist or
 /// has another type.
@@ -123,14 +128,14 @@ pub struct DescribeConsumerGroup(pub Arc<str>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedConsumerGroup {
     /// State and members.
-    pub group: Described<Consumer>,
+    pub group: DescribedModernGroup<Consumer>,
     /// The assignor that most members prefer.
     pub assignor: Assignor,
 }
 
 /// Resolved regular expressions, which are the result of a [`Work`](crate::Work) item.
 #[derive(Clone, Debug)]
-pub struct Resolved {
+pub struct ResolvedRegexes {
     pub(crate) group_id: Arc<str>,
     /// Identifies the computation, so that the group can ignore a result that it is not waiting for.
     pub(crate) job: u64,

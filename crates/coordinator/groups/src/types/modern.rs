@@ -12,13 +12,13 @@ pub const JOIN_EPOCH: i32 = 0;
 /// Member epoch of a heartbeat that leaves the group.
 pub const LEAVE_EPOCH: i32 = -1;
 /// Member epoch of a static member that leaves temporarily. Its assignment stays reserved.
-pub const AWAY_EPOCH: i32 = -2;
+pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// A type of modern group. It is implemented by marker types, which only select the associated data types.
 pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
     /// A partition, or a task of a streams group. Comments on generic code say "partition" for both.
     type Assignable: Clone + Debug + Ord + Hash + Send + Sync;
-    /// The part of a [`Profile`] that only this type has.
+    /// The part of a [`MemberMetadata`] that only this type has.
     type Details: Clone + Debug + Default + Eq + Send + Sync;
     /// The part of a [`GroupEpoch`] that only this type has.
     type Metadata: Clone + Debug + Default + Eq + Send + Sync;
@@ -30,7 +30,7 @@ pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
 }
 
 /// A member's target assignment: the partitions that it should own once reconciliation is complete.
-pub type Target<K> = Arc<BTreeSet<<K as GroupKind>::Assignable>>;
+pub type TargetAssignment<K> = Arc<BTreeSet<<K as GroupKind>::Assignable>>;
 
 /// One record of a modern group, without the group id. `None` is a tombstone. Ids are member ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,13 +40,13 @@ pub enum ModernRecord<K: GroupKind> {
     /// The epoch of the target assignment.
     TargetEpoch(Option<TargetEpoch>),
     /// A member's metadata.
-    Member(Arc<str>, Option<Arc<Profile<K>>>),
+    Member(Arc<str>, Option<Arc<MemberMetadata<K>>>),
     /// A member's target assignment.
-    Target(Arc<str>, Option<Target<K>>),
+    Target(Arc<str>, Option<TargetAssignment<K>>),
     /// A member's current assignment.
-    Current(Arc<str>, Option<Arc<Current<K>>>),
+    Current(Arc<str>, Option<Arc<CurrentAssignment<K>>>),
     /// A record that only this type of group has.
-    Own(K::Own),
+    Specific(K::Own),
 }
 
 impl<K: GroupKind> ModernRecord<K> {
@@ -58,7 +58,7 @@ impl<K: GroupKind> ModernRecord<K> {
             Self::Member(_, value) => value.is_none(),
             Self::Target(_, value) => value.is_none(),
             Self::Current(_, value) => value.is_none(),
-            Self::Own(own) => K::is_tombstone(own),
+            Self::Specific(own) => K::is_tombstone(own),
         }
     }
 }
@@ -86,7 +86,7 @@ pub struct TargetEpoch {
 
 /// The metadata that a member has sent about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Profile<K: GroupKind> {
+pub struct MemberMetadata<K: GroupKind> {
     /// `group.instance.id` of a static member.
     pub instance_id: Option<Arc<str>>,
     /// `client.rack`.
@@ -104,8 +104,8 @@ pub struct Profile<K: GroupKind> {
 /// A member's current assignment. Each partition maps to the epoch in which it was assigned (KIP-1251), or to
 /// 0 if several members may hold it at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Current<K: GroupKind> {
-    /// The member's epoch, or [`AWAY_EPOCH`].
+pub struct CurrentAssignment<K: GroupKind> {
+    /// The member's epoch, or [`STATIC_LEAVE_EPOCH`].
     pub epoch: i32,
     /// The epoch before the last change, which a member still sends if it missed the response.
     pub previous_epoch: i32,
@@ -117,7 +117,7 @@ pub struct Current<K: GroupKind> {
     pub revoking: BTreeMap<K::Assignable, i32>,
 }
 
-impl<K: GroupKind> Default for Current<K> {
+impl<K: GroupKind> Default for CurrentAssignment<K> {
     fn default() -> Self {
         let assigned = BTreeMap::new();
         let revoking = BTreeMap::new();
@@ -171,7 +171,7 @@ pub struct MemberHeartbeat {
     pub group_id: Arc<str>,
     /// The member, which chooses its own id (KIP-1082).
     pub member_id: Arc<str>,
-    /// The member's epoch, [`JOIN_EPOCH`], [`LEAVE_EPOCH`] or [`AWAY_EPOCH`].
+    /// The member's epoch, [`JOIN_EPOCH`], [`LEAVE_EPOCH`] or [`STATIC_LEAVE_EPOCH`].
     pub member_epoch: i32,
     /// `group.instance.id` of a static member; `None` if unchanged.
     pub instance_id: Option<Arc<str>>,
@@ -187,7 +187,7 @@ pub struct MemberHeartbeat {
 
 /// The heartbeat response fields that are common to all modern groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MemberAnswer<K: GroupKind> {
+pub struct MemberHeartbeatResult<K: GroupKind> {
     /// The member id.
     pub member_id: Arc<str>,
     /// The epoch for the next heartbeat.
@@ -195,12 +195,12 @@ pub struct MemberAnswer<K: GroupKind> {
     /// Time in milliseconds until the next heartbeat; 0 after a leave.
     pub heartbeat_interval_ms: i32,
     /// The member's assignment, which consists of the keys of [`Current::assigned`]; `None` if unchanged.
-    pub assignment: Option<Arc<Current<K>>>,
+    pub assignment: Option<Arc<CurrentAssignment<K>>>,
 }
 
 /// A described group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described<K: GroupKind> {
+pub struct DescribedModernGroup<K: GroupKind> {
     /// The state.
     pub state: GroupState,
     /// The epoch of the group.
@@ -217,23 +217,23 @@ pub struct MemberView<K: GroupKind> {
     /// The member id.
     pub id: Arc<str>,
     /// The member's metadata.
-    pub profile: Arc<Profile<K>>,
+    pub profile: Arc<MemberMetadata<K>>,
     /// The member's current assignment.
-    pub current: Arc<Current<K>>,
+    pub current: Arc<CurrentAssignment<K>>,
     /// The member's target assignment.
-    pub target: Target<K>,
+    pub target: TargetAssignment<K>,
 }
 
 /// A computed target assignment, which is the result of a [`Work`](crate::Work) item.
 #[derive(Clone, Debug)]
-pub struct Assigned<K: GroupKind> {
+pub struct ComputedAssignment<K: GroupKind> {
     pub(crate) group_id: Arc<str>,
     /// Identifies the computation, so that the group can ignore a result that it is not waiting for.
     pub(crate) job: u64,
     /// The group's epoch at the start of the computation.
     pub(crate) epoch: i32,
     /// The new targets by member id.
-    pub(crate) targets: Vec<(Arc<str>, Target<K>)>,
+    pub(crate) targets: Vec<(Arc<str>, TargetAssignment<K>)>,
 }
 
 /// Timers of a modern group.
@@ -251,7 +251,7 @@ pub enum ModernTimer {
     InitialDelay,
     /// Limits how long the responses to members that join a share group are delayed while their partitions
     /// are initialized.
-    HeldJoins,
+    DelayedJoins,
     /// The backoff before a share group sends its next requests to the share coordinators.
     StateJob,
 }

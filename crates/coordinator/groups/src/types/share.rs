@@ -11,7 +11,9 @@ use std::{
 
 use ottla_types::{ApiError, Offset, TopicId, TopicPartitionId};
 
-use super::modern::{Assigned, Described, GroupKind, MemberAnswer, MemberHeartbeat};
+use super::modern::{
+    ComputedAssignment, DescribedModernGroup, GroupKind, MemberHeartbeat, MemberHeartbeatResult,
+};
 
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "simple";
@@ -71,7 +73,7 @@ pub enum ShareCommand {
     /// DeleteShareGroupOffsets (92).
     DeleteOffsets(DeleteShareOffsets),
     /// A target assignment has been computed. This event has no response.
-    Assigned(Assigned<Share>),
+    Assigned(ComputedAssignment<Share>),
     /// The share coordinators have responded. This event has no response.
     StateChanged(StateChanged),
 }
@@ -89,7 +91,7 @@ pub struct ShareHeartbeat {
 }
 
 /// Response to ShareGroupHeartbeat.
-pub type ShareAnswer = MemberAnswer<Share>;
+pub type ShareHeartbeatResult = MemberHeartbeatResult<Share>;
 
 /// Describes the share group with this id. Fails with `GROUP_ID_NOT_FOUND` if the group does not exist or has
 /// another type.
@@ -98,7 +100,7 @@ pub struct DescribeShareGroup(pub Arc<str>);
 
 /// A described share group. Its state is `Empty` or `Stable`, and its assignor is [`ASSIGNOR`]. The topics of
 /// a member are its `profile.details`.
-pub type DescribedShareGroup = Described<Share>;
+pub type DescribedShareGroup = DescribedModernGroup<Share>;
 
 impl DescribedShareGroup {
     /// True if the partition is assigned to a member, which implies that its state has been initialized.
@@ -148,7 +150,7 @@ pub struct StartOffsets {
 }
 
 /// Response to [`AlterShareOffsets`]: the partitions that failed.
-pub type AlterOffsetsAnswer = Result<BTreeMap<TopicPartitionId, ApiError>, ApiError>;
+pub type AlterOffsetsResult = Result<BTreeMap<TopicPartitionId, ApiError>, ApiError>;
 
 /// `DeleteShareGroupOffsets` (92).
 ///
@@ -165,7 +167,7 @@ pub struct DeleteShareOffsets {
 }
 
 /// Response to [`DeleteShareOffsets`]: the topics that failed.
-pub type DeleteOffsetsAnswer = Result<BTreeMap<TopicId, ApiError>, ApiError>;
+pub type DeleteOffsetsResult = Result<BTreeMap<TopicId, ApiError>, ApiError>;
 
 /// Requests that the driver sends to the share coordinators, in any order. Once all of them have succeeded or
 /// failed, the driver must submit [`done`](Self::done), because the group waits for that command.

@@ -10,7 +10,9 @@ use std::{
 
 use bytes::Bytes;
 
-use super::modern::{Assigned, Described, GroupKind, MemberAnswer, MemberHeartbeat};
+use super::modern::{
+    ComputedAssignment, DescribedModernGroup, GroupKind, MemberHeartbeat, MemberHeartbeatResult,
+};
 
 pub use endpoints::{EndpointPartitions, Endpoints};
 pub use topology::{
@@ -129,7 +131,7 @@ pub enum StreamsCommand {
     /// StreamsGroupTopologyDescriptionUpdate (93).
     UpdateDescription(UpdateDescription),
     /// A target assignment has been computed. This event has no response.
-    Assigned(Assigned<Streams>),
+    Assigned(ComputedAssignment<Streams>),
 }
 
 /// `StreamsGroupHeartbeat` (88). `None` means unchanged since the last heartbeat.
@@ -163,9 +165,9 @@ pub struct StreamsHeartbeat {
 
 /// Response to StreamsGroupHeartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamsAnswer {
+pub struct StreamsHeartbeatResult {
     /// Epoch and tasks.
-    pub member: MemberAnswer<Streams>,
+    pub member: MemberHeartbeatResult<Streams>,
     /// Problems of the group or the member. Each is repeated in every response until it is resolved.
     pub status: Vec<Status>,
     /// Internal topics that the caller creates, with the client's permissions.
@@ -219,7 +221,7 @@ pub struct DescribeStreamsGroup(pub Arc<str>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedStreamsGroup {
     /// State and members.
-    pub group: Described<Streams>,
+    pub group: DescribedModernGroup<Streams>,
     /// The topology, as the first member has sent it.
     pub topology: Option<Arc<Topology>>,
     /// The topology with partition counts. `None` before the first heartbeat at this coordinator.

@@ -7,7 +7,7 @@ use ottla_codec::{
     persisted::metadata::{ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord},
 };
 use ottla_groups::{Command, MetadataChange};
-use ottla_metadata::{Fact, Image, ResourceType};
+use ottla_metadata::{Image, MetadataEntry, ResourceType};
 use uuid::Uuid;
 
 #[derive(Default)]
@@ -33,17 +33,17 @@ impl Cluster {
             replicas: vec![1],
             ..Default::default()
         };
-        let topic = known.is_none().then(|| Fact::at_level(topic, i16::MAX));
+        let topic = known.is_none().then(|| MetadataEntry::at_level(topic, i16::MAX));
         self.change(
             topic
                 .into_iter()
-                .chain((first..partitions).map(|index| Fact::at_level(partition(index), i16::MAX))),
+                .chain((first..partitions).map(|index| MetadataEntry::at_level(partition(index), i16::MAX))),
         )
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Option<Command> {
         let topic_id = self.image.topic(name)?.id.0;
-        self.change([Fact::at_level(RemoveTopicRecord { topic_id, ..Default::default() }, i16::MAX)])
+        self.change([MetadataEntry::at_level(RemoveTopicRecord { topic_id, ..Default::default() }, i16::MAX)])
     }
 
     pub(crate) fn configure(&mut self, group: &str, key: &str, value: &str) -> Option<Command> {
@@ -54,12 +54,12 @@ impl Cluster {
             value: Some(text(value)),
             ..Default::default()
         };
-        self.change([Fact::at_level(record, i16::MAX)])
+        self.change([MetadataEntry::at_level(record, i16::MAX)])
     }
 
-    fn change(&mut self, facts: impl IntoIterator<Item = Fact>) -> Option<Command> {
+    fn change(&mut self, entries: impl IntoIterator<Item = MetadataEntry>) -> Option<Command> {
         let before = self.image.clone();
-        facts.into_iter().for_each(|fact| Arc::make_mut(&mut self.image).apply(&fact));
+        entries.into_iter().for_each(|entry| Arc::make_mut(&mut self.image).apply(&entry));
         MetadataChange::between(&before, &self.image).map(|change| Command::Metadata(Arc::new(change)))
     }
 }

@@ -4,16 +4,17 @@
 use std::sync::Arc;
 
 use ottla_groups::{
-    Answer, Command, CommitPartition, CommitTopic, FetchTopic, Groups, OffsetCommit, OffsetFetch, Record,
+    Command, CommitPartition, CommitTopic, FetchTopic, GroupResponse, Groups, OffsetCommit, OffsetFetch,
+    Record,
 };
-use ottla_state_machine::{Ask, Coordinator, Ctx, DecisionOf, Refusal, Shard, Token};
+use ottla_state_machine::{AppendFailure, Coordinator, CoreRequest, Ctx, DecisionOf, RequestToken, Shard};
 use ottla_types::{ErrorCode, Millis, TopicId};
 
 const TIMEOUT_MS: i64 = 5_000;
 const UNAVAILABLE: Result<i64, ErrorCode> = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
 
 /// A shard with its driver and log.
-struct Led {
+struct TestShard {
     shard: Shard<Groups>,
     log: Vec<Record>,
     commits_alone: bool,
@@ -28,7 +29,7 @@ fn no_groups() -> Groups {
     Groups::new(Arc::default(), Arc::new(ottla_metadata::Image::new()))
 }
 
-impl Led {
+impl TestShard {
     /// Returns a shard whose log has one durable record: offset 5.
     fn new() -> Self {
         let mut shard = Shard::new(0, TIMEOUT_MS);
@@ -40,7 +41,8 @@ impl Led {
     }
 
     fn submit(&mut self, command: Command) {
-        let decision = with_ctx(|ctx| self.shard.decide(ctx, Token(0), command)).expect("the shard leads");
+        let decision =
+            with_ctx(|ctx| self.shard.decide(ctx, RequestToken(0), command)).expect("the shard leads");
         self.carry_out(decision);
         self.confirm();
     }
@@ -50,7 +52,7 @@ impl Led {
         if refusal.is_none() {
             self.log.extend(decision.records.iter().cloned());
         }
-        let result = refusal.map_or(Ok(()), |error| Err(Refusal { accepted: 0, error }));
+        let result = refusal.map_or(Ok(()), |error| Err(AppendFailure { accepted: 0, error }));
         with_ctx(|ctx| self.shard.appended(ctx, decision, result));
     }
 
@@ -70,8 +72,8 @@ impl Led {
     fn fetched(&mut self, now_ms: i64) -> Vec<Result<i64, ErrorCode>> {
         let answers = std::iter::from_fn(|| self.shard.poll_answer(Millis(now_ms)));
         let offset = |(_, answer)| match answer {
-            Answer::OffsetFetch(it) if it.error.is_ok() => Some(Ok(it.topics[0].partitions[0].offset)),
-            Answer::OffsetFetch(it) => Some(Err(it.error)),
+            GroupResponse::OffsetFetch(it) if it.error.is_ok() => Some(Ok(it.topics[0].partitions[0].offset)),
+            GroupResponse::OffsetFetch(it) => Some(Err(it.error)),
             _ => None,
         };
         answers.filter_map(offset).collect()
@@ -99,7 +101,7 @@ fn fetch(require_stable: bool) -> Command {
 
 #[test]
 fn gives_no_stable_offset_when_deposed() {
-    let mut led = Led::new();
+    let mut led = TestShard::new();
     led.submit(fetch(false));
     assert_eq!(led.fetched(0), [Ok(5)]);
     (0..100).for_each(|_| led.submit(fetch(true)));
@@ -110,7 +112,7 @@ fn gives_no_stable_offset_when_deposed() {
 
 #[test]
 fn shares_the_next_barrier_when_one_is_under_way() {
-    let mut led = Led::new();
+    let mut led = TestShard::new();
     (0..4).for_each(|_| led.submit(fetch(true)));
     led.replicate();
     assert_eq!(led.fetched(0), [Ok(5)], "the first barrier is older than the other requests");
@@ -121,7 +123,7 @@ fn shares_the_next_barrier_when_one_is_under_way() {
 
 #[test]
 fn needs_no_barrier_when_a_later_commit_is_durable() {
-    let mut led = Led::new();
+    let mut led = TestShard::new();
     led.submit(commit(6));
     led.submit(fetch(true));
     led.submit(commit(7));
@@ -134,7 +136,7 @@ fn needs_no_barrier_when_a_later_commit_is_durable() {
 
 #[test]
 fn needs_no_barrier_when_the_leader_commits_alone() {
-    let mut led = Led { commits_alone: true, ..Led::new() };
+    let mut led = TestShard { commits_alone: true, ..TestShard::new() };
     led.submit(fetch(true));
     assert_eq!(led.fetched(0), [Ok(5)]);
     assert_eq!(led.log.len(), 1);
@@ -142,7 +144,7 @@ fn needs_no_barrier_when_the_leader_commits_alone() {
 
 #[test]
 fn fails_only_stable_reads_when_the_barrier_is_refused() {
-    let mut led = Led::new();
+    let mut led = TestShard::new();
     led.submit(commit(6));
     led.submit(fetch(true));
     led.refusal = Some(ErrorCode::NOT_ENOUGH_REPLICAS);
@@ -154,7 +156,7 @@ fn fails_only_stable_reads_when_the_barrier_is_refused() {
 
 #[test]
 fn creates_no_group_when_a_barrier_is_loaded() {
-    let mut led = Led::new();
+    let mut led = TestShard::new();
     led.submit(fetch(true));
     assert!(led.log[1].is_barrier());
     let (key, value) = led.log[1].encode().expect("the names are short");

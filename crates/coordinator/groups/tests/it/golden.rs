@@ -51,5 +51,5 @@ use crate::runner;
 test_each_file::test_each_path! { in "./crates/coordinator/groups/tests/golden" => golden }
 
 fn golden(path: &Path) {
-    goldenscript::run(&mut runner::Conversation::default(), path).expect("the script runs as it says");
+    goldenscript::run(&mut runner::ScriptRunner::default(), path).expect("the script runs as it says");
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_groups::{CommittedOffset, Groups, GroupsConfig, Record};
-use ottla_state_machine::{Ctx, Shard, Token};
+use ottla_state_machine::{Ctx, RequestToken, Shard};
 use ottla_types::{Millis, TopicId};
 
 use crate::cluster::Cluster;
@@ -21,7 +21,7 @@ fn keeps_one_change_with_the_effect_of_all() {
             metadata: "".into(),
             commit_timestamp_ms: 0,
             expire_timestamp_ms: None,
-            is_copied: false,
+            is_mirrored: false,
             topic_id: TopicId::ZERO,
         };
         groups.replay(Record::Offset { group: "g".into(), topic: topic.into(), partition: 0, value });
@@ -33,11 +33,11 @@ fn keeps_one_change_with_the_effect_of_all() {
         changes.extend([cluster.delete(name), cluster.grow(name, 1, None), cluster.delete(name)]);
     }
     for change in changes.into_iter().flatten() {
-        assert!(shard.notify(ctx, Token(0), change).is_none());
+        assert!(shard.notify(ctx, RequestToken(0), change).is_none());
     }
     let (_, mut kept) = shard.lead(ctx, groups).expect("it still leads");
     assert_eq!(kept.len(), 1);
-    let decision = shard.notify(ctx, Token(0), kept.remove(0)).expect("it leads");
+    let decision = shard.notify(ctx, RequestToken(0), kept.remove(0)).expect("it leads");
     let tombstone = Record::OffsetTombstone { group: "g".into(), topic: "gone".into(), partition: 0 };
     assert_eq!(decision.records, [tombstone]);
 }

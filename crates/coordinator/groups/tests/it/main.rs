@@ -3,6 +3,6 @@
 mod cluster;
 mod deposed;
 mod golden;
-mod loaded;
 mod loading;
+mod replay;
 mod runner;

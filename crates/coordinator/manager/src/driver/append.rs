@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, Codec, NO_SEQUENCE, Producer};
-use ottla_state_machine::{Marker, Refusal, Transactional};
+use ottla_state_machine::{AppendFailure, Marker, Transactional};
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis};
 
 use super::Driver;
-use crate::{Durable, Hosted};
+use crate::{Durable, HostedCoordinator};
 
 /// Size in bytes at which a new batch is started, except between inseparable records. This is half of Kafka's
 /// default maximum batch size.
@@ -15,7 +15,7 @@ const BATCH_BYTES: usize = 512 << 10;
 /// Maximum number of bytes that a record takes in a batch in addition to its key and value.
 const RECORD_OVERHEAD: usize = 32;
 
-impl<C: Hosted> Driver<C> {
+impl<C: HostedCoordinator> Driver<C> {
     /// Appends records in one or more batches, up to the first batch that the log refuses.
     ///
     /// Also returns a future that completes when the last accepted batch is durable: `Some(None)` if that
@@ -24,7 +24,7 @@ impl<C: Hosted> Driver<C> {
         &self,
         epoch: LeaderEpoch,
         records: &[C::Record],
-    ) -> (Result<(), Refusal>, Option<Option<Durable>>) {
+    ) -> (Result<(), AppendFailure>, Option<Option<Durable>>) {
         let mut accepted = 0;
         let mut last = None;
         while accepted < records.len() {
@@ -48,7 +48,7 @@ impl<C: Hosted> Driver<C> {
                             C::NAME
                         );
                     }
-                    return (Err(Refusal { accepted, error }), last);
+                    return (Err(AppendFailure { accepted, error }), last);
                 }
             }
         }
@@ -58,7 +58,7 @@ impl<C: Hosted> Driver<C> {
 
 /// Encodes one batch from the start of `records`, and returns it with its number of records, which is at
 /// least one. The records of a batch either all belong to the same transaction or are all non-transactional.
-fn encode<C: Hosted>(
+fn encode<C: HostedCoordinator>(
     records: &[C::Record],
     codec: Codec,
     wall: Millis,

@@ -5,12 +5,12 @@
 //! the estimated size of a new group or id is added immediately, and all other changes are picked up by a
 //! delayed recount.
 
-use ottla_config::{Creator, Holding};
+use ottla_config::{StateCreator, StateReservation};
 use ottla_net::blocking::block_in_place_if;
 use ottla_types::{ErrorCode, Millis};
 
 use super::{Outcome, State};
-use crate::Hosted;
+use crate::HostedCoordinator;
 
 /// Delay in milliseconds between a change and the next recount. Each MiB of the shard adds the same delay
 /// again.
@@ -22,14 +22,14 @@ const MAX_RECOUNT_MS: i64 = 60_000;
 const LONG_COUNT: usize = 8 << 20;
 
 /// The memory accounting of a shard.
-pub(super) struct Counted {
-    holding: Holding,
+pub(super) struct MemoryAccount {
+    holding: StateReservation,
     /// Time of the next recount. `None` if the shard is small and has not changed since the last one.
     due: Option<Millis>,
 }
 
-impl Counted {
-    pub(super) fn new(holding: Holding) -> Self {
+impl MemoryAccount {
+    pub(super) fn new(holding: StateReservation) -> Self {
         Self { holding, due: None }
     }
 
@@ -41,15 +41,20 @@ impl Counted {
     }
 }
 
-impl<C: Hosted> State<C> {
+impl<C: HostedCoordinator> State<C> {
     /// Reserves memory for the group or id that a client's command would create.
     ///
     /// # Errors
     /// `COORDINATOR_LOAD_IN_PROGRESS` if memory is short. Clients retry this error after a backoff and keep
     /// their connection.
-    pub(super) fn reserve(&mut self, client: &Creator<'_>, command: &C::Command, now: Millis) -> Outcome<()> {
+    pub(super) fn reserve(
+        &mut self,
+        client: &StateCreator<'_>,
+        command: &C::Command,
+        now: Millis,
+    ) -> Outcome<()> {
         let (Some(counted), Some(core)) = (&mut self.counted, self.shard.core()) else { return Ok(()) };
-        let bytes = core.growth(command);
+        let bytes = core.memory_needed(command);
         if bytes == 0 {
             return Ok(());
         }
@@ -67,7 +72,7 @@ impl<C: Hosted> State<C> {
 
     /// Measures the whole shard. A shard that is loading or closed counts as empty.
     pub(super) fn recount(&mut self, now: Millis) {
-        if let Some(Counted { holding, due }) = &mut self.counted {
+        if let Some(MemoryAccount { holding, due }) = &mut self.counted {
             let count = || self.shard.core().map_or(0, C::memory);
             holding.set(block_in_place_if(holding.bytes() > LONG_COUNT, count));
             // A large shard is rechecked periodically, because the growth of other state can cause a shortage

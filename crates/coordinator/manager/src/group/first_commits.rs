@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures::future::BoxFuture;
-use ottla_groups::{Groups, OffsetCommitAnswer};
+use ottla_groups::{Groups, OffsetCommitResult};
 use ottla_types::TopicPartitionId;
 use parking_lot::Mutex;
 use tokio::{
@@ -28,7 +28,7 @@ use crate::{Coordinators, Outcome};
 
 /// Maximum time that a commit waits for the backup. After a timeout the response is sent anyway, and no
 /// commit waits until a backup has succeeded again.
-const PATIENCE: Duration = Duration::from_secs(2);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first commits that the backup task has not picked up yet.
 #[derive(Default)]
@@ -37,19 +37,19 @@ pub struct FirstCommits {
     waiting: Mutex<Option<WaitingCommits>>,
     added: Notify,
     is_prompt: AtomicBool,
-    /// The partitions of each [`Starting`], by group.
+    /// The partitions of each [`NewPartitionsGuard`], by group.
     starting: Mutex<HashMap<Arc<str>, Arc<[TopicPartitionId]>>>,
 }
 
 /// A guard that makes the newly initialized partitions of a share group visible to the backup until it is
 /// dropped.
-pub(super) struct Starting<'a> {
+pub(super) struct NewPartitionsGuard<'a> {
     commits: &'a FirstCommits,
     group: Arc<str>,
     partitions: Arc<[TopicPartitionId]>,
 }
 
-impl Drop for Starting<'_> {
+impl Drop for NewPartitionsGuard<'_> {
     fn drop(&mut self) {
         let mut starting = self.commits.starting.lock();
         // The group's next job may have replaced the entry.
@@ -75,7 +75,7 @@ impl FirstCommits {
 
     /// Records whether the backup is currently storing commits promptly. While it is not, commits do not
     /// wait, so that an outage of object storage does not delay consumers.
-    pub fn set_prompt(&self, is_prompt: bool) {
+    pub fn set_backup_healthy(&self, is_prompt: bool) {
         self.is_prompt.store(is_prompt, Ordering::Relaxed);
     }
 
@@ -91,15 +91,19 @@ impl FirstCommits {
         self.starting.lock().get(group).map(|shown| shown.to_vec()).unwrap_or_default()
     }
 
-    pub(super) fn start(&self, group: Arc<str>, partitions: Arc<[TopicPartitionId]>) -> Starting<'_> {
+    pub(super) fn start(
+        &self,
+        group: Arc<str>,
+        partitions: Arc<[TopicPartitionId]>,
+    ) -> NewPartitionsGuard<'_> {
         self.starting.lock().insert(group.clone(), partitions.clone());
-        Starting { commits: self, group, partitions }
+        NewPartitionsGuard { commits: self, group, partitions }
     }
 
-    /// Waits until a channel from [`add`](Self::add) closes, for at most [`PATIENCE`].
+    /// Waits until a channel from [`add`](Self::add) closes, for at most [`BACKUP_TIMEOUT`].
     pub(super) async fn wait(&self, mut released: watch::Receiver<()>) {
-        if timeout(PATIENCE, released.changed()).await.is_err() {
-            self.set_prompt(false);
+        if timeout(BACKUP_TIMEOUT, released.changed()).await.is_err() {
+            self.set_backup_healthy(false);
         }
     }
 
@@ -123,8 +127,8 @@ impl Coordinators<Groups> {
 
     /// If this is the outcome of a first commit, returns a future that must complete before the response is
     /// sent.
-    pub fn backup_of(&self, outcome: &Outcome<OffsetCommitAnswer>) -> Option<BoxFuture<'static, ()>> {
-        let group = outcome.as_ref().ok()?.first_of.as_ref()?;
+    pub fn wait_for_backup(&self, outcome: &Outcome<OffsetCommitResult>) -> Option<BoxFuture<'static, ()>> {
+        let group = outcome.as_ref().ok()?.first_commit_group.as_ref()?;
         let released = self.first_commits().add(self.partition_of(group))?;
         let world = self.world.clone();
         Some(Box::pin(async move { world.parts.first_commits.wait(released).await }))

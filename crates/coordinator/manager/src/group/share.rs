@@ -17,7 +17,7 @@ use ottla_share_state::ShareKey;
 use ottla_types::{ApiError, ErrorCode, TopicPartitionId};
 use tokio::time::timeout;
 
-use crate::{Coordinators, StateStore, driver::Driver};
+use crate::{Coordinators, ShareStateClient, driver::Driver};
 
 /// Maximum number of requests that one group has in flight to share coordinators. Further ones are sent
 /// later.
@@ -63,7 +63,7 @@ fn started(work: &StateWork, errors: &BTreeMap<TopicPartitionId, ApiError>) -> A
 }
 
 /// Sends all requests, and returns the errors of those that failed.
-async fn send_all(store: Arc<StateStore>, work: StateWork) -> BTreeMap<TopicPartitionId, ApiError> {
+async fn send_all(store: Arc<ShareStateClient>, work: StateWork) -> BTreeMap<TopicPartitionId, ApiError> {
     let group = work.group_id;
     let send = move |(partition, change): (TopicPartitionId, StateChange)| {
         let key = ShareKey { group: group.clone(), partition };

@@ -10,7 +10,7 @@ use ottla_groups::{
 use tokio::sync::Notify;
 
 use super::{
-    whole::{ask, offsets_topic, partition, start, topic, with},
+    coordinators::{ask, offsets_topic, partition, start, topic, with},
     *,
 };
 use crate::Coordinators;

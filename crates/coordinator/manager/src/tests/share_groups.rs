@@ -3,19 +3,19 @@
 use ottla_groups::{
     DeleteGroup,
     modern::MemberHeartbeat,
-    share::{ShareAnswer, ShareHeartbeat},
+    share::{ShareHeartbeat, ShareHeartbeatResult},
 };
 use ottla_net::peer::PeerOptions;
 use ottla_share_state::{ShareKey, state::StateConfig};
 use ottla_types::{SHARE_STATE_TOPIC, TopicPartitionId};
 
 use super::{
-    whole::{ask, offsets_topic, partition, topic, with},
+    coordinators::{ask, offsets_topic, partition, topic, with},
     *,
 };
-use crate::{ClusterBrokers, Coordinators, GroupParts, StateParts, StateStore};
+use crate::{ClusterBrokers, Coordinators, GroupDependencies, ShareStateClient, ShareStateDependencies};
 
-fn start<C: crate::Hosted>(parts: C::Parts) -> Arc<Coordinators<C>> {
+fn start<C: crate::HostedCoordinator>(parts: C::Parts) -> Arc<Coordinators<C>> {
     let clock = Arc::new(TestClock(tokio::time::Instant::now()));
     Coordinators::start(
         1,
@@ -28,20 +28,24 @@ fn start<C: crate::Hosted>(parts: C::Parts) -> Arc<Coordinators<C>> {
     )
 }
 
-fn store() -> Arc<StateStore> {
-    StateStore::new(start(StateParts::new(StateConfig::default())), "B", &PeerOptions::default())
+fn store() -> Arc<ShareStateClient> {
+    ShareStateClient::new(
+        start(ShareStateDependencies::new(StateConfig::default())),
+        "B",
+        &PeerOptions::default(),
+    )
 }
 
-fn parts_with(store: Arc<StateStore>) -> GroupParts {
-    GroupParts::new(config(), store, Arc::new(ClusterBrokers::new("B", PeerOptions::default())))
+fn parts_with(store: Arc<ShareStateClient>) -> GroupDependencies {
+    GroupDependencies::new(config(), store, Arc::new(ClusterBrokers::new("B", PeerOptions::default())))
 }
 
 /// Returns the parts for tests without share groups.
-pub(super) fn parts() -> GroupParts {
+pub(super) fn parts() -> GroupDependencies {
     parts_with(store())
 }
 
-async fn beat(groups: &Coordinators, member_epoch: i32) -> ShareAnswer {
+async fn beat(groups: &Coordinators, member_epoch: i32) -> ShareHeartbeatResult {
     let member =
         MemberHeartbeat { group_id: "g".into(), member_id: "a".into(), member_epoch, ..Default::default() };
     let beat = ShareHeartbeat { member, topics: Some(Arc::new(["t".into()].into())) };

@@ -1,4 +1,4 @@
-//! Share coordinators and their client, the `StateStore`.
+//! Share coordinators and their client, the `ShareStateClient`.
 
 use futures::future::join_all;
 use ottla_codec::messages::{
@@ -7,7 +7,7 @@ use ottla_codec::messages::{
 };
 use ottla_net::peer::PeerOptions;
 use ottla_share_state::{
-    LogHistory, RecordState, ShareKey, StateBatch, StateWrite,
+    LeaderEpochHistory, RecordState, ShareKey, StateBatch, StateWrite,
     state::{ShareStates, StateConfig, Write},
 };
 use ottla_types::{ApiError, SHARE_STATE_TOPIC, TopicPartitionId};
@@ -17,12 +17,12 @@ use tokio::{
 };
 
 use super::{
-    whole::{partition, topic, with},
+    coordinators::{partition, topic, with},
     *,
 };
 use crate::{
-    Coordinators, StateParts, StateStore,
-    state_store::outbox::{Lane, Outbox, Outboxes, Remote},
+    Coordinators, ShareStateClient, ShareStateDependencies,
+    share_state_client::outbox::{Lane, Outbox, Outboxes, RemoteRequest},
 };
 
 const STATE_ID: TopicId = TopicId::METADATA;
@@ -49,13 +49,13 @@ fn image(leader: Option<i32>) -> Arc<Image> {
     with(&Arc::new(Image::new()), records)
 }
 
-/// Returns the `StateStore` of broker 1, and a receiver of the write requests that it sends to other brokers.
-fn start(log: &Arc<MemoryLog>, leader: Option<i32>) -> (Arc<StateStore>, mpsc::Receiver<Sent>) {
+/// Returns the `ShareStateClient` of broker 1, and a receiver of the write requests that it sends to other brokers.
+fn start(log: &Arc<MemoryLog>, leader: Option<i32>) -> (Arc<ShareStateClient>, mpsc::Receiver<Sent>) {
     let config =
         StateConfig { cold_snapshot_interval_ms: 1_000, prune_interval_ms: 1_000, updates_per_snapshot: 9 };
     let clock = Arc::new(TestClock(tokio::time::Instant::now()));
     let runtime = tokio::runtime::Handle::current();
-    let parts = StateParts::new(config);
+    let parts = ShareStateDependencies::new(config);
     let shards = Coordinators::<ShareStates>::start(1, 1, parts, log.clone(), clock, Box::new(|| 0), runtime);
     let (sender, sent) = mpsc::channel::<Sent>(1_000);
     let write = Outbox::<Write>::new(Box::new(move |lane: Lane, request: WriteShareGroupStateRequest| {
@@ -64,7 +64,7 @@ fn start(log: &Arc<MemoryLog>, leader: Option<i32>) -> (Arc<StateStore>, mpsc::R
         response.map(Result::ok).boxed()
     }));
     let outboxes = Outboxes { write, ..Outboxes::new(&shards, "B", &PeerOptions::default()) };
-    let store = StateStore::with_outboxes(shards, outboxes);
+    let store = ShareStateClient::with_outboxes(shards, outboxes);
     store.apply_image(&image(leader));
     (store, sent)
 }
@@ -76,7 +76,7 @@ fn moving_to(start: Offset) -> StateWrite {
         start,
         finished: 0,
         batches: Vec::new(),
-        history: LogHistory::default(),
+        history: LeaderEpochHistory::default(),
     }
 }
 
@@ -117,7 +117,7 @@ async fn prunes_at_the_true_offsets_after_a_load() {
             assert_eq!(store.initialize(&key("g", 0), 0, 0).await, Ok(()));
         }
         assert_eq!(
-            store.read(&key("g", 0), 0, LogHistory::default()).await.map(|state| state.start),
+            store.read(&key("g", 0), 0, LeaderEpochHistory::default()).await.map(|state| state.start),
             Ok(round)
         );
         assert_eq!(store.write(&key("g", 0), moving_to(round + 1)).await, Ok(()));

@@ -11,7 +11,7 @@ async fn stalled() -> (Arc<MemoryLog>, Arc<Driver<Groups>>) {
     (log, shard)
 }
 
-fn fetch_error(outcome: Outcome<OffsetFetchAnswer>) -> ErrorCode {
+fn fetch_error(outcome: Outcome<OffsetFetchResult>) -> ErrorCode {
     outcome.expect("an answer").error
 }
 

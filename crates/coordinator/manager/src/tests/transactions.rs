@@ -14,19 +14,19 @@ use ottla_codec::{
     },
     persisted::metadata::{MetadataRecord, RemoveTopicRecord},
 };
-use ottla_config::{Creator, StateKind, StateMemory};
-use ottla_metadata::Fact;
+use ottla_config::{ClientStateMemory, StateCreator, StateKind};
+use ottla_metadata::MetadataEntry;
 use ottla_transactions::{
-    DescribeTransaction, EndTxn, InitProducerId, ListTransactions, Producer, ProducerAnswer, ProducerIds,
+    DescribeTransaction, EndTxn, InitProducerId, ListTransactions, Producer, ProducerIds, ProducerResult,
     State, Transactions, TransactionsConfig,
 };
 use ottla_types::{NodeId, TRANSACTIONS_TOPIC, TopicPartition};
 
 use super::{
-    whole::{partition, topic, with},
+    coordinators::{partition, topic, with},
     *,
 };
-use crate::{Brokers, Coordinators, MarkerSender, TransactionParts};
+use crate::{Brokers, Coordinators, MarkerSender, TransactionDependencies};
 
 const STATE_ID: TopicId = TopicId::METADATA;
 
@@ -145,7 +145,7 @@ fn start_with(
     let producer_ids = Arc::new(ProducerIds::default());
     producer_ids.refill(0..1000);
     let clock = Arc::new(TestClock(tokio::time::Instant::now()));
-    let parts = TransactionParts {
+    let parts = TransactionDependencies {
         config,
         producer_ids,
         markers: MarkerSender::start(brokers.clone(), clock.clone(), &runtime),
@@ -184,10 +184,13 @@ async fn begin(coordinators: &Coordinators<Transactions>) {
     let init = InitProducerId { transactional_id: "x".into(), timeout_ms: 60_000, expected: None };
     let begun = coordinators.submit("x", init).outcome().await;
     assert!(matches!(begun, Ok(producer) if producer.error.is_ok()));
-    assert_eq!(coordinators.join(producer(0), partitions(), true).await, [ErrorCode::NONE; 2]);
+    assert_eq!(
+        coordinators.add_or_verify_partitions(producer(0), partitions(), true).await,
+        [ErrorCode::NONE; 2]
+    );
 }
 
-fn commit(coordinators: &Coordinators<Transactions>) -> Pending<ProducerAnswer> {
+fn commit(coordinators: &Coordinators<Transactions>) -> PendingResponse<ProducerResult> {
     coordinators.submit("x", EndTxn { producer: producer(0), commit: true, client_version: 2 })
 }
 
@@ -231,18 +234,21 @@ async fn expires_the_oldest_idle_ids_only_when_memory_is_short() {
         ..TransactionsConfig::default()
     };
     let coordinators = start_with(config, &MemoryLog::new(), &Arc::default());
-    let memory = StateMemory::new(80_000);
-    coordinators.limit_to(memory.clone());
+    let memory = ClientStateMemory::new(80_000);
+    coordinators.set_memory_limit(memory.clone());
     coordinators.apply_image(&image());
     let init = async |number: usize| {
         let id = format!("{number:03}");
         let init = InitProducerId { transactional_id: id.as_str().into(), timeout_ms: 1000, expected: None };
-        coordinators.submit_for(Some(&Creator::Mirror("any")), &id, init).outcome().await.map(drop)
+        coordinators.submit_for(Some(&StateCreator::Mirror("any")), &id, init).outcome().await.map(drop)
     };
     let ids = async || coordinators.list(ListTransactions::default()).await.expect("loaded");
     let open = InitProducerId { transactional_id: "x".into(), timeout_ms: 1 << 30, expected: None };
     assert!(coordinators.submit("x", open).outcome().await.is_ok());
-    assert_eq!(coordinators.join(producer(0), partitions(), true).await, [ErrorCode::NONE; 2]);
+    assert_eq!(
+        coordinators.add_or_verify_partitions(producer(0), partitions(), true).await,
+        [ErrorCode::NONE; 2]
+    );
     pass(1).await;
     for number in 0..160 {
         assert_eq!(init(number).await, Ok(()));
@@ -342,18 +348,24 @@ async fn verifies_partitions_at_the_coordinator() {
     coordinators.apply_image(&image());
     begin(&coordinators).await;
     let asked = vec![TopicPartition::new("t", 1), TopicPartition::new("t", 2)];
-    let verified = coordinators.join(producer(0), asked.clone(), false).await;
+    let verified = coordinators.add_or_verify_partitions(producer(0), asked.clone(), false).await;
     assert_eq!(verified, [ErrorCode::NONE, ErrorCode::TRANSACTION_ABORTABLE]);
     assert_eq!(
-        coordinators.join(producer(1), asked.clone(), false).await,
+        coordinators.add_or_verify_partitions(producer(1), asked.clone(), false).await,
         [ErrorCode::INVALID_PRODUCER_EPOCH; 2]
     );
 
     // The coordinator is on another broker, then on none.
     coordinators.apply_image(&with(&image(), vec![partition(STATE_ID, 0, 2, 1)]));
-    assert_eq!(coordinators.join(producer(0), asked.clone(), true).await, [ErrorCode::NOT_COORDINATOR; 2]);
+    assert_eq!(
+        coordinators.add_or_verify_partitions(producer(0), asked.clone(), true).await,
+        [ErrorCode::NOT_COORDINATOR; 2]
+    );
     coordinators.apply_image(&with(&image(), vec![partition(STATE_ID, 0, -1, 2)]));
-    assert_eq!(coordinators.join(producer(0), asked, true).await, [ErrorCode::COORDINATOR_NOT_AVAILABLE; 2]);
+    assert_eq!(
+        coordinators.add_or_verify_partitions(producer(0), asked, true).await,
+        [ErrorCode::COORDINATOR_NOT_AVAILABLE; 2]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -364,7 +376,7 @@ async fn retries_while_the_previous_transaction_is_not_complete() {
     let concurrent = ErrorCode::CONCURRENT_TRANSACTIONS;
     let join = async |answers: Vec<ErrorCode>, adds| {
         *brokers.joined.lock() = answers;
-        coordinators.join(producer(0), partitions(), adds).await
+        coordinators.add_or_verify_partitions(producer(0), partitions(), adds).await
     };
     assert_eq!(join(vec![ErrorCode::NONE, concurrent, concurrent], true).await, [ErrorCode::NONE; 2]);
     assert_eq!(join(vec![ErrorCode::NONE, concurrent], false).await, [concurrent; 2], "only verifies");
@@ -380,7 +392,7 @@ async fn retries_more_often_when_the_backoff_is_short() {
         let coordinators = start_with(config, &MemoryLog::new(), &brokers);
         coordinators.apply_image(&with(&image(), vec![partition(STATE_ID, 0, 2, 1)]));
         *brokers.joined.lock() = vec![ErrorCode::CONCURRENT_TRANSACTIONS; 1_000];
-        coordinators.join(producer(0), partitions(), true).await;
+        coordinators.add_or_verify_partitions(producer(0), partitions(), true).await;
         let attempts = 1_000 - brokers.joined.lock().len();
         assert!(expected.contains(&attempts), "{attempts} attempts with {retry_backoff_ms} ms");
     }
@@ -398,7 +410,7 @@ async fn follows_the_version_of_the_cluster() {
         .with_name(StrBytes::from_static_str("transaction.version"))
         .with_feature_level(2);
     let mut image = Image::clone(&image());
-    image.apply(&Fact::at_level(level, i16::MAX));
+    image.apply(&MetadataEntry::at_level(level, i16::MAX));
     coordinators.apply_image(&Arc::new(image));
     assert!(commit(&coordinators).outcome().await.is_ok());
     let batches = log.partitions.lock()[&0].batches.clone();

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use ottla_metadata::{Image, TopicsDelta};
-use ottla_state_machine::{Ask, asks};
+use ottla_state_machine::{CoreRequest, core_requests};
 use ottla_types::{ApiError, LeaderEpoch, Offset};
 
 use super::ShareStates;
-use crate::{LogHistory, ShareKey, StateSummary, StateWrite, StoredState};
+use crate::{LeaderEpochHistory, ShareKey, StateSummary, StateWrite, StoredState};
 
 /// Creates or replaces the state of a share partition. Sent by the group coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct Read {
     /// The leader epoch of the partition.
     pub leader_epoch: LeaderEpoch,
     /// The leader epochs of the leader's log. The state of records that this log has lost is discarded.
-    pub history: LogHistory,
+    pub history: LeaderEpochHistory,
 }
 
 /// Merges changes into the state.
@@ -110,7 +110,7 @@ impl Command {
 
 /// The response to a command. Errors that come from the log carry no message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// The response to [`Initialize`], [`Write`] and [`Delete`].
     Done(Result<(), ApiError>),
     /// The response to [`Read`].
@@ -129,18 +129,18 @@ pub struct Prune {
     pub before: Offset,
 }
 
-asks! {
+core_requests! {
     ShareStates;
-    Initialize => Answer::Done(Result<(), ApiError>), |it| Command::Initialize(it);
-    Read => Answer::State(Result<StoredState, ApiError>), |it| Command::Read(it);
-    Write => Answer::Done(Result<(), ApiError>), |it| Command::Write(it);
-    Summarize => Answer::Summary(Result<StateSummary, ApiError>), |it| Command::Summarize(it);
-    Delete => Answer::Done(Result<(), ApiError>), |it| Command::Delete(it);
+    Initialize => Response::Done(Result<(), ApiError>), |it| Command::Initialize(it);
+    Read => Response::State(Result<StoredState, ApiError>), |it| Command::Read(it);
+    Write => Response::Done(Result<(), ApiError>), |it| Command::Write(it);
+    Summarize => Response::Summary(Result<StateSummary, ApiError>), |it| Command::Summarize(it);
+    Delete => Response::Done(Result<(), ApiError>), |it| Command::Delete(it);
 }
 
 /// A request about one share partition.
-pub trait Question:
-    Ask<ShareStates, Answer = Result<<Self as Question>::Value, ApiError>> + Clone + Send + Sync
+pub trait ShareStateRequest:
+    CoreRequest<ShareStates, Answer = Result<<Self as ShareStateRequest>::Value, ApiError>> + Clone + Send + Sync
 {
     /// The content of a successful response.
     type Value: Send + 'static;
@@ -154,7 +154,7 @@ pub trait Question:
 
 macro_rules! questions {
     ($($question:ty => $value:ty, $is_write:literal;)*) => {$(
-        impl Question for $question {
+        impl ShareStateRequest for $question {
             type Value = $value;
 
             const IS_WRITE: bool = $is_write;

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{Snapshot, Update, batches::Batches};
-use crate::{LogHistory, UNKNOWN_START};
+use crate::{LeaderEpochHistory, UNKNOWN_START};
 
 /// The newest snapshot of a share partition, with all later updates.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Stored {
+pub(super) struct SharePartitionState {
     pub(super) snapshot_epoch: i32,
     pub(super) state_epoch: i32,
     /// The leader epoch of the last read. As in Kafka, a new state begins with 0.
@@ -19,7 +19,7 @@ pub(super) struct Stored {
     pub(super) start: Offset,
     pub(super) finished: i32,
     pub(super) batches: Batches,
-    pub(super) history: LogHistory,
+    pub(super) history: LeaderEpochHistory,
     /// See [`Snapshot::created`].
     pub(super) created: Millis,
     /// See [`Snapshot::is_used`].
@@ -30,7 +30,7 @@ pub(super) struct Stored {
     pub(super) needed_from: Offset,
 }
 
-impl Stored {
+impl SharePartitionState {
     /// Returns the empty state to which an update at `offset` is applied if no snapshot precedes it.
     pub(super) fn starting_at(offset: Offset) -> Self {
         Self { start: UNKNOWN_START, needed_from: offset, ..Self::default() }
@@ -78,8 +78,8 @@ impl Stored {
 
     /// Returns the state truncated to the offset at which the leader's log diverges, which removes the
     /// records that this log has lost.
-    pub(super) fn within(&self, history: &LogHistory) -> Cow<'_, Self> {
-        let Some(fork) = self.history.fork(history).filter(|fork| *fork < self.end()) else {
+    pub(super) fn truncated_to_log(&self, history: &LeaderEpochHistory) -> Cow<'_, Self> {
+        let Some(fork) = self.history.divergence_offset(history).filter(|fork| *fork < self.end()) else {
             return Cow::Borrowed(self);
         };
         // An update cannot remove anything from a state, so force the next record to be a snapshot.

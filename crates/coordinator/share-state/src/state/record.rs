@@ -11,7 +11,7 @@ use ottla_codec::{
 use ottla_state_machine::RecordError;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
-use crate::{LogHistory, ShareKey, StateBatch};
+use crate::{LeaderEpochHistory, ShareKey, StateBatch};
 
 /// The empty tagged field whose presence encodes [`Snapshot::is_used`]. Kafka ignores it.
 const USED_TAG: i32 = 10_000;
@@ -58,7 +58,7 @@ pub struct Update {
     pub batches: Vec<StateBatch>,
     /// The log history of the last write. Every record repeats it, so that a record written by Kafka, which
     /// lacks the field, resets it to unknown.
-    pub history: LogHistory,
+    pub history: LeaderEpochHistory,
 }
 
 /// Builds the key of a Kafka record. The keys of snapshots and updates have the same fields.
@@ -102,7 +102,7 @@ macro_rules! from_value {
             start: $value.start_offset,
             finished: $value.delivery_complete_count,
             batches: $value.state_batches.iter().filter_map(|it| StateBatch::try_from(it).ok()).collect(),
-            history: LogHistory::from_fields(&$value.unknown_tagged_fields).recent(),
+            history: LeaderEpochHistory::from_fields(&$value.unknown_tagged_fields).recent(),
         }
     };
 }

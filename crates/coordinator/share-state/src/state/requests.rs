@@ -7,9 +7,9 @@ use ottla_types::{ApiError, ErrorCode, LeaderEpoch, Millis};
 use super::{
     Initialize, MAX_BATCHES, Read, Record, ShareStates, Snapshot, Update, Write,
     batches::{Batches, invalid_batch, is_valid},
-    partition::Stored,
+    partition::SharePartitionState,
 };
-use crate::{LogHistory, ShareKey, StateSummary, StoredState, UNKNOWN_START};
+use crate::{LeaderEpochHistory, ShareKey, StateSummary, StoredState, UNKNOWN_START};
 
 impl ShareStates {
     pub(super) fn initialize(&self, request: Initialize, wall: Millis) -> Result<Option<Record>, ApiError> {
@@ -31,8 +31,8 @@ impl ShareStates {
         let partition = self.image.partition_by_id(key.partition.topic, key.partition.partition);
         let history = match (old, partition) {
             (Some(old), _) if (old.state_epoch, old.start) == (state_epoch, start) => old.history.clone(),
-            (_, Some(partition)) if start > 0 => LogHistory::up_to(partition.leader_epoch),
-            _ => LogHistory::default(),
+            (_, Some(partition)) if start > 0 => LeaderEpochHistory::up_to(partition.leader_epoch),
+            _ => LeaderEpochHistory::default(),
         };
         let content = Update {
             snapshot_epoch: old.map_or(0, |old| old.snapshot_epoch.wrapping_add(1)),
@@ -61,7 +61,7 @@ impl ShareStates {
         check_leader_epoch(stored, leader_epoch)?;
         self.check_exists(&key)?;
         let end = stored.end();
-        let stored = &*stored.within(&history);
+        let stored = &*stored.truncated_to_log(&history);
         if stored.leader_epoch != leader_epoch || stored.end() < end {
             records.push(self.record(key, stored, Update { leader_epoch, ..stored.unchanged() }, wall));
         }
@@ -90,7 +90,7 @@ impl ShareStates {
         }
         // Check for lost records again, because the record that the leader's read wrote may have been lost as
         // well.
-        let stored = &*stored.within(&write.history);
+        let stored = &*stored.truncated_to_log(&write.history);
         let history = stored.history.after(write.history);
         // Writes may arrive out of order, so the start offset never moves backwards. The count of finished
         // records is only valid for the start offset that it was sent with.
@@ -112,7 +112,7 @@ impl ShareStates {
         check_sign("partition id", key.partition.partition)?;
         self.check_exists(key)?;
         Ok(match self.states.get(key) {
-            Some(&Stored { state_epoch, leader_epoch, start, finished, .. }) => {
+            Some(&SharePartitionState { state_epoch, leader_epoch, start, finished, .. }) => {
                 StateSummary { state_epoch, leader_epoch, start, finished }
             }
             None => StateSummary { state_epoch: 0, leader_epoch: 0, start: UNKNOWN_START, finished: -1 },
@@ -126,7 +126,7 @@ impl ShareStates {
     }
 
     /// Returns the record of a change: an update, or a snapshot after enough updates.
-    fn record(&self, key: ShareKey, stored: &Stored, update: Update, wall: Millis) -> Record {
+    fn record(&self, key: ShareKey, stored: &SharePartitionState, update: Update, wall: Millis) -> Record {
         debug_assert!(update.start >= stored.start, "no update moves the start back");
         debug_assert!(update.leader_epoch >= stored.leader_epoch, "earlier leaders are fenced");
         if stored.updates < self.config.updates_per_snapshot {
@@ -138,7 +138,7 @@ impl ShareStates {
 
     /// Returns a line for the broker's log if this record rewinds a state because its partition has lost
     /// records.
-    pub(super) fn note_of_loss(&self, record: &Record) -> Option<String> {
+    pub(super) fn rewind_log_line(&self, record: &Record) -> Option<String> {
         let Record::Snapshot(key, Snapshot { is_used: true, content, .. }) = record else { return None };
         let old_end = self.states.get(key)?.end();
         let end = content.batches.last().map_or(content.start, |batch| batch.offsets.end);
@@ -167,7 +167,7 @@ fn check_sign(field: &str, value: i32) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn check_leader_epoch(stored: &Stored, leader_epoch: LeaderEpoch) -> Result<(), ApiError> {
+fn check_leader_epoch(stored: &SharePartitionState, leader_epoch: LeaderEpoch) -> Result<(), ApiError> {
     if leader_epoch < stored.fence {
         let text = "The leader epoch in the request is older than the epoch on the broker.";
         return Err(ApiError::new(ErrorCode::FENCED_LEADER_EPOCH, text));
@@ -175,7 +175,7 @@ fn check_leader_epoch(stored: &Stored, leader_epoch: LeaderEpoch) -> Result<(), 
     Ok(())
 }
 
-fn check_state_epoch(stored: &Stored, state_epoch: i32) -> Result<(), ApiError> {
+fn check_state_epoch(stored: &SharePartitionState, state_epoch: i32) -> Result<(), ApiError> {
     if state_epoch < stored.state_epoch { Err(fenced_state()) } else { Ok(()) }
 }
 

@@ -4,11 +4,11 @@ mod golden;
 mod properties;
 
 use ottla_codec::persisted::metadata::{MetadataRecord, PartitionRecord, TopicRecord};
-use ottla_metadata::Fact;
+use ottla_metadata::MetadataEntry;
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::*;
-use crate::{LogHistory, RecordState, StateBatch, StateWrite};
+use crate::{LeaderEpochHistory, RecordState, StateBatch, StateWrite};
 
 const TOPIC: TopicId = TopicId::METADATA;
 
@@ -17,13 +17,13 @@ fn image(partitions: i32) -> Arc<Image> {
     let mut image = Image::new();
     if partitions > 0 {
         let topic = TopicRecord::default().with_name("t".into()).with_topic_id(TOPIC.0);
-        image.apply(&Fact::Record(MetadataRecord::Topic(topic), 0));
+        image.apply(&MetadataEntry::Record(MetadataRecord::Topic(topic), 0));
     }
     for index in 0..partitions {
         let partition = PartitionRecord::default().with_topic_id(TOPIC.0).with_partition_id(index);
         let partition =
             partition.with_replicas(vec![1]).with_isr(vec![1]).with_leader(1).with_leader_epoch(0);
-        image.apply(&Fact::Record(MetadataRecord::Partition(partition), 0));
+        image.apply(&MetadataEntry::Record(MetadataRecord::Partition(partition), 0));
     }
     Arc::new(image)
 }
@@ -36,7 +36,7 @@ fn key(partition: i32) -> ShareKey {
 #[derive(Debug)]
 enum Event {
     Logged(Offset, Record),
-    Answered(Answer),
+    Answered(Response),
     Pruned(Offset),
 }
 
@@ -69,7 +69,7 @@ impl Harness {
             self.events.push(Event::Logged(self.log.len() as Offset, record.clone()));
             self.log.push(record);
         }
-        self.events.extend(decision.answers.into_iter().map(|(_, answer)| Event::Answered(answer)));
+        self.events.extend(decision.responses.into_iter().map(|(_, answer)| Event::Answered(answer)));
         for Prune { before } in self.core.take_work() {
             if before > self.log_start {
                 self.log_start = before;
@@ -79,10 +79,10 @@ impl Harness {
     }
 
     fn submit(&mut self, command: Command) {
-        self.carry_out(|core, ctx| core.decide(ctx, Token(0), command));
+        self.carry_out(|core, ctx| core.decide(ctx, RequestToken(0), command));
     }
 
-    fn ask<Q: Question>(&mut self, question: Q) -> Result<Q::Value, ottla_types::ApiError> {
+    fn ask<Q: ShareStateRequest>(&mut self, question: Q) -> Result<Q::Value, ottla_types::ApiError> {
         self.submit(question.command());
         let Some(Event::Answered(answer)) = self.events.pop() else { panic!("no answer") };
         Q::answer(answer).expect("an answer of the declared type")
@@ -126,7 +126,7 @@ fn write(key: &ShareKey, start: Offset, batches: Vec<StateBatch>) -> Write {
             start,
             finished: 0,
             batches,
-            history: LogHistory::default(),
+            history: LeaderEpochHistory::default(),
         },
     }
 }
@@ -146,7 +146,7 @@ fn keeps_the_largest_snapshot_within_a_batch() {
         start: 0,
         finished: 0,
         batches,
-        history: LogHistory::of(&[(0, 0); 100]).recent(),
+        history: LeaderEpochHistory::of(&[(0, 0); 100]).recent(),
     };
     let snapshot =
         Snapshot { state_epoch: 0, created: Millis(0), written: Millis(0), is_used: true, content };

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_state_machine::{Ctx, DecisionOf, Shard, Token};
+use ottla_state_machine::{Ctx, DecisionOf, RequestToken, Shard};
 use ottla_transactions::{
-    AddPartitions, Answer, Command, EndTxn, InitProducerId, Producer, ProducerIds, Transactions,
+    AddPartitions, Command, EndTxn, InitProducerId, Producer, ProducerIds, Response, Transactions,
     TransactionsConfig,
 };
 use ottla_types::{Millis, TopicPartition};
@@ -19,7 +19,7 @@ fn append(shard: &mut Shard<Transactions>, decision: DecisionOf<Transactions>) {
 }
 
 fn submit(shard: &mut Shard<Transactions>, command: Command) {
-    let decision = with_ctx(|ctx| shard.decide(ctx, Token(0), command)).expect("the shard leads");
+    let decision = with_ctx(|ctx| shard.decide(ctx, RequestToken(0), command)).expect("the shard leads");
     append(shard, decision);
 }
 
@@ -59,5 +59,5 @@ fn hands_out_markers_when_the_outcome_is_durable() {
     assert_eq!(shard.poll_work().map(|markers| markers.partitions), Some(partitions));
     assert_eq!(shard.poll_work(), None);
     let answers = std::iter::from_fn(|| shard.poll_answer(Millis(0)));
-    assert!(matches!(answers.last(), Some((_, Answer::Producer(next))) if next.producer_epoch == 1));
+    assert!(matches!(answers.last(), Some((_, Response::Producer(next))) if next.producer_epoch == 1));
 }

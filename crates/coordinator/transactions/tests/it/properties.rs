@@ -6,9 +6,9 @@ use std::{
     sync::Arc,
 };
 
-use ottla_state_machine::{Coordinator, Core, Ctx, DecisionOf, Token};
+use ottla_state_machine::{Coordinator, Core, Ctx, DecisionOf, RequestToken};
 use ottla_transactions::{
-    AddPartitions, Answer, Command, EndTxn, InitProducerId, Markers, Producer, ProducerIds, Record, State,
+    AddPartitions, Command, EndTxn, InitProducerId, Markers, Producer, ProducerIds, Record, Response, State,
     Transactions, TransactionsConfig,
 };
 use ottla_types::{ErrorCode, Millis, TopicPartition};
@@ -80,7 +80,7 @@ impl World {
     fn with_ctx(
         &mut self,
         work: impl FnOnce(&mut Transactions, &mut Ctx<'_>) -> DecisionOf<Transactions>,
-    ) -> Vec<Answer> {
+    ) -> Vec<Response> {
         let now = Millis(self.now);
         let decision = work(&mut self.core, &mut Ctx { now, wall: now, earliest: now, rng: &mut || 0 });
         self.core.accept(&decision.records);
@@ -91,11 +91,11 @@ impl World {
             assert_eq!(outcome, markers.commit, "the outcome of {epoch:?} has changed");
             self.markers.push(markers);
         }
-        decision.answers.into_iter().map(|(_, answer)| answer).collect()
+        decision.responses.into_iter().map(|(_, answer)| answer).collect()
     }
 
-    fn decide(&mut self, command: Command) -> Option<Answer> {
-        self.with_ctx(|core, ctx| core.decide(ctx, Token(0), command)).pop()
+    fn decide(&mut self, command: Command) -> Option<Response> {
+        self.with_ctx(|core, ctx| core.decide(ctx, RequestToken(0), command)).pop()
     }
 
     fn producer(&self, client: usize) -> Option<Producer> {
@@ -107,7 +107,7 @@ impl World {
         match *event {
             Event::Init(client) => {
                 let init = InitProducerId { transactional_id: ID.into(), timeout_ms: 1_000, expected: None };
-                let Some(Answer::Producer(answer)) = self.decide(Command::InitProducerId(init)) else {
+                let Some(Response::Producer(answer)) = self.decide(Command::InitProducerId(init)) else {
                     panic!("InitProducerId is answered at once")
                 };
                 if answer.error.is_ok() {
@@ -159,7 +159,7 @@ impl World {
     fn end(&mut self, client: usize, commit: bool) {
         let Some(producer) = self.producer(client) else { return };
         let client_version = self.version;
-        let Some(Answer::Producer(answer)) =
+        let Some(Response::Producer(answer)) =
             self.decide(Command::End(EndTxn { producer, commit, client_version }))
         else {
             panic!("EndTxn is answered at once")
@@ -179,7 +179,7 @@ impl World {
 
     fn state(&mut self) -> Option<State> {
         match self.decide(Command::Describe(ID.into())) {
-            Some(Answer::Described(transaction)) => transaction.map(|transaction| transaction.state),
+            Some(Response::Described(transaction)) => transaction.map(|transaction| transaction.state),
             other => panic!("not a description: {other:?}"),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ottla_balancer_core::{Actions, Resource, Setting};
+use ottla_balancer_core::{Actions, ConfigChange, Resource};
 use ottla_codec::{
     messages::{
         AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, IncrementalAlterConfigsRequest,
@@ -13,7 +13,7 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_controller_core::{Answer, Command};
+use ottla_controller_core::{Command, CommandResponse};
 use ottla_metadata::ResourceType;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
@@ -30,22 +30,22 @@ pub(super) fn of(actions: &Actions, shrinks: bool) -> VecDeque<Command> {
 }
 
 /// True if the response contains no error that requires a retry.
-pub(super) fn succeeded(answer: &Answer) -> bool {
+pub(super) fn succeeded(answer: &CommandResponse) -> bool {
     let harmless =
         [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NO_REASSIGNMENT_IN_PROGRESS];
     let is_fine = |code| harmless.contains(&ErrorCode(code));
     match answer {
-        Answer::IncrementalAlterConfigs(it) => it.responses.iter().all(|it| is_fine(it.error_code)),
-        Answer::AlterPartitionReassignments(it) => {
+        CommandResponse::IncrementalAlterConfigs(it) => it.responses.iter().all(|it| is_fine(it.error_code)),
+        CommandResponse::AlterPartitionReassignments(it) => {
             it.responses.iter().flat_map(|topic| &topic.partitions).all(|it| is_fine(it.error_code))
         }
         _ => true,
     }
 }
 
-pub(crate) fn configure(settings: &[Setting]) -> Command {
+pub(crate) fn configure(settings: &[ConfigChange]) -> Command {
     let mut configs: BTreeMap<&Resource, Vec<AlterableConfig>> = BTreeMap::new();
-    for Setting { resource, key, value } in settings {
+    for ConfigChange { resource, key, value } in settings {
         let config = AlterableConfig::default().with_name(wire(key)).with_value(value.as_deref().map(wire));
         // Operation 0 is SET, and 1 is DELETE.
         configs.entry(resource).or_default().push(config.with_config_operation(value.is_none().into()));

@@ -7,10 +7,10 @@ use ottla_metadata::Image;
 use ottla_storage_core::retention::RetentionLimits;
 use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 
-use super::{Broker, Client};
+use super::{Broker, ReplyTo};
 use crate::{
     PlantedFault,
-    env::{Env, Note},
+    env::{Env, Observation},
     message::Message,
 };
 
@@ -20,7 +20,7 @@ pub(crate) const RETENTION_BYTES: &str = "retention.bytes";
 /// A DeleteRecords request that waits for followers.
 #[derive(Debug)]
 pub(super) struct Deletion {
-    client: Client,
+    client: ReplyTo,
     tp: TopicPartitionId,
     before: Offset,
 }
@@ -29,7 +29,7 @@ impl Broker {
     pub(super) fn delete_records(
         &mut self,
         env: &mut Env<'_>,
-        client: Client,
+        client: ReplyTo,
         tp: TopicPartitionId,
         before: Offset,
     ) {
@@ -48,7 +48,7 @@ impl Broker {
 
     /// Completes the DeleteRecords requests that all live replicas have carried out.
     pub(super) fn answer_deletions(&mut self, env: &mut Env<'_>) {
-        let early = env.has(PlantedFault::AnswerDeletionEarly);
+        let early = env.has_bug(PlantedFault::AnswerDeletionEarly);
         self.deletions.retain(|Deletion { client: (to, id), tp, before }| {
             let leader =
                 self.replicas.get(tp).and_then(|replica| Some((replica, replica.partition.leads()?)));
@@ -58,7 +58,7 @@ impl Broker {
                     if low_watermark < *before && !early {
                         return true;
                     }
-                    env.note(Note::Deleted { tp: *tp, epoch, before: *before });
+                    env.note(Observation::Deleted { tp: *tp, epoch, before: *before });
                     Ok(low_watermark)
                 }
                 None => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -79,7 +79,7 @@ impl Broker {
             let Some(log) = self.disk.logs.get_mut(tp) else { continue };
             let segments = log.segments();
             let mut stored = replica.partition.stored_log(&segments);
-            if env.has(PlantedFault::DeleteUncommitted) {
+            if env.has_bug(PlantedFault::DeleteUncommitted) {
                 stored.high_watermark = log.end();
             }
             if let Some(expired) = stored.expired(limits, env.wall) {

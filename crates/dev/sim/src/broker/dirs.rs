@@ -16,7 +16,12 @@ pub(super) fn log_dir(id: NodeId, dir: usize) -> Uuid {
 impl Broker {
     /// Returns the id of a replica's log directory. A new replica is placed in the requested directory, or
     /// else in the one with the fewest replicas.
-    pub(super) fn place(&mut self, env: &Env<'_>, name: &TopicPartition, tp: TopicPartitionId) -> Uuid {
+    pub(super) fn assign_log_dir(
+        &mut self,
+        env: &Env<'_>,
+        name: &TopicPartition,
+        tp: TopicPartitionId,
+    ) -> Uuid {
         let wanted = self.wanted_dirs.remove(name);
         let online = (0..env.variant.dirs()).filter(|dir| self.disk.failed_dir != Some(*dir));
         let best = online.min_by_key(|dir| {

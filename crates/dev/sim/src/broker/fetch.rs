@@ -7,11 +7,11 @@ use std::ops::Range;
 use ottla_metadata::Image;
 use ottla_replica_core::{
     Event,
-    fetcher::{Core, Limits, PartitionFetch, Step, Verdict},
+    fetcher::{FetchLimits, FetcherCore, PartitionFetch, ResponseAction, Step},
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
-use super::{Asked, Broker, Purpose};
+use super::{Broker, InFlightRequest, ResponseHandler};
 use crate::{
     PlantedFault,
     disk::Disk,
@@ -27,12 +27,12 @@ const BACKOFF_MS: i64 = 80;
 const APPEND_MS: i64 = 15;
 /// The limits for runs that append in the background (`appends_later`). The records of any one partition
 /// count as a full response.
-const LIMITS: Limits = Limits { response_bytes: 1 << 20, appenders: 2, ..Limits::KAFKA };
+const LIMITS: FetchLimits = FetchLimits { response_bytes: 1 << 20, appenders: 2, ..FetchLimits::KAFKA };
 
 /// The replica fetcher for one leader.
 #[derive(Debug)]
 pub(super) struct Fetcher {
-    pub(super) core: Core,
+    pub(super) core: FetcherCore,
     activity: Activity,
     /// The time at which the fetcher must run again.
     wake: Option<Millis>,
@@ -44,8 +44,8 @@ pub(super) struct Fetcher {
 #[derive(Debug)]
 enum Activity {
     Idle,
-    Fetching(Asked),
-    Locating(Asked),
+    Fetching(InFlightRequest),
+    Locating(InFlightRequest),
     /// The logs are being synced up to these offsets. The sync completes at the given time.
     Syncing(Millis, Vec<(TopicPartitionId, Offset)>),
 }
@@ -68,7 +68,7 @@ impl Fetcher {
             Activity::Locating(asked) => return Some(asked.deadline),
             Activity::Fetching(asked) => {
                 let at = self.core.interrupt_at(now).map_or(asked.deadline, |at| at.min(asked.deadline));
-                if at > now || !self.core.is_left_out() {
+                if at > now || !self.core.wants_interrupt() {
                     return Some(at);
                 }
                 self.core.interrupted(now);
@@ -86,9 +86,9 @@ impl Broker {
         if let Some(replica) = self.replicas.get(&tp)
             && let Some((leader, epoch)) = replica.partition.follows()
         {
-            let syncs = env.variant.always_syncs && !env.has(PlantedFault::FollowerSkipsSync);
+            let syncs = env.variant.always_syncs && !env.has_bug(PlantedFault::FollowerSkipsSync);
             let new = || Fetcher {
-                core: Core::new(BACKOFF_MS).syncing(syncs),
+                core: FetcherCore::new(BACKOFF_MS).with_sync(syncs),
                 activity: Activity::Idle,
                 wake: None,
                 appends: Vec::new(),
@@ -103,7 +103,12 @@ impl Broker {
     pub(super) fn log_moved(&mut self, env: &Env<'_>, tp: TopicPartitionId) {
         let replica = &self.replicas[&tp];
         for fetcher in self.fetchers.values_mut() {
-            fetcher.core.stuck(&tp, replica.partition.leader_epoch(), replica.partition.position(), env.now);
+            fetcher.core.apply_failed(
+                &tp,
+                replica.partition.leader_epoch(),
+                replica.partition.position(),
+                env.now,
+            );
         }
     }
 
@@ -140,20 +145,23 @@ impl Broker {
             }
             fetcher.activity = match fetcher.core.next(env.now) {
                 Step::Wait(until) => return until,
-                Step::Locate(partitions) => {
-                    Activity::Locating(Asked::send(env, leader, |id| Message::Locate { id, partitions }))
+                Step::ListOffsets(partitions) => {
+                    Activity::Locating(InFlightRequest::send(env, leader, |id| Message::ListOffsets {
+                        id,
+                        partitions,
+                    }))
                 }
                 Step::Sync(tps) => {
                     let ends = tps.into_iter().filter_map(|tp| Some((tp, self.disk.logs.get(&tp)?.end())));
                     Activity::Syncing(env.now.plus(env.rng.between(1, SYNC_MS)), ends.collect())
                 }
                 Step::Fetch(request) => {
-                    let request = |id| Message::Replicate { id, broker_epoch, request };
-                    Activity::Fetching(Asked::send(env, leader, request))
+                    let request = |id| Message::FollowerFetch { id, broker_epoch, request };
+                    Activity::Fetching(InFlightRequest::send(env, leader, request))
                 }
             };
             if let Activity::Fetching(asked) | Activity::Locating(asked) = fetcher.activity {
-                self.requests.push((asked, Purpose::Fetcher));
+                self.requests.push((asked, ResponseHandler::Fetcher));
             }
         }
     }
@@ -166,13 +174,13 @@ impl Broker {
             if own.follows() == Some((leader, sent.leader_epoch)) && own.position().log_end == sent.offset {
                 self.append(env, &mut fetcher.core, sent, found);
             } else {
-                fetcher.core.stuck(&found.tp, sent.leader_epoch, own.position(), now);
+                fetcher.core.apply_failed(&found.tp, sent.leader_epoch, own.position(), now);
             }
         }
     }
 
     /// Handles the response to a fetcher's request.
-    pub(super) fn leader_answered(&mut self, env: &mut Env<'_>, asked: Asked, response: Message) {
+    pub(super) fn leader_answered(&mut self, env: &mut Env<'_>, asked: InFlightRequest, response: Message) {
         let activity = self.fetchers.get(&asked.to).map(|fetcher| &fetcher.activity);
         if !matches!(activity, Some(Activity::Fetching(it) | Activity::Locating(it)) if it.id == asked.id) {
             return;
@@ -181,22 +189,27 @@ impl Broker {
         fetcher.activity = Activity::Idle;
         let core = &mut fetcher.core;
         match response {
-            Message::Replicated { session, partitions, .. } => {
+            Message::FollowerFetchResponse { session, partitions, .. } => {
                 if core.answered(env.now, session.err().unwrap_or(ErrorCode::NONE), session.unwrap_or(0)) {
-                    self.take_over(env, &mut fetcher, partitions);
+                    self.dispatch_fetched(env, &mut fetcher, partitions);
                 }
             }
-            Message::Located { ranges, local_starts, .. } => {
+            Message::ListOffsetsResponse { ranges, local_starts, .. } => {
                 ranges.into_iter().for_each(|range| self.locate(env, core, range, &local_starts));
             }
-            _ => core.unanswered(env.now),
+            _ => core.request_failed(env.now),
         }
         self.fetchers.insert(asked.to, fetcher);
     }
 
     /// Passes the partitions of a response to their replicas, either immediately or through a background
     /// append.
-    fn take_over(&mut self, env: &mut Env<'_>, fetcher: &mut Fetcher, partitions: Vec<FetchedPartition>) {
+    fn dispatch_fetched(
+        &mut self,
+        env: &mut Env<'_>,
+        fetcher: &mut Fetcher,
+        partitions: Vec<FetchedPartition>,
+    ) {
         let Fetcher { core, appends, .. } = fetcher;
         let hands_over = env.variant.appends_later && {
             let with_records = partitions.iter().filter(|found| !found.batches.is_empty());
@@ -205,7 +218,7 @@ impl Broker {
             core.received(&sizes, |_| false)
         };
         for found in partitions {
-            let Verdict::Apply(sent) = core.check(&found.tp, found.error, env.now) else { continue };
+            let ResponseAction::Apply(sent) = core.check(&found.tp, found.error, env.now) else { continue };
             if hands_over && !found.batches.is_empty() && found.log_start <= sent.log_start {
                 core.hand_over(&found.tp, sent.leader_epoch);
                 appends.push((env.now.plus(env.rng.between(1, APPEND_MS)), sent, found));
@@ -216,18 +229,25 @@ impl Broker {
     }
 
     /// Passes one partition of a response to its replica.
-    fn append(&mut self, env: &mut Env<'_>, core: &mut Core, sent: PartitionFetch, found: FetchedPartition) {
+    fn append(
+        &mut self,
+        env: &mut Env<'_>,
+        core: &mut FetcherCore,
+        sent: PartitionFetch,
+        found: FetchedPartition,
+    ) {
         let FetchedPartition { tp, diverging, high_watermark, log_start, batches, .. } = found;
         if env.hangs || (env.is_full && !batches.is_empty()) {
             return core.pause(&tp, false, env.now);
         }
         let assigned = self.image.partition_by_id(tp.topic, tp.partition);
-        let is_newcomer = assigned.is_some_and(|it| it.newcomers().any(|node| node == self.id));
+        let is_newcomer =
+            assigned.is_some_and(|it| it.adding_replicas_catching_up().any(|node| node == self.id));
         let epoch = sent.leader_epoch;
         let Some((replica, log)) = self.replica(tp) else { return };
         if let Some(end) = diverging {
             replica.on(env, log, Event::Diverged(end));
-            core.corrected(&tp, &sent, replica.partition.position(), env.now);
+            core.truncated(&tp, &sent, replica.partition.position(), env.now);
         } else {
             replica.on(env, log, Event::LeaderAnswered { log_start });
             // If the event made the replica discard its log, the fetched batches may no longer follow its
@@ -252,7 +272,7 @@ impl Broker {
     fn locate(
         &mut self,
         env: &mut Env<'_>,
-        core: &mut Core,
+        core: &mut FetcherCore,
         (tp, epoch, range): (TopicPartitionId, LeaderEpoch, Option<Range<Offset>>),
         local_starts: &[LocalStart],
     ) {
@@ -263,16 +283,16 @@ impl Broker {
         }
         let log_end = self.replicas[&tp].partition.position().log_end;
         match local_starts.iter().find(|local| local.tp == tp && local.offset > log_end).cloned() {
-            Some(local) if !env.has(PlantedFault::ForgetRemoteStart) => {
+            Some(local) if !env.has_bug(PlantedFault::ForgetRemoteStart) => {
                 if self.start_from_bucket(env, start, local).is_none() {
                     return core.pause(&tp, true, env.now);
                 }
             }
             local => {
                 let leader_start = local.map_or(start, |local| local.offset);
-                self.tell(env, tp, Event::OutOfRange { leader_start, leader_end: end });
+                self.notify_replica(env, tp, Event::OutOfRange { leader_start, leader_end: end });
             }
         }
-        core.located(&tp, epoch, self.replicas[&tp].partition.position(), env.now);
+        core.range_adjusted(&tp, epoch, self.replicas[&tp].partition.position(), env.now);
     }
 }

@@ -6,27 +6,27 @@ use std::{
 };
 
 use ottla_groups::{
-    Answer, Bounded, Command, Computation, ConsumerConfig, Groups, GroupsConfig, ModernConfig, ShareConfig,
-    StreamsConfig, Work, consumer::ConsumerCommand,
+    BoundedDefault, Command, Computation, ConsumerConfig, GroupResponse, Groups, GroupsConfig, ModernConfig,
+    ShareConfig, StreamsConfig, Work, consumer::ConsumerCommand,
 };
 use ottla_state_machine::DecisionOf;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC};
 
 use super::{
     Broker,
-    coordinator::{Led, ShardId, Simulated},
+    coordinator::{LeaderShard, ShardId, SimulatedCoordinator},
 };
-use crate::{PlantedFault, env::Env, holding::TIMEOUT_MS, message::Message};
+use crate::{PlantedFault, env::Env, member_state::TIMEOUT_MS, message::Message};
 
 /// A shard's computation, which a real broker runs on another thread.
-pub(super) struct Running {
+pub(super) struct BackgroundComputation {
     pub(super) done_at: Millis,
     shard: ShardId,
     work: Computation,
 }
 
 fn config() -> GroupsConfig {
-    let fixed = |value| Bounded { value, min: value, max: value };
+    let fixed = |value| BoundedDefault { value, min: value, max: value };
     let modern = ModernConfig {
         session_timeout_ms: fixed(TIMEOUT_MS),
         heartbeat_interval_ms: fixed(140),
@@ -52,18 +52,18 @@ fn config() -> GroupsConfig {
     }
 }
 
-impl Simulated for Groups {
+impl SimulatedCoordinator for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
 
     fn new(broker: &Broker) -> Self {
         Self::new(Arc::new(config()), Arc::clone(&broker.image))
     }
 
-    fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, Led<Self>> {
+    fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, LeaderShard<Self>> {
         &mut broker.groups
     }
 
-    fn answer(id: u64, answer: Result<Box<Answer>, ErrorCode>) -> Message {
+    fn answer(id: u64, answer: Result<Box<GroupResponse>, ErrorCode>) -> Message {
         Message::GroupAnswer { id, answer }
     }
 
@@ -74,13 +74,13 @@ impl Simulated for Groups {
         };
         let longest_ms = if env.rng.permille(200) { 800 } else { 20 };
         let done_at = env.now.plus(env.rng.between(0, longest_ms));
-        if !env.has(PlantedFault::LoseWork) {
-            broker.group_work.push(Running { done_at, shard, work });
+        if !env.has_bug(PlantedFault::LoseWork) {
+            broker.group_work.push(BackgroundComputation { done_at, shard, work });
         }
     }
 
     fn falsify_command(env: &Env<'_>, command: &mut Command) {
-        if env.has(PlantedFault::ConfirmRevocation)
+        if env.has_bug(PlantedFault::ConfirmRevocation)
             && let Command::Consumer(ConsumerCommand::Heartbeat(heartbeat)) = command
         {
             heartbeat.owned = Some(BTreeSet::new());
@@ -88,9 +88,9 @@ impl Simulated for Groups {
     }
 
     fn falsify(env: &Env<'_>, decision: &mut DecisionOf<Self>) {
-        if env.has(PlantedFault::AcceptZombieCommit) {
-            for (_, answer) in &mut decision.answers {
-                if let Answer::OffsetCommit(commit) = answer {
+        if env.has_bug(PlantedFault::AcceptZombieCommit) {
+            for (_, answer) in &mut decision.responses {
+                if let GroupResponse::OffsetCommit(commit) = answer {
                     commit.error = ErrorCode::NONE;
                     commit.topics.clear();
                 }
@@ -102,9 +102,9 @@ impl Simulated for Groups {
 impl Broker {
     /// Submits the results of finished work to the shards that started it.
     pub(super) fn finish_group_work(&mut self, env: &mut Env<'_>) {
-        let done: Vec<Running> =
+        let done: Vec<BackgroundComputation> =
             self.group_work.extract_if(.., |running| running.done_at <= env.now).collect();
-        for Running { shard, work, .. } in done {
+        for BackgroundComputation { shard, work, .. } in done {
             self.notify::<Groups>(env, shard, work.run());
         }
     }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use ottla_config::mirror::{TopicMirror, finished_switch};
+use ottla_config::mirror::{TopicMirror, finished_cutover};
 use ottla_groups::{self as groups, Groups, MetadataChange};
-use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, directory::WITHDRAWN, feature};
-use ottla_replica_core::{Brokers, Event, LeaderTerm, Rules, hosting::Removal};
+use ottla_metadata::{Image, Partition as Assigned, Topic, TopicsDelta, directory::INELIGIBLE, feature};
+use ottla_replica_core::{Brokers, Event, LeaderTerm, PartitionSettings, hosting::RemovalReason};
 use ottla_share_state::state::{self, ShareStates};
-use ottla_storage_core::{EpochEnd, recovery::Loss};
+use ottla_storage_core::{EpochEnd, recovery::LogLoss};
 use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::{MirrorState, NO_LEADER, TopicPartition, TopicPartitionId, is_internal_topic};
 
@@ -40,7 +40,7 @@ impl Broker {
             // The changes are applied to the replicas when the disk responds again.
             self.image = image;
             self.unreported.extend(self.replicas.keys());
-        } else if registered || env.has(PlantedFault::LeadBeforeRegistration) {
+        } else if registered || env.has_bug(PlantedFault::LeadBeforeRegistration) {
             self.apply_image(env, &image);
         }
     }
@@ -69,7 +69,7 @@ impl Broker {
         if !Arc::ptr_eq(&before.configs, &image.configs) {
             for (replica, log) in self.each_replica() {
                 let Some(topic) = image.topic_by_id(replica.tp.topic) else { continue };
-                replica.on(env, log, Event::RulesChanged(run_rules(env, image, &topic.name)));
+                replica.on(env, log, Event::SettingsChanged(run_rules(env, image, &topic.name)));
             }
         }
         if first {
@@ -82,7 +82,7 @@ impl Broker {
             self.notify_all::<ShareStates>(env, &command);
         }
         if let Some(change) = MetadataChange::between(&before, image)
-            && !env.has(PlantedFault::LoseMetadataChange)
+            && !env.has_bug(PlantedFault::LoseMetadataChange)
         {
             self.notify_all::<Groups>(env, &groups::Command::Metadata(Arc::new(change)));
         }
@@ -97,10 +97,10 @@ impl Broker {
     /// log, so none is kept.
     fn remove_replicas(&mut self, env: &mut Env<'_>, before: &Image) {
         for tp in self.disk.dirs.keys().copied().collect::<Vec<_>>() {
-            let stays = match Removal::of(self.id, tp, before.topic_by_id(tp.topic), &self.image) {
+            let stays = match RemovalReason::of(self.id, tp, before.topic_by_id(tp.topic), &self.image) {
                 None => true,
-                Some(Removal::Deleted) => env.has(PlantedFault::ServeDeletedTopics),
-                Some(Removal::Reassigned | Removal::Absent) => self.disk.is_offline(tp),
+                Some(RemovalReason::Deleted) => env.has_bug(PlantedFault::ServeDeletedTopics),
+                Some(RemovalReason::Reassigned | RemovalReason::Absent) => self.disk.is_offline(tp),
             };
             if !stays {
                 self.stop_replica(env, tp);
@@ -124,22 +124,24 @@ impl Broker {
         let rules = run_rules(env, image, &topic.name);
         for (number, assigned) in topic.iter().filter(|(_, assigned)| assigned.is_replica(node)) {
             let tp = TopicPartitionId { topic: topic.id, partition: number };
-            let dir = self.place(env, &TopicPartition::new(topic.name.clone(), number), tp);
+            let dir = self.assign_log_dir(env, &TopicPartition::new(topic.name.clone(), number), tp);
             if assigned.directory_of(self.id) != Some(dir) || self.repairs.contains_key(&tp) {
                 self.unreported.insert(tp);
             }
             if self.disk.is_offline(tp) {
                 continue;
             }
-            let has_consent = assigned.leader == node && assigned.directory_of(node) == Some(WITHDRAWN);
-            if has_consent && self.disk.logs.get(&tp).is_some_and(|log| log.loss.is_some_and(Loss::is_closed))
+            let has_consent = assigned.leader == node && assigned.directory_of(node) == Some(INELIGIBLE);
+            if has_consent
+                && self.disk.logs.get(&tp).is_some_and(|log| log.loss.is_some_and(LogLoss::is_closed))
             {
                 self.stop_replica(env, tp);
                 self.disk.logs.entry(tp).or_default().salvage(env, tp);
             }
             if !self.replicas.contains_key(&tp) {
                 let unclean = self.has_crashed && self.disk.logs.contains_key(&tp);
-                let log = self.disk.claim(&topic.name, tp, env.has(PlantedFault::ClaimLogByName));
+                let log =
+                    self.disk.open_or_create_log(&topic.name, tp, env.has_bug(PlantedFault::ClaimLogByName));
                 self.replicas.insert(tp, Replica::open(node, tp, log, rules, unclean));
             }
             let term = LeaderTerm::of(assigned, Brokers::of(image), rules);
@@ -149,7 +151,7 @@ impl Broker {
 
     fn assign(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, assigned: &Assigned, term: LeaderTerm) {
         let Assigned { leader, leader_epoch, .. } = *assigned;
-        let usurps = env.has(PlantedFault::TwoLeaders)
+        let usurps = env.has_bug(PlantedFault::TwoLeaders)
             && assigned.preferred_replica() == self.id
             && assigned.has_leader()
             && assigned.is_in_sync(self.id);
@@ -158,15 +160,20 @@ impl Broker {
         let Some((replica, log)) = self.replica(tp) else { return };
         let followed = replica.partition.follows();
         let known_epoch = replica.partition.leader_epoch();
-        if leader == env.node && log.loss.is_some_and(Loss::is_closed) {
+        if leader == env.node && log.loss.is_some_and(LogLoss::is_closed) {
             replica.on(env, log, Event::Follow { leader: NO_LEADER, leader_epoch });
         } else if leader == env.node || usurps {
-            let doubt = replica.partition.hold_for(&term, is_tiered, false);
-            let hold = Event::Hold { leader_epoch, recovering: term.recovering };
-            replica.on(env, log, if doubt.is_some() { hold } else { Event::Lead(term) });
+            let check_reason = replica.partition.remote_check_reason(&term, is_tiered, false);
+            let become_pending_leader =
+                Event::BecomePendingLeader { leader_epoch, recovering: term.recovering };
+            replica.on(
+                env,
+                log,
+                if check_reason.is_some() { become_pending_leader } else { Event::Lead(term) },
+            );
         } else {
             replica.on(env, log, Event::Follow { leader, leader_epoch });
-            if known_epoch != leader_epoch && env.has(PlantedFault::TruncateToHighWatermark) {
+            if known_epoch != leader_epoch && env.has_bug(PlantedFault::TruncateToHighWatermark) {
                 let end = EpochEnd { epoch: i32::MAX, end_offset: replica.partition.high_watermark() };
                 replica.on(env, log, Event::Diverged(end));
             }
@@ -177,25 +184,28 @@ impl Broker {
     }
 }
 
-pub(crate) fn rules(image: &Image, topic: &str) -> Rules {
+pub(crate) fn rules(image: &Image, topic: &str) -> PartitionSettings {
     let own = image.configs.topic_value(topic, MIN_ISR);
     let default = image.configs.broker_default();
     let set = own.or_else(|| default.get(MIN_ISR));
     let min_insync_replicas = set.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
     let mirror = TopicMirror::of(image.topic_config(topic)).map(|mirror| mirror.state);
     // Mirror topics never get new partitions in the simulation, so a cutover covers all their partitions.
-    let switch = finished_switch(image.topic_config(topic));
-    Rules { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror, switch }
+    let cutover = finished_cutover(image.topic_config(topic));
+    PartitionSettings { min_insync_replicas, replica_lag_time_max_ms: LAG_MS, mirror, cutover }
 }
 
 /// Returns the [`rules`] of a topic, with this run's `replica.lag.time.max.ms`.
-pub(super) fn run_rules(env: &Env<'_>, image: &Image, topic: &str) -> Rules {
+pub(super) fn run_rules(env: &Env<'_>, image: &Image, topic: &str) -> PartitionSettings {
     let mut rules = rules(image, topic);
-    if env.has(PlantedFault::SkipStopMarkers) || env.has(PlantedFault::KeepCopiedProducers) {
-        rules.switch = None;
+    if env.has_bug(PlantedFault::SkipStopMarkers) || env.has_bug(PlantedFault::KeepCopiedProducers) {
+        rules.cutover = None;
     }
     rules
         .mirror
-        .take_if(|state| *state == MirrorState::Stopping && env.has(PlantedFault::WriteWhileStopping));
-    Rules { replica_lag_time_max_ms: if env.variant.cuts { LONG_LAG_MS } else { LAG_MS }, ..rules }
+        .take_if(|state| *state == MirrorState::Stopping && env.has_bug(PlantedFault::WriteWhileStopping));
+    PartitionSettings {
+        replica_lag_time_max_ms: if env.variant.cuts { LONG_LAG_MS } else { LAG_MS },
+        ..rules
+    }
 }

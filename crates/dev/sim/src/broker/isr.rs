@@ -1,12 +1,12 @@
 //! AlterPartition: leaders propose ISR changes to the active controller and apply its responses.
 
-use ottla_controller_core::{Answer, Command};
+use ottla_controller_core::{Command, CommandResponse};
 use ottla_replica_core::{
-    Event, IsrAnswer, IsrOutcome,
+    Event, IsrOutcome, IsrResponse,
     requests::{self, Proposals},
 };
 
-use super::{Broker, Purpose, requests::RETRY_MS};
+use super::{Broker, ResponseHandler, requests::RETRY_MS};
 use crate::{PlantedFault, env::Env, message::Message};
 
 impl Broker {
@@ -27,12 +27,12 @@ impl Broker {
             return;
         }
         let mut request = requests::alter_partition(self.id, self.epoch, &asked);
-        if env.has(PlantedFault::IgnoreBrokerEpochs) || env.has(PlantedFault::FencedIntoIsr) {
+        if env.has_bug(PlantedFault::IgnoreBrokerEpochs) || env.has_bug(PlantedFault::FencedIntoIsr) {
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions.flat_map(|it| &mut it.new_isr_with_epochs).for_each(|member| member.broker_epoch = -1);
         }
         self.next_proposals = None;
-        self.ask_controller(env, Command::AlterPartition(request), Purpose::Proposals(asked));
+        self.ask_controller(env, Command::AlterPartition(request), ResponseHandler::Proposals(asked));
     }
 
     /// Passes the controller's response to the leaders. While the disk hangs, the response is deferred.
@@ -40,8 +40,8 @@ impl Broker {
         if let (Some(hang), Message::Answer { answer: Ok(_), .. }) = (&mut self.hang, &response) {
             return hang.answers.push((asked, response));
         }
-        let response = match self.answer_in(env, response) {
-            Some(Answer::AlterPartition(response)) => response,
+        let response = match self.controller_response(env, response) {
+            Some(CommandResponse::AlterPartition(response)) => response,
             _ => Default::default(),
         };
         let outcomes = requests::isr_outcomes(asked, &response);
@@ -50,9 +50,11 @@ impl Broker {
         for (tp, asked, outcome) in outcomes {
             let Some((replica, log)) = self.replica(tp) else { continue };
             match outcome {
-                IsrOutcome::Answered(answer) => replica.on(env, log, Event::IsrAnswered { asked, answer }),
-                _ if env.has(PlantedFault::ForgetProposal) => {
-                    replica.on(env, log, Event::IsrAnswered { asked, answer: IsrAnswer::Refused })
+                IsrOutcome::Answered(answer) => {
+                    replica.on(env, log, Event::IsrAnswered { proposal: asked, answer })
+                }
+                _ if env.has_bug(PlantedFault::ForgetProposal) => {
+                    replica.on(env, log, Event::IsrAnswered { proposal: asked, answer: IsrResponse::Refused })
                 }
                 IsrOutcome::Retry => replica.proposes = true,
                 IsrOutcome::Dropped(_) => {}

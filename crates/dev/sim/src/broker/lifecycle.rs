@@ -6,18 +6,18 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_controller_core::{Answer, Command, registration_request};
+use ottla_controller_core::{Command, CommandResponse, registration_request};
 use ottla_replica_core::{
+    connectivity::CONNECTIVITY_TAG,
     election::{LogReport, REPORTS_TAG, encode_reports},
-    standing::STANDING_TAG,
 };
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{ErrorCode, Millis};
 
-use super::{Broker, Purpose, dirs::log_dir, requests::RETRY_MS};
+use super::{Broker, ResponseHandler, dirs::log_dir, requests::RETRY_MS};
 use crate::{
     PlantedFault,
-    env::{Env, Note},
+    env::{Env, Observation},
     message::Message,
     quorum::reported,
 };
@@ -44,7 +44,7 @@ impl Broker {
             ..0 => Command::RegisterBroker(self.registration(env)),
             0.. => Command::BrokerHeartbeat(self.heartbeat(env)),
         };
-        self.ask_controller(env, command, Purpose::Lifecycle(env.now));
+        self.ask_controller(env, command, ResponseHandler::Lifecycle(env.now));
     }
 
     /// Returns a heartbeat that reports the state of the local log of every leaderless partition.
@@ -55,33 +55,35 @@ impl Broker {
             .with_current_metadata_offset(self.image.position.offset)
             .with_offline_log_dirs(self.disk.failed_dir.iter().map(|dir| log_dir(self.id, *dir)).collect())
             .with_want_shut_down(self.is_leaving);
-        if env.variant.cuts && !env.has(PlantedFault::HideUnreachable) {
-            heartbeat.unknown_tagged_fields.insert(STANDING_TAG, self.standing.0.report().encode());
+        if env.variant.cuts && !env.has_bug(PlantedFault::HideUnreachable) {
+            heartbeat.unknown_tagged_fields.insert(CONNECTIVITY_TAG, self.connectivity.0.report().encode());
         }
-        if env.has(PlantedFault::ElectLastLeader) {
+        if env.has_bug(PlantedFault::ElectLastLeader) {
             return heartbeat;
         }
-        let reports = self.replicas.iter().skip(usize::from(env.has(PlantedFault::WithholdReports)));
+        let reports = self.replicas.iter().skip(usize::from(env.has_bug(PlantedFault::WithholdReports)));
         let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report()?)));
-        let is_needed = |report: &LogReport| !env.variant.single || report.loss.is_some_and(Loss::is_closed);
+        let is_needed =
+            |report: &LogReport| !env.variant.single || report.loss.is_some_and(LogLoss::is_closed);
         let mut reports: Vec<_> = reports.filter(|(_, report)| is_needed(report)).collect();
         for (tp, report) in &mut reports {
-            report
-                .loss
-                .take_if(|it| matches!(it, Loss::Start { .. }) && env.has(PlantedFault::HideLostStart));
-            report.loss = report.loss.or(env.has(PlantedFault::ReportBroken).then_some(Loss::End));
-            env.trace_line(|| format!("reports {}: {report:?}", crate::message::short(*tp)));
+            report.loss.take_if(|it| {
+                matches!(it, LogLoss::Start { .. }) && env.has_bug(PlantedFault::HideLostStart)
+            });
+            report.loss = report.loss.or(env.has_bug(PlantedFault::ReportBroken).then_some(LogLoss::End));
+            env.trace_line(|| format!("reports {}: {report:?}", crate::message::short_name(*tp)));
         }
         heartbeat.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&reports));
         if !env.hangs {
-            env.note(Note::Reports(reported(&heartbeat)));
+            env.note(Observation::Reports(reported(&heartbeat)));
         }
         heartbeat
     }
 
     fn registration(&self, env: &Env<'_>) -> BrokerRegistrationRequest {
         let listener = Listener::default().with_name(wire("PLAINTEXT")).with_host(wire("simulated"));
-        let claims = env.has(PlantedFault::ClaimCleanShutdown) || env.has(PlantedFault::IgnoreBrokerEpochs);
+        let claims =
+            env.has_bug(PlantedFault::ClaimCleanShutdown) || env.has_bug(PlantedFault::IgnoreBrokerEpochs);
         registration_request(self.id, CLUSTER, self.incarnation)
             .with_listeners(vec![listener])
             .with_log_dirs((0..env.variant.dirs()).map(|dir| log_dir(self.id, dir)).collect())
@@ -91,23 +93,23 @@ impl Broker {
 
     pub(super) fn lifecycle_answered(&mut self, env: &mut Env<'_>, sent: Millis, response: Message) {
         self.next_heartbeat = Some(env.now.plus(HEARTBEAT_MS));
-        match self.answer_in(env, response) {
+        match self.controller_response(env, response) {
             None => self.next_heartbeat = Some(env.now.max(sent.plus(RETRY_MS))),
-            Some(Answer::RegisterBroker(answer)) if answer.error_code == 0 => {
+            Some(CommandResponse::RegisterBroker(answer)) if answer.error_code == 0 => {
                 self.epoch = answer.broker_epoch;
                 self.next_heartbeat = Some(env.now);
                 env.trace_line(|| format!("registered with epoch {}", answer.broker_epoch));
             }
-            Some(Answer::BrokerHeartbeat(answer)) => {
+            Some(CommandResponse::BrokerHeartbeat(answer)) => {
                 if env.variant.cuts {
-                    self.standing.0.heartbeat_answered(sent, env.now, &answer);
+                    self.connectivity.0.heartbeat_answered(sent, env.now, &answer);
                 }
                 match ErrorCode(answer.error_code) {
                     ErrorCode::NONE if !self.is_leaving || !answer.should_shut_down => {}
-                    ErrorCode::NONE => env.note(Note::Stopped),
+                    ErrorCode::NONE => env.note(Observation::Stopped),
                     // A delayed registration from an earlier process has replaced this one's, so an operator
                     // restarts the broker.
-                    ErrorCode::STALE_BROKER_EPOCH => env.note(Note::Stopped),
+                    ErrorCode::STALE_BROKER_EPOCH => env.note(Observation::Stopped),
                     code => env.trace_line(|| format!("heartbeat refused: {}", code.name())),
                 }
             }

@@ -2,33 +2,33 @@
 //!
 //! Simulates `link.rs` and `topics.rs` of `ottla-mirror-manager`.
 
+mod cutover;
 mod fetcher;
 mod offsets;
-mod switch;
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_codec::messages::{AllocateProducerIdsRequest, BrokerId};
-use ottla_controller_core::{Answer, Command};
+use ottla_controller_core::{Command, CommandResponse};
 use ottla_metadata::Image;
 use ottla_mirror_core::{
-    Action, PartitionStatus, Problem, Progress, Status, TopicStatus, topics::SourceTopic,
+    Action, MirrorProblem, PartitionStatus, Progress, Status, TopicStatus, topics::SourceTopic,
 };
 use ottla_mirror_state::{
-    Change, TopicCopy, from_json,
+    MirrorChange, MirrorTopicSpec, from_json,
     stored::{Mirror, MirroredTopic},
 };
-use ottla_replica_core::View;
+use ottla_replica_core::PartitionView;
 use ottla_types::{ErrorCode, MirrorState, TopicPartitionId};
 
 use super::{
-    Broker, Client,
-    tasks::{Port, Task},
+    Broker, ReplyTo,
+    tasks::{BrokerHandle, Task},
 };
 use crate::{
     env::{Addr, Env},
     message::Message,
-    mirroring::{MIRROR, OUTSIDE, Reply, Request, TOPICS, alteration, merged, query},
+    mirroring::{MIRROR, MirrorRequest, MirrorResponse, OUTSIDE, TOPICS, alteration, merged, query},
 };
 
 /// Backoff before a step is retried, in milliseconds.
@@ -38,10 +38,10 @@ const QUERY_MS: i64 = 800;
 
 /// The state that the tasks of the mirror share.
 #[derive(Default)]
-pub(super) struct Link {
+pub(super) struct MirrorTasksState {
     is_started: bool,
     /// The latest metadata of the source cluster.
-    view: Option<Arc<Image>>,
+    source_image: Option<Arc<Image>>,
     /// The mirrored partitions that this broker leads. Each has its own task.
     led: BTreeMap<TopicPartitionId, Progress>,
     /// True while a task copies offsets.
@@ -52,11 +52,11 @@ impl Broker {
     /// Starts the tasks that are missing, and runs those that are due.
     pub(super) fn run_mirror(&mut self, env: &mut Env<'_>) {
         if self.epoch >= 0 && !std::mem::replace(&mut self.link.is_started, true) {
-            self.tasks.push(Task::new(Port::allocate_producer_ids));
-            self.tasks.push(Task::new(Port::follow_groups));
-            self.tasks.push(Task::new(Port::finish_switches));
+            self.tasks.push(Task::new(BrokerHandle::allocate_producer_ids));
+            self.tasks.push(Task::new(BrokerHandle::follow_groups));
+            self.tasks.push(Task::new(BrokerHandle::finish_cutovers));
         }
-        for (&tp, _) in self.replicas.iter().filter(|(_, replica)| replica.partition.leads_copy()) {
+        for (&tp, _) in self.replicas.iter().filter(|(_, replica)| replica.partition.leads_mirror()) {
             self.link.led.entry(tp).or_insert_with(|| {
                 self.tasks.push(Task::new(|port| port.copy_partition(tp)));
                 Progress::default()
@@ -65,24 +65,24 @@ impl Broker {
         self.run_tasks(env);
     }
 
-    pub(super) fn serve_mirror(&mut self, env: &mut Env<'_>, (to, id): Client, request: Request) {
+    pub(super) fn serve_mirror(&mut self, env: &mut Env<'_>, (to, id): ReplyTo, request: MirrorRequest) {
         let leader = |tp| match self.replicas.get(&tp) {
             _ if env.hangs => Err(ErrorCode::KAFKA_STORAGE_ERROR),
             Some(replica) if replica.partition.leads().is_some() => Ok(&replica.partition),
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         };
         let reply = match request {
-            Request::Query(json) => {
+            MirrorRequest::Query(json) => {
                 let action = from_json(&json).expect("the simulation sends valid queries");
                 return self.tasks.push(Task::new(|port| port.answer((to, id), action)));
             }
-            Request::EpochEnd { tp, current, epoch } => leader(tp).and_then(|partition| {
-                View::of(partition).check_epoch(current)?;
-                Ok(Reply::EpochEnd(partition.end_of_epoch(epoch)))
+            MirrorRequest::EpochEnd { tp, current, epoch } => leader(tp).and_then(|partition| {
+                PartitionView::of(partition).check_epoch(current)?;
+                Ok(MirrorResponse::EpochEnd(partition.end_of_epoch(epoch)))
             }),
-            Request::Offsets(tp) => leader(tp).and_then(|it| match it.has_stale_high_watermark() {
+            MirrorRequest::Offsets(tp) => leader(tp).and_then(|it| match it.has_stale_high_watermark() {
                 true => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-                false => Ok(Reply::Offsets(it.log_start(), it.high_watermark())),
+                false => Ok(MirrorResponse::Offsets(it.log_start(), it.high_watermark())),
             }),
         };
         env.send(to, Message::MirrorAnswer { id, reply });
@@ -108,7 +108,7 @@ impl Broker {
         let own = log.epochs.entries().iter().find(|it| copy.own_epoch.is_some_and(|own| it.0 >= own));
         let offset = own.map_or(partition.high_watermark(), |(_, start)| *start);
         let progress = self.link.led.get(&tp).cloned().unwrap_or_default();
-        let stale = partition.has_stale_high_watermark().then_some(Problem::Unchecked);
+        let stale = partition.has_stale_high_watermark().then_some(MirrorProblem::Unchecked);
         let mut status = PartitionStatus {
             leader_epoch,
             offset,
@@ -127,7 +127,7 @@ impl Broker {
     }
 }
 
-impl Port {
+impl BrokerHandle {
     /// Gets a block of producer ids from the controller. Both clusters count from 0, so their first ids
     /// collide.
     async fn allocate_producer_ids(self) {
@@ -136,7 +136,7 @@ impl Port {
             AllocateProducerIdsRequest::default().with_broker_id(BrokerId(id)).with_broker_epoch(epoch);
         loop {
             let answer = self.ask_controller(Box::new(Command::AllocateProducerIds(request.clone()))).await;
-            if let Some(Answer::AllocateProducerIds(block)) = answer
+            if let Some(CommandResponse::AllocateProducerIds(block)) = answer
                 && block.error_code == 0
             {
                 let first = block.producer_id_start.0;
@@ -146,7 +146,7 @@ impl Port {
         }
     }
 
-    async fn answer(self, (to, id): Client, action: Action) {
+    async fn answer(self, (to, id): ReplyTo, action: Action) {
         let status = match action {
             _ if Mirror::names(&*self.image().await).is_empty() => None,
             Action::CopyTopics => self.copy_topics().await,
@@ -156,7 +156,7 @@ impl Port {
             Action::LowerOffsets(ends) => Some(self.lower_offsets(&ends).await),
             _ => Some(self.logs().await),
         };
-        let reply = status.map(|it| Reply::Status(Box::new(it))).ok_or(ErrorCode::NETWORK_EXCEPTION);
+        let reply = status.map(|it| MirrorResponse::Status(Box::new(it))).ok_or(ErrorCode::NETWORK_EXCEPTION);
         self.with(move |_, env| env.send(to, Message::MirrorAnswer { id, reply })).await;
     }
 
@@ -185,11 +185,11 @@ impl Port {
         let brokers: Vec<Addr> = servers.filter_map(|port| port.parse().ok()).collect();
         let first = self.with(|_, env| env.rng.index(12)).await;
         for to in brokers.iter().cycle().skip(first).take(2) {
-            if let Message::MetadataIs { image, .. } =
+            if let Message::MetadataResponse { image, .. } =
                 self.ask(OUTSIDE + to, |id| Message::Metadata { id }).await
                 && image.position.offset >= 0
             {
-                return Some(self.with(|broker, _| broker.link.view.insert(image).clone()).await);
+                return Some(self.with(|broker, _| broker.link.source_image.insert(image).clone()).await);
             }
         }
         None
@@ -205,28 +205,32 @@ impl Port {
             let leaders = theirs.iter().map(|(index, it)| (index, (it.leader, it.leader_epoch))).collect();
             let update = SourceTopic { id: theirs.id, leaders }.update(name, Vec::new());
             let wanted = match MirroredTopic::find(&image, MIRROR, name) {
-                None if image.topic(name).is_none() => TopicCopy { replicas: Some(replicas), ..update },
+                None if image.topic(name).is_none() => MirrorTopicSpec { replicas: Some(replicas), ..update },
                 Some(copy) if copy.state == MirrorState::Starting => {
                     let logs = self.ask_brokers(&Action::Describe).await;
                     let sealed_epoch =
                         logs.topics.get(name)?.lowest(|it| it.is_sealed.then_some(it.leader_epoch));
-                    TopicCopy { sealed_epoch, ..update }
+                    MirrorTopicSpec { sealed_epoch, ..update }
                 }
                 _ => continue,
             };
-            self.ask_controller(alteration(Change::CopyTopic(wanted))).await?;
+            self.ask_controller(alteration(MirrorChange::CopyTopic(wanted))).await?;
         }
         Some(self.logs().await)
     }
 
-    async fn ask_source(&self, leader: Addr, request: Request) -> Result<Reply, Problem> {
+    async fn ask_source(
+        &self,
+        leader: Addr,
+        request: MirrorRequest,
+    ) -> Result<MirrorResponse, MirrorProblem> {
         match self.ask(leader, |id| Message::Mirror { id, request }).await {
-            Message::MirrorAnswer { reply, .. } => reply.map_err(Problem::of_code),
+            Message::MirrorAnswer { reply, .. } => reply.map_err(MirrorProblem::of_code),
             _ => Err(unanswered()),
         }
     }
 }
 
-fn unanswered() -> Problem {
-    Problem::of_code(ErrorCode::NETWORK_EXCEPTION)
+fn unanswered() -> MirrorProblem {
+    MirrorProblem::of_code(ErrorCode::NETWORK_EXCEPTION)
 }

@@ -3,17 +3,19 @@
 //! Simulates `ottla-replica-manager`, `ottla-coordinator-manager` and the broker's life cycle without threads
 //! and sockets.
 
+mod connectivity;
 mod coordinator;
 mod deletion;
 mod dirs;
-mod feed;
+mod eligibility;
 mod fetch;
 mod groups;
-mod held;
 mod hosting;
 mod isr;
 mod lifecycle;
+mod metadata_fetcher;
 mod mirror;
+mod pending_leader;
 mod queues;
 mod remote_reads;
 mod repair;
@@ -21,11 +23,9 @@ mod requests;
 mod serve;
 mod sessions;
 mod share_states;
-mod standing;
 mod tasks;
 mod tiers;
 mod transactions;
-mod withdrawal;
 mod writes;
 
 use std::{
@@ -35,20 +35,20 @@ use std::{
 
 use ottla_groups::{self as groups_core, Groups};
 use ottla_metadata::Image;
-use ottla_replica_core::{Event, refused::Refused};
+use ottla_replica_core::{Event, refused::RecentRefusals};
 use ottla_share_state::state::ShareStates;
 use ottla_transactions::{MarkerQueue, ProducerIds, Transactions};
 use ottla_types::{ErrorCode, Millis, NodeId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
-    balancer::Described,
+    balancer::BrokerDescription,
     disk::Disk,
-    env::{Addr, Env, Note},
+    env::{Addr, Env, Observation},
     log::Log,
     message::Message,
     mirroring::OUTSIDE,
-    replica::{Done, Replica, Ticket},
+    replica::{CompletedAck, PendingAck, Replica},
 };
 
 pub(crate) use coordinator::{ShardId, marker_batch};
@@ -56,13 +56,13 @@ pub(crate) use deletion::RETENTION_BYTES;
 pub(crate) use hosting::{CORDONED_DIRS, UNCLEAN_ELECTION, rules};
 pub(crate) use lifecycle::CLUSTER;
 pub(crate) use requests::REQUEST_TIMEOUT_MS;
-use requests::{Asked, Purpose};
+use requests::{InFlightRequest, ResponseHandler};
 pub(crate) use serve::no_records;
 pub(crate) use transactions::MarkerResult;
 pub(crate) use writes::Write;
 
 /// The sender of a request, and the id of that request.
-pub(crate) type Client = (Addr, u64);
+pub(crate) type ReplyTo = (Addr, u64);
 
 #[derive(Default)]
 pub(crate) struct Broker {
@@ -81,15 +81,15 @@ pub(crate) struct Broker {
     /// All nodes with a controller.
     controllers: Vec<NodeId>,
     /// The node that is believed to be the active controller.
-    pub(crate) hint: NodeId,
-    requests: Vec<(Asked, Purpose)>,
+    pub(crate) controller_hint: NodeId,
+    requests: Vec<(InFlightRequest, ResponseHandler)>,
     /// Time of the next registration or heartbeat. `None` while one is outstanding.
     next_heartbeat: Option<Millis>,
-    standing: standing::OwnStanding,
+    connectivity: connectivity::OwnConnectivity,
     /// Time of the next connectivity check. `None` in runs that do not simulate these checks.
     next_tick: Option<Millis>,
     /// `None` if this process is also a controller, which passes on its metadata.
-    feed: Option<feed::Feed>,
+    metadata_fetcher: Option<metadata_fetcher::MetadataFetcher>,
     /// This broker's epoch in the latest metadata, which may be the epoch of an earlier process.
     last_epoch: i64,
     /// The metadata that this broker acts on. Empty before it is registered.
@@ -98,24 +98,24 @@ pub(crate) struct Broker {
     fetchers: BTreeMap<NodeId, fetch::Fetcher>,
     /// Earliest time of the next AlterPartition. `None` while one is outstanding.
     next_proposals: Option<Millis>,
-    parked: Vec<serve::Parked>,
-    refused: Refused,
+    parked: Vec<serve::DelayedFetch>,
+    refused: RecentRefusals,
     /// The fetch session of each follower.
     sessions: BTreeMap<NodeId, sessions::Session>,
     deletions: Vec<deletion::Deletion>,
     /// By partition of `__consumer_offsets`.
-    groups: BTreeMap<i32, coordinator::Led<Groups>>,
-    group_work: Vec<groups::Running>,
+    groups: BTreeMap<i32, coordinator::LeaderShard<Groups>>,
+    group_work: Vec<groups::BackgroundComputation>,
     /// By partition of `__transaction_state`.
-    transactions: BTreeMap<i32, coordinator::Led<Transactions>>,
+    transactions: BTreeMap<i32, coordinator::LeaderShard<Transactions>>,
     pub(crate) producer_ids: Arc<ProducerIds>,
     markers: MarkerQueue<ShardId>,
-    writing: Vec<writes::Writing>,
+    writing: Vec<writes::MarkerWrite>,
     /// By partition of `__share_group_state`.
-    share_states: BTreeMap<i32, coordinator::Led<ShareStates>>,
+    share_states: BTreeMap<i32, coordinator::LeaderShard<ShareStates>>,
     state_store: share_states::StateStore,
     queues: BTreeMap<TopicPartitionId, queues::Queue>,
-    hang: Option<withdrawal::Hang>,
+    hang: Option<eligibility::Hang>,
     /// The log directories that were requested for replicas that do not exist yet.
     wanted_dirs: BTreeMap<TopicPartition, usize>,
     /// Replicas whose log directories the controller may not know.
@@ -124,9 +124,9 @@ pub(crate) struct Broker {
     broken: BTreeSet<TopicPartitionId>,
     /// Earliest time of the next AssignReplicasToDirs. `None` while one is outstanding.
     next_dirs: Option<Millis>,
-    repairs: BTreeMap<TopicPartitionId, repair::Case>,
+    repairs: BTreeMap<TopicPartitionId, repair::ReplicaRepair>,
     tiers: tiers::Tiers,
-    link: mirror::Link,
+    link: mirror::MirrorTasksState,
     tasks: Vec<tasks::Task>,
     next_checkpoint: Millis,
 }
@@ -144,12 +144,12 @@ impl Broker {
             previous_epoch: disk.recover(env).unwrap_or(-1),
             has_crashed,
             controllers: controllers.to_vec(),
-            hint: if combined { env.node } else { controllers[env.rng.index(controllers.len())] },
+            controller_hint: if combined { env.node } else { controllers[env.rng.index(controllers.len())] },
             next_heartbeat: Some(env.now),
             next_proposals: Some(env.now),
             next_dirs: Some(env.now),
             next_tick: env.variant.cuts.then_some(env.now),
-            feed: (!combined).then(|| feed::Feed::new(env, controllers)),
+            metadata_fetcher: (!combined).then(|| metadata_fetcher::MetadataFetcher::new(env, controllers)),
             last_epoch: -1,
             producer_ids: transactions::producer_ids(env),
             next_checkpoint: env.now.plus(500),
@@ -179,8 +179,8 @@ impl Broker {
         }
         match message {
             Message::Answer { id, .. }
-            | Message::Replicated { id, .. }
-            | Message::Located { id, .. }
+            | Message::FollowerFetchResponse { id, .. }
+            | Message::ListOffsetsResponse { id, .. }
             | Message::LogFetched { id, .. }
             | Message::SnapshotFetched { id, .. }
             | Message::TransactionAnswer { id, .. }
@@ -192,10 +192,10 @@ impl Broker {
             Message::Fetched { id, partitions } => {
                 self.repairs.values_mut().for_each(|case| case.fetched(id, &partitions))
             }
-            Message::Replicate { id, broker_epoch, request } => {
+            Message::FollowerFetch { id, broker_epoch, request } => {
                 self.serve_follower(env, (from, id), broker_epoch, request)
             }
-            Message::Locate { id, partitions } => self.serve_ranges(env, (from, id), partitions),
+            Message::ListOffsets { id, partitions } => self.serve_ranges(env, (from, id), partitions),
             Message::Produce { turn, id, tp, batch } => {
                 self.produce(env, (from, id), (turn.connection, tp), &batch)
             }
@@ -223,17 +223,21 @@ impl Broker {
                 self.marker_written(env, id, result.err().unwrap_or(ErrorCode::NONE))
             }
             Message::GroupAnswer { id, answer } => match answer.map(|answer| *answer) {
-                Ok(groups_core::Answer::Done(error)) | Err(error) => self.marker_written(env, id, error),
-                Ok(groups_core::Answer::ShareDescribe(Ok(group))) => {
+                Ok(groups_core::GroupResponse::Done(error)) | Err(error) => {
+                    self.marker_written(env, id, error)
+                }
+                Ok(groups_core::GroupResponse::ShareDescribe(Ok(group))) => {
                     self.state_store.group_answered(env, id, &group)
                 }
                 Ok(_) => {}
             },
-            Message::Metadata { id } => env.send(from, Message::MetadataIs { id, image: self.image.clone() }),
-            Message::MetadataIs { image, .. } if from < OUTSIDE => self.probe_answered(from, &image),
+            Message::Metadata { id } => {
+                env.send(from, Message::MetadataResponse { id, image: self.image.clone() })
+            }
+            Message::MetadataResponse { image, .. } if from < OUTSIDE => self.probe_answered(from, &image),
             // A broker does not accept requests until it has its metadata.
             Message::Describe { id } if self.image.position.offset >= 0 => {
-                let described = Described::new(env, &self.disk, self.image.configs.broker(self.id));
+                let described = BrokerDescription::new(env, &self.disk, self.image.configs.broker(self.id));
                 env.send(from, Message::Described { id, described });
             }
             Message::Mirror { id, request } => self.serve_mirror(env, (from, id), request),
@@ -245,7 +249,7 @@ impl Broker {
 
     /// Runs everything that is due.
     fn run_due(&mut self, env: &mut Env<'_>) {
-        self.tick_standing(env);
+        self.tick_connectivity(env);
         if !env.hangs {
             self.each_replica().for_each(|(replica, log)| replica.on_time(env, log));
         }
@@ -310,26 +314,26 @@ impl Broker {
         self.report_dirs(env);
     }
 
-    fn acknowledge(&mut self, env: &mut Env<'_>, (tp, ticket, code): Done) {
-        match ticket {
-            Ticket::Produce((to, id), base_offset) => {
+    fn acknowledge(&mut self, env: &mut Env<'_>, (tp, pending_ack, code): CompletedAck) {
+        match pending_ack {
+            PendingAck::Produce((to, id), base_offset) => {
                 let result = if code == ErrorCode::NONE { Ok(base_offset) } else { Err(code) };
                 if result.is_ok() {
-                    env.note(Note::Served { topic: tp.topic, position: self.image.position.offset });
+                    env.note(Observation::Served { topic: tp.topic, position: self.image.position.offset });
                 }
                 env.send(to, Message::Produced { id, result });
             }
-            Ticket::Records(shard, position) if code == ErrorCode::NONE => {
+            PendingAck::Records(shard, position) if code == ErrorCode::NONE => {
                 self.records_durable::<Groups>(env, shard, position);
                 self.records_durable::<Transactions>(env, shard, position);
                 self.records_durable::<ShareStates>(env, shard, position);
             }
             // Leadership is lost, and the shard was dropped with it.
-            Ticket::Records(..) => {}
+            PendingAck::Records(..) => {}
         }
     }
 
-    fn tell(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, event: Event) {
+    fn notify_replica(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, event: Event) {
         if let Some((replica, log)) = self.replica(tp) {
             replica.on(env, log, event);
         }
@@ -351,18 +355,19 @@ impl Broker {
     /// Returns when [`on_time`](Self::on_time) must be called next.
     pub(crate) fn deadline(&self) -> Millis {
         let asked = self.requests.iter().map(|(asked, _)| asked.deadline);
-        let feed = self.feed.as_ref().and_then(|feed| feed.next_fetch);
+        let metadata_fetcher =
+            self.metadata_fetcher.as_ref().and_then(|metadata_fetcher| metadata_fetcher.next_fetch);
         let alter = if self.replicas.values().any(|it| it.proposes) { self.next_proposals } else { None };
         let fetchers = self.fetchers.values().filter_map(fetch::Fetcher::deadline);
         let parked = self.parked.iter().map(|parked| parked.deadline);
         let replicas = self.replicas.values().filter_map(Replica::deadline);
-        let shards = self.groups.values().filter_map(coordinator::Led::deadline);
-        let shards = shards.chain(self.transactions.values().filter_map(coordinator::Led::deadline));
+        let shards = self.groups.values().filter_map(coordinator::LeaderShard::deadline);
+        let shards = shards.chain(self.transactions.values().filter_map(coordinator::LeaderShard::deadline));
         let shards = shards.chain(self.markers.deadline());
         let shards = shards.chain(self.group_work.iter().map(|running| running.done_at));
-        let shards = shards.chain(self.share_states.values().filter_map(coordinator::Led::deadline));
+        let shards = shards.chain(self.share_states.values().filter_map(coordinator::LeaderShard::deadline));
         let shards = shards.chain(self.queues.values().filter_map(queues::Queue::deadline));
-        let own = [self.next_heartbeat, self.next_tick, feed, alter, self.state_store.deadline()];
+        let own = [self.next_heartbeat, self.next_tick, metadata_fetcher, alter, self.state_store.deadline()];
         let on_disk = if self.hang.is_none() { fetchers.chain(replicas).min() } else { None };
         let all = asked.chain(own.into_iter().flatten()).chain(on_disk).chain(parked).chain(shards);
         all.chain(self.tasks.iter().map(tasks::Task::deadline)).fold(self.next_checkpoint, Millis::min)

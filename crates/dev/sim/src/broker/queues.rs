@@ -10,28 +10,30 @@ use ottla_share_core::{
     delivery::{Acknowledgement, AcquireMode, Acquisition, SharePartition},
 };
 use ottla_share_state::{
-    LogHistory, RecordState, ShareKey, StateBatch, StoredState,
+    LeaderEpochHistory, RecordState, ShareKey, StateBatch, StoredState,
     errors::is_missing,
     state::{Command, Read},
 };
 use ottla_storage_core::AbortedBatches;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
-use super::{Broker, Client, share_states::StateResult};
+use super::{Broker, ReplyTo, share_states::StateResult};
 use crate::{
     PlantedFault,
-    env::{Env, Note},
+    env::{Env, Observation},
     message::{FetchPartition, Message, Reader},
-    sharing::{Action, DEAD_LETTERS, GROUP, LOCK_MS, Outcome, ShareEvent, ShareRequest, offered},
+    sharing::{
+        AcknowledgeType, DEAD_LETTERS, GROUP, LOCK_MS, ShareAction, ShareEvent, ShareRequest, offered,
+    },
 };
 
 /// Maximum number of reads for one fetch. The next fetch continues.
 const READS: usize = 4;
 
 /// A request whose acknowledgements are not stored yet.
-struct Unconfirmed {
-    client: Client,
-    outcomes: Vec<(Offset, Outcome)>,
+struct PendingAcknowledge {
+    client: ReplyTo,
+    outcomes: Vec<(Offset, AcknowledgeType)>,
 }
 
 pub(super) struct Queue {
@@ -42,10 +44,10 @@ pub(super) struct Queue {
     /// `None` while the state is being read.
     core: Option<SharePartition>,
     /// Requests that wait for the next write.
-    unwritten: Vec<Unconfirmed>,
+    unwritten: Vec<PendingAcknowledge>,
     /// Requests that wait for the write in flight.
-    writing: Vec<Unconfirmed>,
-    letters: Option<writes::Letters>,
+    writing: Vec<PendingAcknowledge>,
+    letters: Option<writes::DeadLettersInFlight>,
 }
 
 fn settings(env: &Env<'_>) -> DeliverySettings {
@@ -61,18 +63,22 @@ fn settings(env: &Env<'_>) -> DeliverySettings {
             ReleaseDelay::Off
         },
         orders_keys: env.variant.orders_keys,
-        reads_committed: env.variant.shares_committed && !env.has(PlantedFault::ShareUncommitted),
+        reads_committed: env.variant.shares_committed && !env.has_bug(PlantedFault::ShareUncommitted),
         ..DeliverySettings::default()
     }
 }
 
-fn history(env: &Env<'_>, partition: &Partition) -> LogHistory {
-    LogHistory::of(if env.has(PlantedFault::HideLogHistory) { &[] } else { partition.epochs().entries() })
+fn history(env: &Env<'_>, partition: &Partition) -> LeaderEpochHistory {
+    LeaderEpochHistory::of(if env.has_bug(PlantedFault::HideLogHistory) {
+        &[]
+    } else {
+        partition.epochs().entries()
+    })
 }
 
 impl Broker {
     /// Serves ShareFetch and ShareAcknowledge. The first request starts loading the share partition.
-    pub(super) fn serve_share(&mut self, env: &mut Env<'_>, client: Client, request: ShareRequest) {
+    pub(super) fn serve_share(&mut self, env: &mut Env<'_>, client: ReplyTo, request: ShareRequest) {
         let ShareRequest { member, tp, action } = request;
         let leader = self.replicas.get(&tp).and_then(|it| Some((it, it.partition.leads()?)));
         let (Some((replica, epoch)), false) = (leader, env.hangs) else {
@@ -89,7 +95,7 @@ impl Broker {
             return answer(env, client, Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
         };
         match action {
-            Action::Fetch { max_records, is_exact } => {
+            ShareAction::Fetch { max_records, is_exact } => {
                 let mode =
                     if is_exact { AcquireMode::Records } else { AcquireMode::Batches { range_size: 10 } };
                 let mut fetch = Acquisition::new(member.clone(), max_records.into(), mode, env.now);
@@ -98,8 +104,10 @@ impl Broker {
                 answer(env, client, Ok(offsets.clone()));
                 self.queues[&tp].note(env, ShareEvent::Delivers { member, at: env.now, offsets });
             }
-            Action::Acknowledge(outcomes) => queue.acknowledge(env, member, Unconfirmed { client, outcomes }),
-            Action::Close => {
+            ShareAction::Acknowledge(outcomes) => {
+                queue.acknowledge(env, member, PendingAcknowledge { client, outcomes })
+            }
+            ShareAction::Close => {
                 env.with_ctx(|ctx| core.release_all(ctx, &member));
                 queue.note(env, ShareEvent::Closes { member });
             }
@@ -114,14 +122,14 @@ impl Broker {
         fetch: &mut Acquisition,
     ) -> Option<()> {
         let core = self.queues[&tp].core.as_ref()?;
-        let from = core.wanted(fetch)?.from.max(self.replicas[&tp].partition.log_start());
+        let from = core.next_batch_request(fetch)?.from.max(self.replicas[&tp].partition.log_start());
         let reader = if core.settings().reads_committed { Reader::Committed } else { Reader::Consumer };
         let found = self.read(env, reader, &FetchPartition::of_consumer(tp, from));
         let aborted = AbortedBatches::new(found.aborted);
         let core = self.queues.get_mut(&tp)?.core.as_mut()?;
         for batch in &found.batches {
-            let wanted = core.wanted(fetch)?;
-            if wanted.from <= batch.facts.last_offset {
+            let wanted = core.next_batch_request(fetch)?;
+            if wanted.from <= batch.info.last_offset {
                 core.offer(fetch, wanted, &offered(env, batch, wanted, &aborted));
             }
         }
@@ -178,7 +186,7 @@ impl Queue {
     }
 
     fn note(&self, env: &mut Env<'_>, event: ShareEvent) {
-        env.note(Note::Shares { tp: self.tp, epoch: self.loaded_in, event });
+        env.note(Observation::Shares { tp: self.tp, epoch: self.loaded_in, event });
     }
 
     pub(super) fn deadline(&self) -> Option<Millis> {
@@ -188,7 +196,7 @@ impl Queue {
 
     fn load(&mut self, env: &mut Env<'_>, mut stored: StoredState, log_start: Offset) {
         if let Some(last) = stored.batches.last()
-            && env.has(PlantedFault::SkipHoles)
+            && env.has_bug(PlantedFault::SkipHoles)
         {
             let offsets = stored.start..last.offsets.end;
             stored
@@ -202,7 +210,8 @@ impl Queue {
 
     fn follow_time_and_log(&mut self, env: &mut Env<'_>, log_start: Offset) {
         let Some(core) = &mut self.core else { return };
-        let now = env.now.plus(if env.has(PlantedFault::EndLocksEarly) { i64::from(LOCK_MS / 2) } else { 0 });
+        let now =
+            env.now.plus(if env.has_bug(PlantedFault::EndLocksEarly) { i64::from(LOCK_MS / 2) } else { 0 });
         if core.deadline().is_some_and(|at| at <= now) {
             env.with_ctx(|ctx| {
                 ctx.now = now;
@@ -212,7 +221,7 @@ impl Queue {
         core.follow_log_start(log_start);
     }
 
-    fn acknowledge(&mut self, env: &mut Env<'_>, member: Arc<str>, request: Unconfirmed) {
+    fn acknowledge(&mut self, env: &mut Env<'_>, member: Arc<str>, request: PendingAcknowledge) {
         let Some(core) = &mut self.core else { return };
         let one = |&(offset, outcome): &(Offset, _)| Acknowledgement { offsets: offset..offset + 1, outcome };
         let all: Vec<_> = request.outcomes.iter().map(one).collect();
@@ -220,16 +229,16 @@ impl Queue {
             Ok(needs_write) => needs_write,
             Err(error) => return answer(env, request.client, Err(error.code)),
         };
-        let event = ShareEvent::Takes { member, at: env.now, outcomes: request.outcomes.clone() };
+        let event = ShareEvent::AppliesAcks { member, at: env.now, outcomes: request.outcomes.clone() };
         self.note(env, event);
-        if needs_write && !env.has(PlantedFault::ConfirmBeforeStored) {
+        if needs_write && !env.has_bug(PlantedFault::ConfirmBeforeStored) {
             self.unwritten.push(request);
         } else {
             self.confirm(env, request);
         }
     }
 
-    fn confirm(&self, env: &mut Env<'_>, Unconfirmed { client, outcomes }: Unconfirmed) {
+    fn confirm(&self, env: &mut Env<'_>, PendingAcknowledge { client, outcomes }: PendingAcknowledge) {
         self.note(env, ShareEvent::Confirms { outcomes });
         answer(env, client, Ok(Vec::new()));
     }
@@ -241,6 +250,6 @@ impl Queue {
     }
 }
 
-fn answer(env: &mut Env<'_>, (to, id): Client, result: Result<Vec<Offset>, ErrorCode>) {
-    env.send(to, Message::Shared { id, result });
+fn answer(env: &mut Env<'_>, (to, id): ReplyTo, result: Result<Vec<Offset>, ErrorCode>) {
+    env.send(to, Message::ShareResponse { id, result });
 }

@@ -5,14 +5,14 @@
 use std::ops::Range;
 
 use ottla_replica_core::{Event, Partition};
-use ottla_storage_core::{AbortedTransaction, Lineage, RemoteHead};
-use ottla_tiered_core::{Found, Segments};
+use ottla_storage_core::{AbortedTransaction, Lineage, RemotePrefix};
+use ottla_tiered_core::{PartitionSegments, SegmentRange};
 use ottla_types::{ErrorCode, Offset, TopicPartitionId};
 
 use super::Broker;
 use crate::{
     PlantedFault,
-    env::{Env, Note},
+    env::{Env, Observation},
     message::{FetchedPartition, Reader},
     tiering::{LocalStart, TierEvent},
 };
@@ -41,19 +41,19 @@ impl Broker {
         // The log of a leader from an unclean election can have gaps, and so can its remote segments.
         while from < lineage.local_start {
             let Some(found) = find(env, segments, &lineage, from) else {
-                env.note(Note::Tiers { tp, event: TierEvent::Missing(from) });
+                env.note(Observation::Tiers { tp, event: TierEvent::Missing(from) });
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             };
             let object = env.remote.get(env.rng, found.segment.id)?;
             let end = found.offsets.end.min(lineage.local_start);
             let wanted = from..end.min(bound);
-            let batches = object.batches.iter().filter(|batch| wanted.contains(&batch.facts.last_offset));
+            let batches = object.batches.iter().filter(|batch| wanted.contains(&batch.info.last_offset));
             response.batches = batches.take(4).cloned().collect();
             if !response.batches.is_empty() {
                 if reader == Reader::Committed && end == found.segment.offsets.end {
                     object.producers.complete_aborted(end, wanted.end, &mut response.aborted);
                 }
-                env.note(Note::Tiers { tp, event: TierEvent::Served(response.batches.clone()) });
+                env.note(Observation::Tiers { tp, event: TierEvent::Served(response.batches.clone()) });
                 return Ok(());
             }
             from = end;
@@ -68,10 +68,10 @@ impl Broker {
         let mut lineage = self.replicas.get(&tp)?.partition.lineage();
         lineage.local_start = segments.copied_end(&lineage);
         let log = self.disk.logs.get_mut(&tp)?;
-        for last in log.found_damage().filter(|last| *last < lineage.local_start).collect::<Vec<_>>() {
+        for last in log.found_corruption().filter(|last| *last < lineage.local_start).collect::<Vec<_>>() {
             let object = env.remote.get(env.rng, find(env, segments, &lineage, last)?.segment.id).ok()?;
-            let copy = object.batches.iter().find(|batch| batch.facts.last_offset == last)?;
-            env.note(Note::Repairs { copied: log.repair(last, copy) });
+            let copy = object.batches.iter().find(|batch| batch.info.last_offset == last)?;
+            env.note(Observation::Repairs { copied: log.repair(last, copy) });
         }
         Some(())
     }
@@ -87,30 +87,35 @@ impl Broker {
         let segment = self.tiers.segments(tp)?.find_in_epoch(epoch, offset - 1)?;
         let object = env.remote.get(env.rng, segment.id).ok()?;
         let producers = object.producers.at_local_start(offset, &object.aborted);
-        let head = RemoteHead { log_start, local_start: offset, epochs: object.epochs.clone(), producers };
+        let head = RemotePrefix { log_start, local_start: offset, epochs: object.epochs.clone(), producers };
         let (replica, log) = self.replica(tp)?;
         replica.on(env, log, Event::MovedToRemote(Box::new(head)));
         if log.local_start() == offset {
-            log.stand_for(earlier);
-            env.note(Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) });
+            log.set_remote_batches(earlier);
+            env.note(Observation::Tiers { tp, event: TierEvent::StartedFromBucket(offset) });
         }
         Some(())
     }
 }
 
-fn find(env: &Env<'_>, segments: &Segments, lineage: &Lineage, offset: Offset) -> Option<Found> {
-    if !env.has(PlantedFault::IgnoreLineage) {
+fn find(
+    env: &Env<'_>,
+    segments: &PartitionSegments,
+    lineage: &Lineage,
+    offset: Offset,
+) -> Option<SegmentRange> {
+    if !env.has_bug(PlantedFault::IgnoreLineage) {
         return segments.find(lineage, offset);
     }
     let segment = segments.finished().find(|segment| segment.offsets.contains(&offset))?;
-    Some(Found { offsets: offset..segment.offsets.end, segment })
+    Some(SegmentRange { offsets: offset..segment.offsets.end, segment })
 }
 
 /// Returns the aborted transactions that end in or after `offsets`. This reads later segments too, because
 /// they contain the abort markers.
 fn aborted(
     env: &mut Env<'_>,
-    segments: &Segments,
+    segments: &PartitionSegments,
     partition: &Partition,
     offsets: Range<Offset>,
 ) -> Result<Vec<AbortedTransaction>, ErrorCode> {

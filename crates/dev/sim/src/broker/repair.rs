@@ -6,40 +6,40 @@ use std::collections::BTreeMap;
 
 use ottla_replica_core::{
     Event,
-    repair::{Facts, Repair, Served, SourceRead, Step, is_candidate, sources},
+    repair::{Repair, ReplicaStatus, SourceResponse, SourceVerification, Step, is_candidate, sources},
 };
-use ottla_storage_core::Copied;
+use ottla_storage_core::RepairResult;
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 
-use super::{Asked, Broker, hosting::rules};
+use super::{Broker, InFlightRequest, hosting::rules};
 use crate::{
     PlantedFault,
-    env::{Env, Note},
+    env::{Env, Observation},
     log::{Batch, Log},
-    message::{FetchPartition, FetchedPartition, Message, Reader, short},
+    message::{FetchPartition, FetchedPartition, Message, Reader, short_name},
     replica::Replica,
 };
 
 /// The repair of one replica.
 #[derive(Default)]
-pub(super) struct Case {
+pub(super) struct ReplicaRepair {
     repair: Repair,
     /// The step in progress, and its outstanding Fetch.
-    job: Option<(Job, Asked)>,
+    job: Option<(Job, InFlightRequest)>,
     response: Option<FetchedPartition>,
 }
 
 enum Job {
     /// Fetches intact copies of the corrupt batches. `results` is keyed by the last offset of each batch, and
     /// the last entry of `untried` is the one being fetched.
-    Copy { results: BTreeMap<Offset, Copied>, untried: Vec<(NodeId, Offset)> },
+    Copy { results: BTreeMap<Offset, RepairResult>, untried: Vec<(NodeId, Offset)> },
     /// Reads the source's log to check that it is intact.
-    Read { source: NodeId, read: SourceRead },
+    Read { source: NodeId, read: SourceVerification },
 }
 
-impl Case {
-    pub(super) fn withdraws(&self, env: &Env<'_>) -> bool {
-        self.repair.withdraws() && !env.has(PlantedFault::StartOverInSync)
+impl ReplicaRepair {
+    pub(super) fn must_leave_isr(&self, env: &Env<'_>) -> bool {
+        self.repair.must_leave_isr() && !env.has_bug(PlantedFault::ResyncWhileInSync)
     }
 
     /// Stores the response if it belongs to this repair's Fetch, and ignores it otherwise.
@@ -51,7 +51,8 @@ impl Case {
 
     /// Continues the job after a response or a timeout.
     fn resume(&mut self, env: &mut Env<'_>, replica: &Replica, log: &mut Log) {
-        let is_due = |(_, asked): &mut (Job, Asked)| self.response.is_some() || asked.deadline <= env.now;
+        let is_due =
+            |(_, asked): &mut (Job, InFlightRequest)| self.response.is_some() || asked.deadline <= env.now;
         let Some((mut job, _)) = self.job.take_if(is_due) else { return };
         let response = self.response.take().ok_or(ErrorCode::NETWORK_EXCEPTION);
         match (&mut job, response.and_then(|it| if it.error.is_ok() { Ok(it) } else { Err(it.error) })) {
@@ -59,10 +60,10 @@ impl Case {
                 if let Some(((_, last), found)) = untried.pop().zip(found.ok()) {
                     if served(&found).has_compacted_away(last) {
                         // A later source may still have the batch.
-                        results.insert(last, Copied::OtherBytes);
+                        results.insert(last, RepairResult::ContentDiffers);
                     } else if let Some(copy) = candidate(log, &found) {
                         let copied = log.repair(last, copy);
-                        env.note(Note::Repairs { copied });
+                        env.note(Observation::Repairs { copied });
                         results.insert(last, copied);
                         untried.retain(|(_, other)| *other != last);
                     }
@@ -86,7 +87,7 @@ impl Case {
                 None => {
                     return self
                         .repair
-                        .copied(env.now, results.values().copied().fold(Copied::All, Ord::max));
+                        .copied(env.now, results.values().copied().fold(RepairResult::All, Ord::max));
                 }
             },
             Job::Read { source, read } => {
@@ -97,7 +98,7 @@ impl Case {
         asked.position.leader_only = false;
         asked.repairs = true;
         let request = |id| Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] };
-        self.job = Some((job, Asked::send(env, to, request)));
+        self.job = Some((job, InFlightRequest::send(env, to, request)));
     }
 }
 
@@ -108,8 +109,8 @@ impl Broker {
         for (replica, log) in self.each_replica() {
             let Some(leader_epoch) = replica.partition.awaited_scrub() else { continue };
             if env.rng.permille(100) {
-                log.damage.values_mut().for_each(|damage| damage.is_found = true);
-                if log.damage.is_empty() {
+                log.corruption.values_mut().for_each(|corruption| corruption.is_found = true);
+                if log.corruption.is_empty() {
                     log.is_scrubbed = true;
                     replica.on(env, log, Event::Scrubbed { leader_epoch });
                 }
@@ -119,13 +120,13 @@ impl Broker {
 
     /// Starts a repair for each replica with known corruption, and advances all repairs.
     pub(super) fn run_repairs(&mut self, env: &mut Env<'_>) {
-        for (tp, _) in self.disk.logs.iter().filter(|(_, log)| log.found_damage().next().is_some()) {
+        for (tp, _) in self.disk.logs.iter().filter(|(_, log)| log.found_corruption().next().is_some()) {
             self.repairs.entry(*tp).or_default();
         }
         for (tp, mut case) in std::mem::take(&mut self.repairs) {
-            let withdrew = case.repair.withdraws();
+            let had_to_leave_isr = case.repair.must_leave_isr();
             let goes_on = self.advance(env, tp, &mut case).is_some();
-            if case.repair.withdraws() != withdrew {
+            if case.repair.must_leave_isr() != had_to_leave_isr {
                 self.unreported.insert(tp);
             }
             self.repairs.extend(goes_on.then_some((tp, case)));
@@ -133,27 +134,28 @@ impl Broker {
     }
 
     /// Carries out the next step of a repair. Returns `None` if the repair is over.
-    fn advance(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, case: &mut Case) -> Option<()> {
+    fn advance(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, case: &mut ReplicaRepair) -> Option<()> {
         let topic = self.image.topic_by_id(tp.topic)?;
         let log = self.disk.logs.get_mut(&tp)?;
         let partition = topic.partition(tp.partition)?;
         let replica = self.replicas.get(&tp)?;
-        let withdrew = case.repair.withdraws();
+        let had_to_leave_isr = case.repair.must_leave_isr();
         case.resume(env, replica, log);
         // If this event has moved the high watermark, the repair waits. The oracle checks that move against
         // the disk after the event, so the log must still contain the records.
         let has_advanced =
-            |note: &Note| matches!(note, Note::HighWatermark { tp: moved, .. } if *moved == tp);
+            |note: &Observation| matches!(note, Observation::HighWatermark { tp: moved, .. } if *moved == tp);
         if case.job.is_some() || env.notes.iter().any(has_advanced) {
             return Some(());
         }
         let min_isr = rules(&self.image, &topic.name).min_insync_replicas;
         let has_loss = replica.partition.loss().is_some();
-        let mut facts = Facts::of(self.id, partition, min_isr, has_loss, log.found_damage().next().is_some());
-        facts.is_withdrawn |= env.has(PlantedFault::StartOverInSync) && withdrew;
-        let step = case.repair.next(env.now, &facts);
+        let mut metadata =
+            ReplicaStatus::of(self.id, partition, min_isr, has_loss, log.found_corruption().next().is_some());
+        metadata.is_ineligible |= env.has_bug(PlantedFault::ResyncWhileInSync) && had_to_leave_isr;
+        let step = case.repair.next(env.now, &metadata);
         if !matches!(step, Step::Wait(_)) {
-            env.trace_line(|| format!("repair of {}: {step:?}, {facts:?}", short(tp)));
+            env.trace_line(|| format!("repair of {}: {step:?}, {metadata:?}", short_name(tp)));
         }
         match step {
             Step::Wait(_) => {}
@@ -165,11 +167,11 @@ impl Broker {
                 }
                 case.run(env, &self.replicas[&tp], copy_job(&sources, &self.disk.logs[&tp]));
             }
-            Step::ReadSource(source) => {
-                case.run(env, replica, Job::Read { source, read: SourceRead::default() })
+            Step::VerifySource(source) => {
+                case.run(env, replica, Job::Read { source, read: SourceVerification::default() })
             }
-            Step::StartOver => {
-                self.tell(env, tp, Event::StartOver);
+            Step::Resync => {
+                self.notify_replica(env, tp, Event::Resync);
                 self.log_moved(env, tp);
             }
             Step::Done => return None,
@@ -178,21 +180,21 @@ impl Broker {
     }
 }
 
-fn served(found: &FetchedPartition) -> Served {
+fn served(found: &FetchedPartition) -> SourceResponse {
     let FetchedPartition { log_start, local_start, high_watermark, is_stale, .. } = *found;
-    let last = found.batches.last().map(|it| it.facts.last_offset);
-    Served { log_start, local_start, high_watermark, is_stale, last }
+    let last = found.batches.last().map(|it| it.info.last_offset);
+    SourceResponse { log_start, local_start, high_watermark, is_stale, last }
 }
 
 /// Returns the first batch of a response, if it may replace one in `log`.
 fn candidate<'a>(log: &Log, found: &'a FetchedPartition) -> Option<&'a Batch> {
     let first = found.batches.iter().find(|batch| !batch.is_removed());
-    first.filter(|it| is_candidate(log.epochs(), it.facts.last_offset, it.leader_epoch, found.high_watermark))
+    first.filter(|it| is_candidate(log.epochs(), it.info.last_offset, it.leader_epoch, found.high_watermark))
 }
 
 /// Returns a job that requests each corrupt batch from each source in turn.
 fn copy_job(sources: &[NodeId], log: &Log) -> Job {
     let others = |last| sources.iter().rev().map(move |node| (*node, last));
-    let results = log.found_damage().map(|last| (last, Copied::NoCopy)).collect();
-    Job::Copy { results, untried: log.found_damage().flat_map(others).collect() }
+    let results = log.found_corruption().map(|last| (last, RepairResult::NoCopy)).collect();
+    Job::Copy { results, untried: log.found_corruption().flat_map(others).collect() }
 }

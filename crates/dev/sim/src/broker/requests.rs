@@ -1,12 +1,12 @@
 //! Outstanding requests. Each completes exactly once: when its response arrives, when it times out, or when
 //! its connection breaks.
 
-use ottla_controller_core::{Answer, Command};
+use ottla_controller_core::{Command, CommandResponse};
 use ottla_replica_core::requests::{Proposals, ReplicaDirs};
-use ottla_transactions::Unwritten;
+use ottla_transactions::PendingMarkers;
 use ottla_types::Millis;
 
-use super::{Broker, ShardId, writes::Joining};
+use super::{Broker, ShardId, writes::UnverifiedWrite};
 use crate::{
     env::{Addr, Env},
     message::Message,
@@ -19,13 +19,13 @@ pub(super) const RETRY_MS: i64 = 50;
 
 /// An outstanding request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
+pub(super) struct InFlightRequest {
     pub(super) id: u64,
     pub(super) to: Addr,
     pub(super) deadline: Millis,
 }
 
-impl Asked {
+impl InFlightRequest {
     pub(super) fn send(env: &mut Env<'_>, to: Addr, request: impl FnOnce(u64) -> Message) -> Self {
         let id = env.id();
         env.send(to, request(id));
@@ -34,20 +34,23 @@ impl Asked {
 }
 
 /// The work that waits for a response.
-pub(super) enum Purpose {
+pub(super) enum ResponseHandler {
     /// A registration or heartbeat, with the time at which it was sent.
     Lifecycle(Millis),
-    Feed,
+    MetadataFetcher,
     Fetcher,
     Proposals(Proposals),
     Dirs(ReplicaDirs),
-    Markers(Vec<Unwritten<ShardId>>),
-    Write(Box<Joining>),
+    Markers(Vec<PendingMarkers<ShardId>>),
+    Write(Box<UnverifiedWrite>),
 }
 
 impl Broker {
-    pub(super) fn ask_controller(&mut self, env: &mut Env<'_>, command: Command, purpose: Purpose) {
-        let asked = Asked::send(env, self.hint, |id| Message::Command { id, command: Box::new(command) });
+    pub(super) fn ask_controller(&mut self, env: &mut Env<'_>, command: Command, purpose: ResponseHandler) {
+        let asked = InFlightRequest::send(env, self.controller_hint, |id| Message::Command {
+            id,
+            command: Box::new(command),
+        });
         self.requests.push((asked, purpose));
     }
 
@@ -58,7 +61,7 @@ impl Broker {
     /// only after the timeout, when the first one can no longer arrive.
     pub(super) fn disconnected(&mut self, now: Millis, from: Addr) {
         for (asked, purpose) in self.requests.iter_mut().filter(|(asked, _)| asked.to == from) {
-            if !matches!(purpose, Purpose::Markers(all) if all.iter().any(|it| it.markers.client_version < 2))
+            if !matches!(purpose, ResponseHandler::Markers(all) if all.iter().any(|it| it.markers.client_version < 2))
             {
                 asked.deadline = now;
             }
@@ -70,20 +73,24 @@ impl Broker {
         let Some(at) = self.requests.iter().position(|(asked, _)| asked.id == id) else { return };
         let (asked, purpose) = self.requests.remove(at);
         match purpose {
-            Purpose::Lifecycle(sent) => self.lifecycle_answered(env, sent, response),
-            Purpose::Fetcher => self.leader_answered(env, asked, response),
-            Purpose::Feed => self.feed_answered(env, response),
-            Purpose::Proposals(proposals) => self.proposals_answered(env, proposals, response),
-            Purpose::Dirs(dirs) => self.dirs_answered(env, dirs, response),
-            Purpose::Markers(markers) => self.markers_written(env, asked.to, markers, response),
-            Purpose::Write(joining) => self.joined(env, *joining, response),
+            ResponseHandler::Lifecycle(sent) => self.lifecycle_answered(env, sent, response),
+            ResponseHandler::Fetcher => self.leader_answered(env, asked, response),
+            ResponseHandler::MetadataFetcher => self.on_metadata_fetch_response(env, response),
+            ResponseHandler::Proposals(proposals) => self.proposals_answered(env, proposals, response),
+            ResponseHandler::Dirs(dirs) => self.dirs_answered(env, dirs, response),
+            ResponseHandler::Markers(markers) => self.markers_written(env, asked.to, markers, response),
+            ResponseHandler::Write(joining) => self.verification_answered(env, *joining, response),
         }
     }
 
     /// Extracts the controller's response. If there is none, chooses the controller for the next request: the
     /// leader if it is known, or else a random one.
-    pub(super) fn answer_in(&mut self, env: &mut Env<'_>, response: Message) -> Option<Answer> {
-        self.hint = match response {
+    pub(super) fn controller_response(
+        &mut self,
+        env: &mut Env<'_>,
+        response: Message,
+    ) -> Option<CommandResponse> {
+        self.controller_hint = match response {
             Message::Answer { answer: Ok(answer), .. } => return Some(*answer),
             Message::Answer { answer: Err(Some(leader)), .. } => leader,
             _ => env.rng.pick(&self.controllers)?,

@@ -1,22 +1,22 @@
 //! Serves Produce and Fetch requests, including long polling.
 
-use ottla_replica_core::{View, refused::Stream};
+use ottla_replica_core::{PartitionView, refused::BatchStream};
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, Millis, TopicId, TopicPartitionId};
 
-use super::{Broker, Client};
+use super::{Broker, ReplyTo};
 use crate::{
     PlantedFault,
-    env::{Addr, Env, Note},
+    env::{Addr, Env, Observation},
     log::Batch,
     message::{FetchPartition, FetchedPartition, Message, Reader},
     mirroring::OUTSIDE,
-    replica::Ticket,
+    replica::PendingAck,
 };
 
 /// A fetch that waits for new records.
 #[derive(Debug)]
-pub(super) struct Parked {
+pub(super) struct DelayedFetch {
     to: Addr,
     id: u64,
     reader: Reader,
@@ -34,23 +34,23 @@ impl Broker {
     pub(super) fn produce(
         &mut self,
         env: &mut Env<'_>,
-        client: Client,
+        client: ReplyTo,
         (connection, tp): (u64, TopicPartitionId),
         batch: &Batch,
     ) {
-        let stream = || Stream { connection, topic: (tp.topic, "".into()), partition: tp.partition };
+        let stream = || BatchStream { connection, topic: (tp.topic, "".into()), partition: tp.partition };
         for origin in [Origin::ClientFromZero, Origin::Client] {
-            let ticket = |base_offset| Ticket::Produce(client, base_offset);
+            let pending_ack = |base_offset| PendingAck::Produce(client, base_offset);
             let result = match self.replica(tp) {
-                Some((replica, log)) => replica.append(env, log, batch.clone(), (origin, ticket)),
+                Some((replica, log)) => replica.append(env, log, batch.clone(), (origin, pending_ack)),
                 None => Err(self.why_absent(env, tp.topic)),
             };
             let Err(mut code) = result else { return };
-            if !env.has(PlantedFault::ForgetRefusals) {
+            if !env.has_bug(PlantedFault::ForgetRefusals) {
                 let replica = self.replicas.get(&tp);
-                let epoch = replica.and_then(|it| it.partition.epoch_if_no_appends(batch.facts.producer_id));
+                let epoch = replica.and_then(|it| it.partition.epoch_if_no_appends(batch.info.producer_id));
                 // The error may be that of an earlier batch.
-                code = self.refused.answer(env.now, stream, &batch.facts, code, epoch);
+                code = self.refused.error_for(env.now, stream, &batch.info, code, epoch);
             }
             if code != ErrorCode::UNKNOWN_PRODUCER_ID || origin == Origin::Client {
                 return env.send(client.0, Message::Produced { id: client.1, result: Err(code) });
@@ -61,7 +61,7 @@ impl Broker {
     pub(super) fn serve_fetch(
         &mut self,
         env: &mut Env<'_>,
-        (to, id): Client,
+        (to, id): ReplyTo,
         reader: Reader,
         partitions: Vec<FetchPartition>,
     ) {
@@ -70,12 +70,12 @@ impl Broker {
         self.parked.retain(|parked| to > OUTSIDE || parked.to != to || parked.reader != reader);
         let session = self.sessions.get(&to).map_or(0, |session| session.id);
         let deadline = env.now.plus(MAX_WAIT_MS);
-        self.try_fetch(env, Parked { to, id, reader, session, partitions, deadline });
+        self.try_fetch(env, DelayedFetch { to, id, reader, session, partitions, deadline });
     }
 
     pub(super) fn serve_parked(&mut self, env: &mut Env<'_>) {
         for parked in std::mem::take(&mut self.parked) {
-            if parked.deadline <= env.now || self.has_news(env, &parked) {
+            if parked.deadline <= env.now || self.is_fetch_ready(env, &parked) {
                 self.try_fetch(env, parked);
             } else {
                 self.parked.push(parked);
@@ -85,15 +85,15 @@ impl Broker {
 
     /// Responds to a fetch if there are new records or it has waited long enough. The first attempt always
     /// reads, because the read is what reports the follower's position to the leader.
-    fn try_fetch(&mut self, env: &mut Env<'_>, fetch: Parked) {
-        let Parked { to, id, reader, deadline, .. } = fetch;
+    fn try_fetch(&mut self, env: &mut Env<'_>, fetch: DelayedFetch) {
+        let DelayedFetch { to, id, reader, deadline, .. } = fetch;
         let partitions: Vec<_> = fetch.partitions.iter().map(|asked| self.read(env, reader, asked)).collect();
         let news =
             |it: &FetchedPartition| !it.error.is_ok() || it.diverging.is_some() || !it.batches.is_empty();
         if deadline > env.now && !partitions.iter().any(news) {
             self.parked.push(fetch);
         } else if let Reader::Follower { .. } = reader {
-            env.send(to, Message::Replicated { id, session: Ok(fetch.session), partitions });
+            env.send(to, Message::FollowerFetchResponse { id, session: Ok(fetch.session), partitions });
         } else {
             env.send(to, Message::Fetched { id, partitions });
         }
@@ -112,11 +112,11 @@ impl Broker {
         if asked.repairs
             && let Some(last) = read.batches.last()
         {
-            log.sync_to(last.facts.last_offset + 1);
+            log.sync_to(last.info.last_offset + 1);
         }
         let is_unconfirmed = asked.repairs
             && !env.hangs
-            && View::of(&replica.partition).may_have_unconfirmed(asked.position.from);
+            && PartitionView::of(&replica.partition).may_have_unconfirmed(asked.position.from);
         if is_unconfirmed && let Some(batch) = log.unconfirmed(asked.position.from) {
             read.error = ErrorCode::NONE;
             read.batches = vec![batch.clone()];
@@ -128,7 +128,7 @@ impl Broker {
             read.error = error;
         }
         if !matches!(reader, Reader::Follower { .. }) && read.error == ErrorCode::NONE {
-            env.note(Note::Served { topic: asked.tp.topic, position: self.image.position.offset });
+            env.note(Observation::Served { topic: asked.tp.topic, position: self.image.position.offset });
         }
         read
     }
@@ -139,11 +139,11 @@ impl Broker {
         if self.image.topic_by_id(topic).is_some() {
             return ErrorCode::NOT_LEADER_OR_FOLLOWER;
         }
-        env.note(Note::Unknown { topic, position: self.image.position.offset });
+        env.note(Observation::UnknownTopic { topic, position: self.image.position.offset });
         ErrorCode::UNKNOWN_TOPIC_ID
     }
 
-    fn has_news(&self, env: &Env<'_>, parked: &Parked) -> bool {
+    fn is_fetch_ready(&self, env: &Env<'_>, parked: &DelayedFetch) -> bool {
         parked.partitions.iter().any(|asked| {
             let Some(replica) = self.replicas.get(&asked.tp) else { return true };
             let end = replica.bound(env, parked.reader);

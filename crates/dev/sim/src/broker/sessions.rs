@@ -11,7 +11,7 @@ use ottla_replica_core::{
 };
 use ottla_types::{ErrorCode, LeaderEpoch, TopicPartitionId};
 
-use super::{Broker, Client};
+use super::{Broker, ReplyTo};
 use crate::{
     PlantedFault,
     env::Env,
@@ -48,19 +48,26 @@ impl Broker {
     pub(super) fn serve_follower(
         &mut self,
         env: &mut Env<'_>,
-        (broker, id): Client,
+        (broker, id): ReplyTo,
         broker_epoch: i64,
         request: SessionRequest,
     ) {
         let session = self.sessions.entry(broker).or_default();
         if let Err(error) = session.update(env, request) {
-            return env.send(broker, Message::Replicated { id, session: Err(error), partitions: Vec::new() });
+            return env.send(
+                broker,
+                Message::FollowerFetchResponse { id, session: Err(error), partitions: Vec::new() },
+            );
         }
         let partitions = session.partitions.iter().map(|(tp, fetch)| {
             let position = FetchPosition {
                 from: fetch.offset,
                 current_leader_epoch: fetch.leader_epoch,
-                last_fetched_epoch: if env.has(PlantedFault::SkipTruncation) { -1 } else { fetch.last_epoch },
+                last_fetched_epoch: if env.has_bug(PlantedFault::SkipTruncation) {
+                    -1
+                } else {
+                    fetch.last_epoch
+                },
                 leader_only: true,
             };
             FetchPartition { tp: *tp, position, log_start: fetch.log_start, repairs: false }
@@ -74,7 +81,7 @@ impl Broker {
     pub(super) fn serve_ranges(
         &self,
         env: &mut Env<'_>,
-        (to, id): Client,
+        (to, id): ReplyTo,
         partitions: Vec<(TopicPartitionId, LeaderEpoch)>,
     ) {
         let local_starts = partitions.iter().filter_map(|(tp, _)| self.local_start(*tp)).collect();
@@ -82,7 +89,7 @@ impl Broker {
             let leader = self.replicas.get(&tp).filter(|replica| replica.partition.leads() == Some(epoch));
             (tp, epoch, leader.map(|it| it.partition.log_start()..it.partition.log_end()))
         });
-        env.send(to, Message::Located { id, ranges: ranges.collect(), local_starts });
+        env.send(to, Message::ListOffsetsResponse { id, ranges: ranges.collect(), local_starts });
     }
 
     /// Returns the local log start offset, if the log has remote records before it.

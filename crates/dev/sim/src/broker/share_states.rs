@@ -11,20 +11,20 @@ use ottla_groups::{
 use ottla_metadata::Image;
 use ottla_share_state::{
     ShareKey, StoredState,
-    errors::may_pass,
-    state::{Answer, Command, Delete, Initialize, Prune, ShareStates, StateConfig},
+    errors::should_retry,
+    state::{Command, Delete, Initialize, Prune, Response, ShareStates, StateConfig},
 };
-use ottla_state_machine::Ask as _;
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::{ApiError, ErrorCode, Millis, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TopicPartitionId};
 
 use super::{
-    Asked, Broker,
-    coordinator::{Led, ShardId, Simulated},
+    Broker, InFlightRequest,
+    coordinator::{LeaderShard, ShardId, SimulatedCoordinator},
 };
 use crate::{env::Env, message::Message};
 
 /// Longest wait for a share coordinator's response, in milliseconds. The request may still arrive later.
-const PATIENCE_MS: i64 = 150;
+const RESPONSE_TIMEOUT_MS: i64 = 150;
 /// Backoff before a rejected request is retried, in milliseconds.
 const RETRY_MS: i64 = 30;
 /// Maximum number of attempts. The request then fails with `COORDINATOR_NOT_AVAILABLE`.
@@ -74,7 +74,8 @@ impl StateStore {
     pub(super) fn ask_group(&mut self, env: &mut Env<'_>, image: &Image, key: ShareKey) {
         let Some((tp, to)) = image.coordinator_of(OFFSETS_TOPIC, &key.group) else { return };
         let command = Box::new(DescribeShareGroup(key.group.clone()).command());
-        let asked = Asked::send(env, to, |id| Message::Group { id, partition: tp.partition, command });
+        let asked =
+            InFlightRequest::send(env, to, |id| Message::Group { id, partition: tp.partition, command });
         self.missing.insert(asked.id, key);
     }
 
@@ -100,7 +101,7 @@ impl StateStore {
     }
 }
 
-impl Simulated for ShareStates {
+impl SimulatedCoordinator for ShareStates {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
 
     fn new(broker: &Broker) -> Self {
@@ -108,11 +109,11 @@ impl Simulated for ShareStates {
         Self::new(config, Arc::clone(&broker.image))
     }
 
-    fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, Led<Self>> {
+    fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, LeaderShard<Self>> {
         &mut broker.share_states
     }
 
-    fn answer(id: u64, answer: Result<Box<Answer>, ErrorCode>) -> Message {
+    fn answer(id: u64, answer: Result<Box<Response>, ErrorCode>) -> Message {
         Message::ShareStateAnswer { id, answer }
     }
 
@@ -135,7 +136,7 @@ impl Broker {
                 env.send(to, Message::ShareState { id, partition: tp.partition, command });
             }
             let attempts = request.attempts + 1;
-            let deadline = now.plus(PATIENCE_MS);
+            let deadline = now.plus(RESPONSE_TIMEOUT_MS);
             self.state_store.requests.insert(id, Request { attempts, deadline, ..request });
         }
         let StateStore { jobs, requests, .. } = &mut self.state_store;
@@ -145,14 +146,14 @@ impl Broker {
         }
     }
 
-    pub(super) fn state_answered(&mut self, env: &mut Env<'_>, id: u64, answer: Result<Answer, ErrorCode>) {
+    pub(super) fn state_answered(&mut self, env: &mut Env<'_>, id: u64, answer: Result<Response, ErrorCode>) {
         let Some(request) = self.state_store.requests.remove(&id) else { return };
         let result = answer.and_then(|answer| match answer {
-            Answer::Done(result) => result.map(|()| None).map_err(|error| error.code),
-            Answer::State(result) => result.map(Some).map_err(|error| error.code),
-            Answer::Summary(_) => unreachable!("the simulation asks for no summary"),
+            Response::Done(result) => result.map(|()| None).map_err(|error| error.code),
+            Response::State(result) => result.map(Some).map_err(|error| error.code),
+            Response::Summary(_) => unreachable!("the simulation asks for no summary"),
         });
-        if result.as_ref().is_err_and(|code| may_pass(*code, &request.key, &self.image)) {
+        if result.as_ref().is_err_and(|code| should_retry(*code, &request.key, &self.image)) {
             self.state_store.requests.insert(id, Request { deadline: env.now.plus(RETRY_MS), ..request });
         } else {
             self.end_state_request(env, &request, result);

@@ -11,14 +11,14 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use ottla_controller_core::{Answer, Command};
+use ottla_controller_core::{Command, CommandResponse};
 use ottla_types::Millis;
 
 use super::{Broker, REQUEST_TIMEOUT_MS};
 use crate::{
     env::{Addr, Env},
     message::Message,
-    mirroring::Awaited,
+    mirroring::PendingRequests,
 };
 
 type Call = Box<dyn FnOnce(&mut Broker, &mut Env<'_>)>;
@@ -26,23 +26,23 @@ type Call = Box<dyn FnOnce(&mut Broker, &mut Env<'_>)>;
 #[derive(Default)]
 struct Shared {
     call: Option<Call>,
-    awaited: Awaited,
+    awaited: PendingRequests,
     /// The task resumes at this time, even if responses are still missing.
     deadline: Millis,
 }
 
 /// The handle through which a task accesses its broker.
 #[derive(Clone, Default)]
-pub(super) struct Port(Rc<RefCell<Shared>>);
+pub(super) struct BrokerHandle(Rc<RefCell<Shared>>);
 
 pub(super) struct Task {
-    port: Port,
+    port: BrokerHandle,
     future: Pin<Box<dyn Future<Output = ()>>>,
 }
 
 impl Task {
-    pub(super) fn new<F: Future + 'static>(work: impl FnOnce(Port) -> F) -> Self {
-        let port = Port::default();
+    pub(super) fn new<F: Future + 'static>(work: impl FnOnce(BrokerHandle) -> F) -> Self {
+        let port = BrokerHandle::default();
         let future = work(port.clone());
         Self { port, future: Box::pin(async { drop(future.await) }) }
     }
@@ -82,7 +82,7 @@ async fn suspend() {
     poll_fn(|_| if std::mem::replace(&mut is_resumed, true) { Poll::Ready(()) } else { Poll::Pending }).await
 }
 
-impl Port {
+impl BrokerHandle {
     /// Runs `work` on the broker, within the current event.
     pub(super) async fn with<R: 'static>(
         &self,
@@ -120,9 +120,9 @@ impl Port {
         self.wait(REQUEST_TIMEOUT_MS).await.remove(0)
     }
 
-    pub(super) async fn ask_controller(&self, command: Box<Command>) -> Option<Answer> {
-        let to = self.with(|broker, _| broker.hint).await;
+    pub(super) async fn ask_controller(&self, command: Box<Command>) -> Option<CommandResponse> {
+        let to = self.with(|broker, _| broker.controller_hint).await;
         let response = self.ask(to, |id| Message::Command { id, command }).await;
-        self.with(|broker, env| broker.answer_in(env, response)).await
+        self.with(|broker, env| broker.controller_response(env, response)).await
     }
 }

@@ -13,9 +13,9 @@ use std::{
 };
 
 use ottla_replica_core::{Event, Partition};
-use ottla_storage_core::{SegmentEnd, retention::RetentionLimits};
+use ottla_storage_core::{SegmentEndState, retention::RetentionLimits};
 use ottla_tiered_core::{
-    Catalog, CopyLag, LocalLog, Record, RemoteSegment, SegmentId, SegmentState, Segments,
+    Catalog, CopyLag, LocalLog, PartitionSegments, RemoteSegment, SegmentId, SegmentRecord, SegmentState,
     sweep::{Expiry, Sweep, retirements},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, is_internal_topic};
@@ -24,10 +24,10 @@ use uuid::Uuid;
 use super::{Broker, deletion::retention};
 use crate::{
     PlantedFault,
-    env::{Env, Note},
+    env::{Env, Observation},
     log::Log,
     replica::Replica,
-    tiering::{GRACE_MS, Object, Reply, Request, TierEvent},
+    tiering::{GRACE_MS, RemoteReply, RemoteRequest, SegmentObject, TierEvent},
 };
 
 /// A broker's knowledge of remote segments, and its work on them. A crash loses all of it.
@@ -45,15 +45,15 @@ pub(super) struct Tiers {
 /// Requests that are sent one after the other, until one fails.
 #[derive(Default)]
 struct Job {
-    requests: VecDeque<Request>,
-    reply: Option<Reply>,
+    requests: VecDeque<RemoteRequest>,
+    reply: Option<RemoteReply>,
     /// The number of remote log metadata records when the job finished. The next job waits until the catalog
     /// has applied that many.
     written: Option<usize>,
 }
 
 impl Job {
-    fn of(requests: Vec<Request>) -> Self {
+    fn of(requests: Vec<RemoteRequest>) -> Self {
         Self { requests: requests.into(), ..Self::default() }
     }
 
@@ -74,7 +74,7 @@ impl Job {
 
 impl Tiers {
     /// Returns the remote segments of a partition. `None` while they are not known yet.
-    pub(super) fn segments(&self, tp: TopicPartitionId) -> Option<&Segments> {
+    pub(super) fn segments(&self, tp: TopicPartitionId) -> Option<&PartitionSegments> {
         self.read.map(|_| self.catalog.of(tp))
     }
 
@@ -86,8 +86,8 @@ impl Tiers {
         }
         for record in &env.remote.records[self.read.unwrap_or(0)..] {
             self.catalog.apply(record.clone());
-            if let Record::Added(segment) = record
-                && env.has(PlantedFault::TrustStartedCopy)
+            if let SegmentRecord::Added(segment) = record
+                && env.has_bug(PlantedFault::TrustStartedCopy)
             {
                 self.catalog.apply(change(env, segment, SegmentState::CopyFinished));
             }
@@ -106,7 +106,7 @@ impl Broker {
         self.tiers.follow_records(env);
         if !env.hangs && self.tiers.read == Some(env.remote.records.len()) {
             for tp in self.replicas.keys().copied().collect::<Vec<_>>() {
-                self.release(env, tp);
+                self.activate_pending_leader(env, tp);
             }
         }
         let tiers = &mut self.tiers;
@@ -132,7 +132,7 @@ impl Broker {
             let local = LocalLog { lineage: &lineage, segments: &files, last_stable_offset };
             if let Some(base) = segments.next_copy(&local, CopyLag::default(), env.wall) {
                 let end = local.segments_from(base)[1].base;
-                if log.is_sound(base..end) {
+                if log.verify_range(base..end) {
                     let copy = || copy_job(env, (&topic.name, tp), &replica.partition, log, (base, end));
                     tiers.copies.entry(tp).or_insert_with(copy);
                 }
@@ -151,12 +151,12 @@ impl Broker {
 
 /// Deletes local segments that have been uploaded and synced. `local.retention.bytes` is drawn at random on
 /// every call.
-fn offload(env: &mut Env<'_>, segments: &Segments, replica: &mut Replica, log: &mut Log) {
+fn offload(env: &mut Env<'_>, segments: &PartitionSegments, replica: &mut Replica, log: &mut Log) {
     if env.rng.permille(300) {
         log.sync_rolled();
     }
     let lineage = replica.partition.lineage();
-    let copied_end = if env.has(PlantedFault::IgnoreLineage) {
+    let copied_end = if env.has_bug(PlantedFault::IgnoreLineage) {
         let finished = segments.all().filter(|(_, state)| *state == SegmentState::CopyFinished);
         finished.map(|(segment, _)| segment.offsets.end).fold(lineage.local_start, Offset::max)
     } else {
@@ -174,7 +174,7 @@ fn offload(env: &mut Env<'_>, segments: &Segments, replica: &mut Replica, log: &
     if expired.log_start > lineage.local_start {
         log.offload(lineage.log_start, expired.log_start);
         replica.on(env, log, Event::Offloaded { to: expired.log_start });
-        env.note(Note::Tiers { tp: replica.tp, event: TierEvent::Offloaded });
+        env.note(Observation::Tiers { tp: replica.tp, event: TierEvent::Offloaded });
     }
 }
 
@@ -187,7 +187,7 @@ fn copy_job(
     (base, end): (Offset, Offset),
 ) -> Job {
     let aborted = partition.producers().aborted(base, end).collect();
-    let state = SegmentEnd::of(partition.epochs(), partition.producers(), end, aborted);
+    let state = SegmentEndState::of(partition.epochs(), partition.producers(), end, aborted);
     let segment = RemoteSegment {
         id: SegmentId(Uuid::from_u64_pair(env.rng.next(), env.id())),
         topic: Arc::clone(topic),
@@ -203,38 +203,48 @@ fn copy_job(
         // grace period.
         started: env.remote.now,
     };
-    let added = Record::Added(segment.clone());
+    let added = SegmentRecord::Added(segment.clone());
     let finished = change(env, &segment, SegmentState::CopyFinished);
     let whole_log = log.read(0, end, usize::MAX);
-    let SegmentEnd { epochs, producers, aborted } = state;
-    let object =
-        Object { segment, batches: log.read(base, end, usize::MAX), whole_log, epochs, producers, aborted };
-    Job::of(vec![Request::Write(added), Request::Put(Arc::new(object)), Request::Write(finished)])
+    let SegmentEndState { epochs, producers, aborted } = state;
+    let object = SegmentObject {
+        segment,
+        batches: log.read(base, end, usize::MAX),
+        whole_log,
+        epochs,
+        producers,
+        aborted,
+    };
+    Job::of(vec![
+        RemoteRequest::Write(added),
+        RemoteRequest::Put(Arc::new(object)),
+        RemoteRequest::Write(finished),
+    ])
 }
 
 /// Returns a leader's next log start offset, and the requests that then delete expired segments and failed
 /// uploads.
 fn expire(
     env: &Env<'_>,
-    segments: &Segments,
+    segments: &PartitionSegments,
     log: &LocalLog<'_>,
     leader_epoch: LeaderEpoch,
     limits: RetentionLimits,
-) -> (Offset, Vec<Request>) {
+) -> (Offset, Vec<RemoteRequest>) {
     let abandoned_before =
-        if env.has(PlantedFault::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
+        if env.has_bug(PlantedFault::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
     let sweep = Sweep { segments, leader_epoch, abandoned_before, is_whole: &|_| false };
     let Expiry { log_start, mut obsolete } = sweep.expiry(log, limits, env.wall);
-    if env.has(PlantedFault::SweepUncovered) {
+    if env.has_bug(PlantedFault::SweepUncovered) {
         obsolete.extend(segments.copying().filter(|segment| segment.started < abandoned_before));
     }
     let mut records = retirements(&obsolete, log_start, env.wall);
     records.extend(obsolete.iter().map(|segment| change(env, segment, SegmentState::DeleteStarted)));
     let mut requests = sweep::started_deletions(env, segments);
-    requests.extend(records.into_iter().map(Request::Write));
+    requests.extend(records.into_iter().map(RemoteRequest::Write));
     (log_start, requests)
 }
 
-fn change(env: &Env<'_>, segment: &RemoteSegment, state: SegmentState) -> Record {
-    Record::change(segment, state, env.node, env.wall)
+fn change(env: &Env<'_>, segment: &RemoteSegment, state: SegmentState) -> SegmentRecord {
+    SegmentRecord::change(segment, state, env.node, env.wall)
 }

@@ -5,16 +5,16 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::feature;
-use ottla_state_machine::{DecisionOf, Token};
+use ottla_state_machine::{DecisionOf, RequestToken};
 use ottla_transactions::{
-    AddPartitions, Answer, Command, EndTxn, Markers, Next, ProducerIds, Record, State, Transactions,
-    TransactionsConfig, Unwritten,
+    AddPartitions, Command, EndTxn, MarkerActions, Markers, PendingMarkers, ProducerIds, Record, Response,
+    State, Transactions, TransactionsConfig,
 };
 use ottla_types::{ErrorCode, NodeId, ProducerId, TRANSACTIONS_TOPIC, TopicPartition};
 
 use super::{
-    Asked, Broker, Client, Purpose,
-    coordinator::{Led, ShardId, Simulated},
+    Broker, InFlightRequest, ReplyTo, ResponseHandler,
+    coordinator::{LeaderShard, ShardId, SimulatedCoordinator},
 };
 use crate::{PlantedFault, env::Env, message::Message};
 
@@ -35,7 +35,7 @@ pub(super) fn producer_ids(env: &mut Env<'_>) -> Arc<ProducerIds> {
     ids
 }
 
-impl Simulated for Transactions {
+impl SimulatedCoordinator for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
 
     fn new(broker: &Broker) -> Self {
@@ -48,20 +48,20 @@ impl Simulated for Transactions {
         Self::new(config, Arc::clone(&broker.producer_ids), version)
     }
 
-    fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, Led<Self>> {
+    fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, LeaderShard<Self>> {
         &mut broker.transactions
     }
 
-    fn answer(id: u64, answer: Result<Box<Answer>, ErrorCode>) -> Message {
+    fn answer(id: u64, answer: Result<Box<Response>, ErrorCode>) -> Message {
         Message::TransactionAnswer { id, answer }
     }
 
     fn start_work(broker: &mut Broker, env: &mut Env<'_>, shard: ShardId, markers: Markers) {
-        broker.send_markers(env, vec![Unwritten::new(shard, markers)]);
+        broker.send_markers(env, vec![PendingMarkers::new(shard, markers)]);
     }
 
     fn falsify(env: &Env<'_>, decision: &mut DecisionOf<Self>) {
-        if !env.has(PlantedFault::KeepProducerEpoch) {
+        if !env.has_bug(PlantedFault::KeepProducerEpoch) {
             return;
         }
         for record in &mut decision.records {
@@ -71,8 +71,8 @@ impl Simulated for Transactions {
                 value.producer_epoch = 0;
             }
         }
-        for (_, answer) in &mut decision.answers {
-            if let Answer::Producer(answer) = answer {
+        for (_, answer) in &mut decision.responses {
+            if let Response::Producer(answer) = answer {
                 answer.producer_epoch = answer.producer_epoch.min(0);
             }
         }
@@ -84,19 +84,20 @@ impl Broker {
     pub(super) fn transaction(
         &mut self,
         env: &mut Env<'_>,
-        client: Client,
+        client: ReplyTo,
         partition: i32,
         mut command: Command,
     ) {
         match &mut command {
-            Command::InitProducerId(init) if env.has(PlantedFault::ForgetTimeouts) => {
+            Command::InitProducerId(init) if env.has_bug(PlantedFault::ForgetTimeouts) => {
                 init.timeout_ms = i32::MAX
             }
-            Command::End(EndTxn { producer, .. }) if env.has(PlantedFault::AcceptOldEnd) => {
+            Command::End(EndTxn { producer, .. }) if env.has_bug(PlantedFault::AcceptOldEnd) => {
                 if let Some(led) = self.transactions.get_mut(&partition)
                     && let describe = Command::Describe(producer.transactional_id.clone())
-                    && let Ok(decision) = env.with_ctx(|ctx| led.shard.decide(ctx, Token(0), describe))
-                    && let Some((_, Answer::Described(Some(current)))) = decision.answers.into_iter().next()
+                    && let Ok(decision) = env.with_ctx(|ctx| led.shard.decide(ctx, RequestToken(0), describe))
+                    && let Some((_, Response::Described(Some(current)))) =
+                        decision.responses.into_iter().next()
                 {
                     producer.producer_id = current.producer_id;
                     producer.producer_epoch = current.producer_epoch;
@@ -108,7 +109,7 @@ impl Broker {
                 if partitions.iter().any(|it| self.image.partition(&it.topic, it.partition).is_none()) =>
             {
                 let errors = vec![ErrorCode::UNKNOWN_TOPIC_OR_PARTITION; partitions.len()];
-                let answer = Ok(Box::new(Answer::Partitions(errors)));
+                let answer = Ok(Box::new(Response::Partitions(errors)));
                 return env.send(client.0, Message::TransactionAnswer { id: client.1, answer });
             }
             _ => {}
@@ -117,22 +118,22 @@ impl Broker {
     }
 
     /// Sends markers to the leaders of their partitions.
-    pub(super) fn send_markers(&mut self, env: &mut Env<'_>, markers: Vec<Unwritten<ShardId>>) {
+    pub(super) fn send_markers(&mut self, env: &mut Env<'_>, markers: Vec<PendingMarkers<ShardId>>) {
         let leader = |it: &TopicPartition| Some(self.image.partition(&it.topic, it.partition)?.leader);
         let next = self.markers.send(env.now, markers, leader);
         self.send_next(env, next);
     }
 
-    fn send_next(&mut self, env: &mut Env<'_>, next: Next<ShardId>) {
+    fn send_next(&mut self, env: &mut Env<'_>, next: MarkerActions<ShardId>) {
         for (shard, report) in next.reports {
             self.notify::<Transactions>(env, shard, report);
         }
         for (to, mut markers) in next.requests {
             markers.retain(|one| self.led::<Transactions>(one.shard).is_some());
-            let epoch = |one: &Unwritten<ShardId>| self.transactions[&one.shard.0].shard.epoch();
+            let epoch = |one: &PendingMarkers<ShardId>| self.transactions[&one.shard.0].shard.epoch();
             let request = markers.iter().map(|one| (epoch(one), one.clone())).collect();
-            let asked = Asked::send(env, to, |id| Message::WriteMarkers { id, markers: request });
-            self.requests.push((asked, Purpose::Markers(markers)));
+            let asked = InFlightRequest::send(env, to, |id| Message::WriteMarkers { id, markers: request });
+            self.requests.push((asked, ResponseHandler::Markers(markers)));
         }
     }
 
@@ -141,7 +142,7 @@ impl Broker {
         &mut self,
         env: &mut Env<'_>,
         to: NodeId,
-        markers: Vec<Unwritten<ShardId>>,
+        markers: Vec<PendingMarkers<ShardId>>,
         response: Message,
     ) {
         let results = match response {

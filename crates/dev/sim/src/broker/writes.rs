@@ -6,18 +6,20 @@ use std::collections::BTreeMap;
 
 use ottla_groups::{EndTransaction, Groups, OffsetCommit, TxnOffsetCommit};
 use ottla_replica_core::AppendRefusal;
-use ottla_state_machine::{Ask as _, Marker};
-use ottla_transactions::{AddPartitions, Answer, Command, Markers, Producer, Unwritten, VerifyPartitions};
+use ottla_state_machine::{CoreRequest as _, Marker};
+use ottla_transactions::{
+    AddPartitions, Command, Markers, PendingMarkers, Producer, Response, VerifyPartitions,
+};
 use ottla_types::{
     ErrorCode, LeaderEpoch, OFFSETS_TOPIC, ProducerId, TRANSACTIONS_TOPIC, TopicPartition, TopicPartitionId,
 };
 
 use super::{
-    Asked, Broker, Client, Purpose,
+    Broker, InFlightRequest, ReplyTo, ResponseHandler,
     coordinator::{ShardId, marker_batch},
     transactions::MarkerResult,
 };
-use crate::{PlantedFault, env::Env, log::Batch, message::Message, replica::Ticket};
+use crate::{PlantedFault, env::Env, log::Batch, message::Message, replica::PendingAck};
 
 /// A transactional write.
 #[derive(Clone, Debug)]
@@ -29,8 +31,8 @@ pub(crate) enum Write {
 }
 
 /// A write that waits for its transaction's coordinator.
-pub(super) struct Joining {
-    client: Client,
+pub(super) struct UnverifiedWrite {
+    client: ReplyTo,
     producer: Producer,
     write: Write,
     tp: TopicPartitionId,
@@ -38,8 +40,8 @@ pub(super) struct Joining {
 }
 
 /// A WriteTxnMarkers request of another broker.
-pub(super) struct Writing {
-    client: Client,
+pub(super) struct MarkerWrite {
+    client: ReplyTo,
     /// The markers that this broker is appending, by the id of each append.
     missing: BTreeMap<u64, (ProducerId, TopicPartition)>,
     results: Vec<MarkerResult>,
@@ -51,7 +53,7 @@ impl Broker {
     pub(super) fn write(
         &mut self,
         env: &mut Env<'_>,
-        client: Client,
+        client: ReplyTo,
         producer: Producer,
         adds: bool,
         write: Write,
@@ -70,10 +72,10 @@ impl Broker {
         };
         let coordinator = self.image.coordinator_of(TRANSACTIONS_TOPIC, &producer.transactional_id);
         let (at, coordinator) = coordinator.map_or((0, self.id), |(at, leader)| (at.partition, leader));
-        let joining = Joining { client, producer, write, tp, verification };
-        if env.has(PlantedFault::SkipVerification) {
-            let answer = Ok(Box::new(Answer::Partitions(vec![ErrorCode::NONE])));
-            return self.joined(env, joining, Message::TransactionAnswer { id: 0, answer });
+        let joining = UnverifiedWrite { client, producer, write, tp, verification };
+        if env.has_bug(PlantedFault::SkipVerification) {
+            let answer = Ok(Box::new(Response::Partitions(vec![ErrorCode::NONE])));
+            return self.verification_answered(env, joining, Message::TransactionAnswer { id: 0, answer });
         }
         let topic = self.image.topic_by_id(tp.topic).expect("the topic of a replica exists");
         let partitions = vec![TopicPartition::new(topic.name.clone(), tp.partition)];
@@ -84,15 +86,23 @@ impl Broker {
             Command::VerifyPartitions(VerifyPartitions { producer, partitions })
         };
         let request = |id| Message::Transaction { id, partition: at, command: Box::new(command) };
-        self.requests.push((Asked::send(env, coordinator, request), Purpose::Write(Box::new(joining))));
+        self.requests.push((
+            InFlightRequest::send(env, coordinator, request),
+            ResponseHandler::Write(Box::new(joining)),
+        ));
     }
 
     /// Handles the transaction coordinator's response to the leader's request to add or verify a partition.
-    pub(super) fn joined(&mut self, env: &mut Env<'_>, joining: Joining, response: Message) {
-        let Joining { client: (to, id), producer, write, tp, verification } = joining;
+    pub(super) fn verification_answered(
+        &mut self,
+        env: &mut Env<'_>,
+        joining: UnverifiedWrite,
+        response: Message,
+    ) {
+        let UnverifiedWrite { client: (to, id), producer, write, tp, verification } = joining;
         let answer = match response {
             Message::TransactionAnswer { answer: Ok(answer), .. } => match *answer {
-                Answer::Partitions(errors) => errors[0],
+                Response::Partitions(errors) => errors[0],
                 _ => ErrorCode::UNKNOWN_SERVER_ERROR,
             },
             Message::TransactionAnswer { answer: Err(error), .. } => error,
@@ -113,13 +123,13 @@ impl Broker {
         }
     }
 
-    fn write_verified(&mut self, env: &mut Env<'_>, client: Client, producer: &Producer, write: Write) {
+    fn write_verified(&mut self, env: &mut Env<'_>, client: ReplyTo, producer: &Producer, write: Write) {
         match write {
             Write::Batch(tp, batch) => self.produce(env, client, (0, tp), &batch),
             Write::Offsets(commit) => {
                 let group = self.image.coordinator_of(OFFSETS_TOPIC, &commit.group_id);
                 let partition = group.map_or(-1, |(tp, _)| tp.partition);
-                let command = if env.has(PlantedFault::CommitOffsetsEarly) {
+                let command = if env.has_bug(PlantedFault::CommitOffsetsEarly) {
                     commit.command()
                 } else {
                     TxnOffsetCommit { producer: (producer.producer_id, producer.producer_epoch), commit }
@@ -134,11 +144,11 @@ impl Broker {
     pub(super) fn write_markers(
         &mut self,
         env: &mut Env<'_>,
-        client: Client,
-        markers: Vec<(LeaderEpoch, Unwritten<ShardId>)>,
+        client: ReplyTo,
+        markers: Vec<(LeaderEpoch, PendingMarkers<ShardId>)>,
     ) {
         let mut missing = BTreeMap::new();
-        for (coordinator_epoch, Unwritten { markers, partitions, .. }) in markers {
+        for (coordinator_epoch, PendingMarkers { markers, partitions, .. }) in markers {
             let Markers { producer, commit, client_version, .. } = &*markers;
             let marker = Marker { commit: *commit, coordinator_epoch, transaction_version: *client_version };
             let end = EndTransaction { producer: (producer.producer_id, producer.producer_epoch), marker };
@@ -148,13 +158,13 @@ impl Broker {
                 self.write_marker(env, id, &partition, end.clone());
             }
         }
-        self.writing.push(Writing { client, missing, results: Vec::new() });
+        self.writing.push(MarkerWrite { client, missing, results: Vec::new() });
     }
 
     /// Writes one marker. The result is sent as a message to this broker itself.
     fn write_marker(&mut self, env: &mut Env<'_>, id: u64, name: &TopicPartition, end: EndTransaction) {
         let to = self.id;
-        if env.has(PlantedFault::MarkerLost) && env.rng.permille(200) {
+        if env.has_bug(PlantedFault::MarkerLost) && env.rng.permille(200) {
             return env.send(to, Message::Produced { id, result: Ok(0) });
         }
         if *name.topic == *OFFSETS_TOPIC {
@@ -162,7 +172,7 @@ impl Broker {
         }
         let appended = self.id_of(name).and_then(|tp| self.replica(tp)).map(|(replica, log)| {
             let (origin, batch) = marker_batch(env, replica.tp, end.producer, end.marker);
-            replica.append(env, log, batch, (origin, |base| Ticket::Produce((to, id), base)))
+            replica.append(env, log, batch, (origin, |base| PendingAck::Produce((to, id), base)))
         });
         if let Err(code) = appended.unwrap_or(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)) {
             // A mirrored partition accepts no markers. Report success, so that the coordinator does not retry
@@ -177,7 +187,7 @@ impl Broker {
         for writing in &mut self.writing {
             writing.results.extend(writing.missing.remove(&id).map(|key| (key, error)));
         }
-        for Writing { client, results, .. } in self.writing.extract_if(.., |it| it.missing.is_empty()) {
+        for MarkerWrite { client, results, .. } in self.writing.extract_if(.., |it| it.missing.is_empty()) {
             env.send(client.0, Message::MarkersWritten { id: client.1, results });
         }
     }

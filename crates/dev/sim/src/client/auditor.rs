@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_types::{ErrorCode, Millis, Offset, TopicPartitionId};
 
-use super::{CLIENT_TIMEOUT_MS, Cluster, Known, copier::OUTPUT};
+use super::{CLIENT_TIMEOUT_MS, MetadataCache, SimulationState, copier::OUTPUT};
 use crate::{
-    env::{Env, Note},
+    env::{Env, Observation},
     message::{FetchPartition, FetchedPartition, Message, Reader},
 };
 
 #[derive(Debug)]
 pub(crate) struct Auditor {
-    cluster: Cluster,
+    cluster: MetadataCache,
     positions: BTreeMap<TopicPartitionId, Offset>,
     asked: Option<(u64, Millis)>,
     next: Millis,
@@ -25,7 +25,7 @@ pub(crate) struct Auditor {
 impl Auditor {
     pub(crate) fn new() -> Self {
         Self {
-            cluster: Cluster::new(),
+            cluster: MetadataCache::new(),
             positions: BTreeMap::new(),
             asked: None,
             next: Millis(0),
@@ -33,9 +33,9 @@ impl Auditor {
         }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, message: Message) {
+    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &SimulationState, message: Message) {
         match message {
-            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::MetadataResponse { id, image } => self.cluster.update(env, id, image),
             Message::Fetched { id, partitions }
                 if self.asked.take_if(|(asked, _)| *asked == id).is_some() =>
             {
@@ -56,12 +56,12 @@ impl Auditor {
             self.positions.insert(found.tp, found.log_start);
         }
         if found.error != ErrorCode::NONE {
-            return self.cluster.refresh();
+            return self.cluster.mark_stale();
         }
         let Some(last) = found.batches.last() else { return };
         let position = self.positions.entry(found.tp).or_default();
         let from = *position;
-        let to = last.facts.last_offset + 1;
+        let to = last.info.last_offset + 1;
         *position = to;
         self.behind = Some(found.tp.partition);
         let mut starts = found.aborted;
@@ -70,24 +70,25 @@ impl Auditor {
         let mut aborted = BTreeSet::new();
         let mut records = Vec::new();
         for batch in found.batches.iter().filter(|batch| !batch.is_empty()) {
-            let facts = &batch.facts;
-            while let Some(one) = starts.next_if(|one| one.first_offset <= facts.last_offset) {
+            let metadata = &batch.info;
+            while let Some(one) = starts.next_if(|one| one.first_offset <= metadata.last_offset) {
                 aborted.insert(one.producer_id);
             }
-            if facts.control {
-                aborted.remove(&facts.producer_id);
-            } else if !facts.transactional || !aborted.contains(&facts.producer_id) {
-                records.extend((facts.base_offset..=facts.last_offset).filter(|offset| *offset >= from));
+            if metadata.control {
+                aborted.remove(&metadata.producer_id);
+            } else if !metadata.transactional || !aborted.contains(&metadata.producer_id) {
+                records
+                    .extend((metadata.base_offset..=metadata.last_offset).filter(|offset| *offset >= from));
             }
         }
-        env.note(Note::Consumed { tp: found.tp, from, batches: found.batches });
-        env.note(Note::ReadCommitted { tp: found.tp, range: from..to, records });
+        env.note(Observation::Consumed { tp: found.tp, from, batches: found.batches });
+        env.note(Observation::ReadCommitted { tp: found.tp, range: from..to, records });
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         if self.asked.take_if(|(_, deadline)| *deadline <= env.now).is_some() {
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
         if self.asked.is_some() || self.next > env.now {
             return;
@@ -95,14 +96,14 @@ impl Auditor {
         self.next = env.now.plus(20);
         if env.rng.permille(200) {
             // The topic may have gained partitions.
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
-        let Some(topic) = self.cluster.image.topic(OUTPUT) else { return self.cluster.refresh() };
+        let Some(topic) = self.cluster.image.topic(OUTPUT) else { return self.cluster.mark_stale() };
         let drawn = env.rng.between(0, i64::from(topic.partition_count()) - 1);
         let behind = if known.draining { self.behind.take() } else { None };
         let partition = behind.unwrap_or(i32::try_from(drawn).expect("few"));
         let tp = TopicPartitionId { topic: topic.id, partition };
-        let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
+        let Some(leader) = self.cluster.leader(tp) else { return self.cluster.mark_stale() };
         if env.variant.tiers && !known.draining && env.rng.permille(200) {
             // Seek back, in order to read old records from remote storage.
             self.positions.entry(tp).and_modify(|position| *position = env.rng.between(0, *position));

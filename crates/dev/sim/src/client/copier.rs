@@ -8,18 +8,18 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_groups::{self as groups, CommitPartition, CommitTopic, FetchTopic, OffsetCommit};
 use ottla_metadata::feature;
-use ottla_transactions::{AddPartitions, Answer, Command, EndTxn, InitProducerId, Producer};
+use ottla_transactions::{AddPartitions, Command, EndTxn, InitProducerId, Producer, Response};
 use ottla_types::{
     ErrorCode, Millis, NodeId, OFFSETS_TOPIC, Offset, TRANSACTIONS_TOPIC, TopicId, TopicPartition,
     TopicPartitionId,
 };
 
-use super::{CLIENT_TIMEOUT_MS, Cluster, Known, fetch_offsets};
+use super::{CLIENT_TIMEOUT_MS, MetadataCache, SimulationState, fetch_offsets};
 use crate::{
     PlantedFault,
     broker::Write,
-    env::{Addr, Env, Note},
-    log::{Batch, Payload, unplaced},
+    env::{Addr, Env, Observation},
+    log::{Batch, Payload, new_batch_info},
     message::{FetchPartition, Message, Reader},
 };
 
@@ -61,11 +61,11 @@ pub(crate) struct Copier {
     transactional_id: Arc<str>,
     partition: i32,
     /// True if the client supports `transaction.version` 2.
-    is_new: bool,
-    cluster: Cluster,
+    supports_v2: bool,
+    cluster: MetadataCache,
     producer: (i64, i16),
     /// True if the producer uses `transaction.version` 2: each transaction has its own epoch.
-    has_epochs: bool,
+    uses_v2: bool,
     sequences: BTreeMap<TopicPartitionId, i32>,
     position: Offset,
     /// The number of the current transaction, which is unique among all clients.
@@ -84,10 +84,10 @@ impl Copier {
         Self {
             transactional_id: format!("copier-{partition}").into(),
             partition,
-            is_new,
-            cluster: Cluster::new(),
+            supports_v2: is_new,
+            cluster: MetadataCache::new(),
             producer: (-1, -1),
-            has_epochs: false,
+            uses_v2: false,
             sequences: BTreeMap::new(),
             position: 0,
             transaction: 0,
@@ -99,9 +99,15 @@ impl Copier {
         }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
+    pub(crate) fn on_message(
+        &mut self,
+        env: &mut Env<'_>,
+        known: &SimulationState,
+        from: Addr,
+        message: Message,
+    ) {
         match message {
-            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::MetadataResponse { id, image } => self.cluster.update(env, id, image),
             Message::Disconnected => self.disconnected(env, from),
             Message::TransactionAnswer { id, .. }
             | Message::GroupAnswer { id, .. }
@@ -128,7 +134,7 @@ impl Copier {
     fn disconnected(&mut self, env: &Env<'_>, from: Addr) {
         self.cluster.disconnected(env.now);
         for it in &mut self.calls {
-            let waits = !self.has_epochs && matches!(it.call, Call::CommitOffset | Call::End { .. });
+            let waits = !self.uses_v2 && matches!(it.call, Call::CommitOffset | Call::End { .. });
             if let Some((_, deadline, to)) = &mut it.asked
                 && *to == from
                 && !waits
@@ -152,7 +158,7 @@ impl Copier {
                 self.start(Call::FetchOffset);
             }
             (Call::FetchOffset, Message::GroupAnswer { answer, .. }) => {
-                let groups::Answer::OffsetFetch(fetched) = *answer? else {
+                let groups::GroupResponse::OffsetFetch(fetched) = *answer? else {
                     return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
                 };
                 check(fetched.error)?;
@@ -160,7 +166,7 @@ impl Copier {
                 check(one.error)?;
                 let group = GROUP.into();
                 let topic = INPUT.into();
-                env.note(Note::OffsetFetched {
+                env.note(Observation::OffsetFetched {
                     id,
                     from,
                     group,
@@ -168,7 +174,7 @@ impl Copier {
                     partition: one.partition,
                     offset: one.offset,
                 });
-                self.position = (one.offset - Offset::from(env.has(PlantedFault::CopyAgain))).max(0);
+                self.position = (one.offset - Offset::from(env.has_bug(PlantedFault::CopyAgain))).max(0);
                 self.start(Call::Read);
             }
             (Call::Read, Message::Fetched { partitions, .. }) => {
@@ -178,13 +184,13 @@ impl Copier {
                 }
                 // Deleted and lost offsets are copied too, so that no check depends on what happens to the
                 // original records.
-                let end = found.batches.last().map_or(found.log_start, |last| last.facts.last_offset + 1);
+                let end = found.batches.last().map_or(found.log_start, |last| last.info.last_offset + 1);
                 let records: Vec<Offset> = (self.position..end).collect();
                 self.next = env.now.plus(if found.error.is_ok() { 5 } else { CLIENT_TIMEOUT_MS });
                 if records.is_empty() { self.start(Call::Read) } else { self.begin(env, &records) }
             }
             (Call::AddPartitions, Message::TransactionAnswer { answer, .. }) => {
-                let Answer::Partitions(errors) = *answer? else {
+                let Response::Partitions(errors) = *answer? else {
                     return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
                 };
                 errors.into_iter().try_for_each(check)?;
@@ -192,17 +198,17 @@ impl Copier {
             }
             (Call::Produce(tp, batch), Message::Produced { result, .. }) => {
                 let base_offset = result?;
-                env.note(Note::Acked {
+                env.note(Observation::Acked {
                     tp: *tp,
                     base_offset,
-                    content: batch.content,
-                    sent: batch.facts,
+                    content: batch.content_id,
+                    sent: batch.info,
                     from,
                 });
                 self.written(env);
             }
             (Call::CommitOffset, Message::GroupAnswer { answer, .. }) => {
-                let groups::Answer::OffsetCommit(committed) = *answer? else {
+                let groups::GroupResponse::OffsetCommit(committed) = *answer? else {
                     return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
                 };
                 check(committed.error)?;
@@ -228,7 +234,7 @@ impl Copier {
         let Some(output) = image.topic(OUTPUT) else { return self.start(Call::Read) };
         self.transaction = env.id();
         self.next_position = records.last().expect("there are records") + 1;
-        env.note(Note::TransactionBegins {
+        env.note(Observation::TransactionBegins {
             transaction: self.transaction,
             producer: self.producer,
             partition: self.partition,
@@ -245,14 +251,15 @@ impl Copier {
                 let tp = TopicPartitionId { topic: output.id, partition: index };
                 let count = i32::try_from(from.len()).expect("few");
                 let sequence = self.sequences.entry(tp).or_default();
-                let mut facts = unplaced((self.producer.0, self.producer.1, *sequence), count, env.wall);
-                facts.transactional = true;
+                let mut metadata =
+                    new_batch_info((self.producer.0, self.producer.1, *sequence), count, env.wall);
+                metadata.transactional = true;
                 *sequence += count;
                 let payload = Arc::new(Payload::Copies { transaction: self.transaction, from });
-                self.copies.push((tp, Batch::new(facts, tp, env.id(), payload)));
+                self.copies.push((tp, Batch::new(metadata, tp, env.id(), payload)));
             }
         }
-        if self.has_epochs { self.write() } else { self.start(Call::AddPartitions) }
+        if self.uses_v2 { self.write() } else { self.start(Call::AddPartitions) }
     }
 
     fn write(&mut self) {
@@ -281,15 +288,15 @@ impl Copier {
     }
 
     fn ended(&mut self, env: &mut Env<'_>, commit: bool, next: (i64, i16)) {
-        env.note(Note::TransactionEnded { transaction: self.transaction, commit });
+        env.note(Observation::TransactionEnded { transaction: self.transaction, commit });
         if commit {
             self.position = self.next_position;
         }
-        if self.has_epochs {
+        if self.uses_v2 {
             self.producer = next;
             self.sequences.clear();
         }
-        let needs_epoch = !self.has_epochs && self.sequences.is_empty();
+        let needs_epoch = !self.uses_v2 && self.sequences.is_empty();
         self.start(if needs_epoch { Call::Init } else { Call::Read });
         if env.rng.permille(30) {
             self.restart(env);
@@ -298,14 +305,14 @@ impl Copier {
 
     /// Simulates a restart of the client's process.
     fn restart(&mut self, env: &mut Env<'_>) {
-        let rest = env.rng.between(100, 2_500);
-        self.next = env.now.plus(rest);
+        let pause = env.rng.between(100, 2_500);
+        self.next = env.now.plus(pause);
         self.start(Call::Init);
     }
 
     fn failed(&mut self, env: &mut Env<'_>, call: Call, error: ErrorCode) {
         env.trace_line(|| format!("{call:?} failed: {error}"));
-        self.cluster.refresh();
+        self.cluster.mark_stale();
         match (error, &call) {
             (
                 ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
@@ -333,12 +340,12 @@ impl Copier {
         }
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         for it in &mut self.calls {
             if it.asked.take_if(|(_, deadline, _)| *deadline <= env.now).is_some() {
                 self.next = self.next.max(env.now.plus(RETRY_MS));
-                self.cluster.refresh();
+                self.cluster.mark_stale();
             }
         }
         if self.next > env.now {
@@ -354,7 +361,7 @@ impl Copier {
                 let call = self.calls[at].call.clone();
                 let Some((to, message)) = self.request(env, id, call) else {
                     self.next = env.now.plus(RETRY_MS);
-                    return self.cluster.refresh();
+                    return self.cluster.mark_stale();
                 };
                 env.send(to, message);
                 self.calls[at].asked = Some((id, env.now.plus(CLIENT_TIMEOUT_MS), to));
@@ -367,7 +374,7 @@ impl Copier {
         let image = Arc::clone(&self.cluster.image);
         let (at, coordinator) = image.coordinator_of(TRANSACTIONS_TOPIC, &self.transactional_id)?;
         let (group, group_coordinator) = image.coordinator_of(OFFSETS_TOPIC, GROUP)?;
-        let client_version = if self.has_epochs { 2 } else { 0 };
+        let client_version = if self.uses_v2 { 2 } else { 0 };
         let producer = Producer {
             transactional_id: self.transactional_id.clone(),
             producer_id: self.producer.0,
@@ -381,7 +388,7 @@ impl Copier {
         };
         Some(match call {
             Call::Init => {
-                self.has_epochs = self.is_new && image.features.level(feature::TRANSACTION_VERSION) >= 2;
+                self.uses_v2 = self.supports_v2 && image.features.level(feature::TRANSACTION_VERSION) >= 2;
                 to_coordinator(Command::InitProducerId(InitProducerId {
                     transactional_id: self.transactional_id.clone(),
                     timeout_ms: TIMEOUT_MS,
@@ -409,7 +416,7 @@ impl Copier {
                     partitions: vec![self.partition],
                 };
                 let fetch = fetch_offsets(GROUP.into(), topic);
-                env.note(Note::OffsetsAsked { id, stable: true });
+                env.note(Observation::OffsetsAsked { id, stable: true });
                 let command = Box::new(fetch);
                 (group_coordinator, Message::Group { id, partition: group.partition, command })
             }
@@ -469,8 +476,8 @@ fn check(error: ErrorCode) -> Result<(), ErrorCode> {
 }
 
 /// Extracts the producer id and epoch from a response.
-fn producer_of(answer: Answer) -> Result<(i64, i16), ErrorCode> {
-    let Answer::Producer(answer) = answer else { return Err(ErrorCode::UNKNOWN_SERVER_ERROR) };
+fn producer_of(answer: Response) -> Result<(i64, i16), ErrorCode> {
+    let Response::Producer(answer) = answer else { return Err(ErrorCode::UNKNOWN_SERVER_ERROR) };
     check(answer.error)?;
     Ok((answer.producer_id, answer.producer_epoch))
 }

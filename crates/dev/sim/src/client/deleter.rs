@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use ottla_types::{ErrorCode, Millis, Offset, TopicPartitionId, is_internal_topic};
 
-use super::{CLIENT_TIMEOUT_MS, Cluster, Known};
+use super::{CLIENT_TIMEOUT_MS, MetadataCache, SimulationState};
 use crate::{env::Env, message::Message};
 
 #[derive(Debug)]
 pub(crate) struct Deleter {
-    cluster: Cluster,
+    cluster: MetadataCache,
     asked: Option<(u64, Millis, TopicPartitionId)>,
     next: Millis,
     low_watermarks: BTreeMap<TopicPartitionId, Offset>,
@@ -17,12 +17,12 @@ pub(crate) struct Deleter {
 
 impl Deleter {
     pub(crate) fn new() -> Self {
-        Self { cluster: Cluster::new(), asked: None, next: Millis(0), low_watermarks: BTreeMap::new() }
+        Self { cluster: MetadataCache::new(), asked: None, next: Millis(0), low_watermarks: BTreeMap::new() }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, message: Message) {
+    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &SimulationState, message: Message) {
         match message {
-            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::MetadataResponse { id, image } => self.cluster.update(env, id, image),
             Message::RecordsDeleted { id, result } => {
                 if let Some((_, _, tp)) = self.asked.take_if(|(asked, ..)| *asked == id) {
                     match result {
@@ -30,7 +30,7 @@ impl Deleter {
                             self.low_watermarks.insert(tp, low_watermark);
                         }
                         Err(ErrorCode::OFFSET_OUT_OF_RANGE) => {}
-                        Err(_) => self.cluster.refresh(),
+                        Err(_) => self.cluster.mark_stale(),
                     }
                 }
             }
@@ -43,10 +43,10 @@ impl Deleter {
         self.on_time(env, known);
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         if self.asked.take_if(|(_, deadline, _)| *deadline <= env.now).is_some() {
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
         if self.asked.is_some() || self.next > env.now {
             return;
@@ -61,13 +61,13 @@ impl Deleter {
         tps.sort();
         if tps.is_empty() || env.rng.permille(100) {
             // There may be new topics and partitions.
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
         let Some(tp) = env.rng.pick(&tps) else { return };
         if known.draining {
             return;
         }
-        let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
+        let Some(leader) = self.cluster.leader(tp) else { return self.cluster.mark_stale() };
         let deleted = self.low_watermarks.get(&tp).copied().unwrap_or(0);
         let before = if env.rng.permille(200) { -1 } else { deleted + env.rng.between(1, 20) };
         let id = env.id();

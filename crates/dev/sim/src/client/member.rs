@@ -4,15 +4,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use ottla_groups::{
-    Answer, Command, CommitPartition, CommitTopic, FetchTopic, Heartbeat, JoinGroup, LeaveGroup,
+    Command, CommitPartition, CommitTopic, FetchTopic, GroupResponse, Heartbeat, JoinGroup, LeaveGroup,
     LeavingMember, OffsetCommit, Protocol, SyncGroup,
 };
-use ottla_state_machine::Ask as _;
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, Offset, TopicId, TopicPartitionId, partition_for_key};
 
-use super::{CLIENT_TIMEOUT_MS, Cluster, Known, fetch_offsets};
+use super::{CLIENT_TIMEOUT_MS, MetadataCache, SimulationState, fetch_offsets};
 use crate::{
-    env::{Addr, Env, Note},
+    env::{Addr, Env, Observation},
     message::{FetchPartition, FetchedPartition, Message, Reader},
 };
 
@@ -29,7 +29,7 @@ enum Stage {
 
 /// The outstanding request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
+enum RequestKind {
     Join,
     Sync,
     /// Committed offsets, to start reading there.
@@ -47,7 +47,7 @@ pub(crate) struct Member {
     group: Arc<str>,
     topic: Arc<str>,
     name: Arc<str>,
-    cluster: Cluster,
+    cluster: MetadataCache,
     stage: Stage,
     member_id: Arc<str>,
     generation: i32,
@@ -55,7 +55,7 @@ pub(crate) struct Member {
     plan: Vec<(Arc<str>, Bytes)>,
     /// Only for the group's leader: topic id and partition count at the time of the assignment.
     planned: Option<(TopicId, i32)>,
-    asked: Option<(u64, Millis, Asked)>,
+    asked: Option<(u64, Millis, RequestKind)>,
     next: Millis,
     next_commit: Millis,
     next_heartbeat: Millis,
@@ -72,7 +72,7 @@ impl Member {
             group: group.into(),
             topic: topic.into(),
             name: name.into(),
-            cluster: Cluster::new(),
+            cluster: MetadataCache::new(),
             stage: Stage::Out,
             member_id: "".into(),
             generation: -1,
@@ -87,9 +87,15 @@ impl Member {
         }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
+    pub(crate) fn on_message(
+        &mut self,
+        env: &mut Env<'_>,
+        known: &SimulationState,
+        from: Addr,
+        message: Message,
+    ) {
         match message {
-            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::MetadataResponse { id, image } => self.cluster.update(env, id, image),
             Message::GroupAnswer { id, answer } => {
                 if let Some((asked, _, what)) = self.asked
                     && asked == id
@@ -120,14 +126,14 @@ impl Member {
                 self.positions.insert(found.tp.partition, found.log_start.max(0));
             }
             self.next = env.now.plus(30);
-            return self.cluster.refresh();
+            return self.cluster.mark_stale();
         }
         self.next = env.now.plus(5);
         let Some(position) = self.positions.get_mut(&found.tp.partition) else { return };
         let from = *position;
         if let Some(last) = found.batches.last() {
-            *position = last.facts.last_offset + 1;
-            env.note(Note::Consumed { tp: found.tp, from, batches: found.batches });
+            *position = last.info.last_offset + 1;
+            env.note(Observation::Consumed { tp: found.tp, from, batches: found.batches });
         }
     }
 
@@ -136,8 +142,8 @@ impl Member {
         env: &mut Env<'_>,
         from: Addr,
         id: u64,
-        what: Asked,
-        answer: Result<Box<Answer>, ErrorCode>,
+        what: RequestKind,
+        answer: Result<Box<GroupResponse>, ErrorCode>,
     ) {
         self.next = env.now.plus(10);
         let answer = match answer {
@@ -145,7 +151,7 @@ impl Member {
             Err(code) => return self.failed(env, code),
         };
         match (what, answer) {
-            (Asked::Join, Answer::Join(join)) if join.error == ErrorCode::NONE => {
+            (RequestKind::Join, GroupResponse::Join(join)) if join.error == ErrorCode::NONE => {
                 self.member_id = join.member_id.clone();
                 self.generation = join.generation_id;
                 let leads = join.leader == join.member_id && !join.skip_assignment;
@@ -155,16 +161,16 @@ impl Member {
                 self.planned = if leads { self.subscribed() } else { None };
                 self.stage = Stage::Joined;
             }
-            (Asked::Join, Answer::Join(join)) => {
+            (RequestKind::Join, GroupResponse::Join(join)) => {
                 if join.error == ErrorCode::MEMBER_ID_REQUIRED {
                     self.member_id = join.member_id;
                 } else {
                     self.failed(env, join.error);
                 }
             }
-            (Asked::Sync, Answer::Sync(sync)) if sync.error == ErrorCode::NONE => {
+            (RequestKind::Sync, GroupResponse::Sync(sync)) if sync.error == ErrorCode::NONE => {
                 let mine: Vec<i32> = sync.assignment.iter().map(|byte| i32::from(*byte)).collect();
-                env.note(Note::Assigned {
+                env.note(Observation::Assigned {
                     group: self.group.clone(),
                     generation: self.generation,
                     member: self.member_id.clone(),
@@ -174,8 +180,8 @@ impl Member {
                 self.stage = if self.positions.is_empty() { Stage::Reads } else { Stage::Assigned };
                 self.committed.clear();
             }
-            (Asked::Sync, Answer::Sync(sync)) => self.failed(env, sync.error),
-            (Asked::Offsets | Asked::Check, Answer::OffsetFetch(fetched))
+            (RequestKind::Sync, GroupResponse::Sync(sync)) => self.failed(env, sync.error),
+            (RequestKind::Offsets | RequestKind::Check, GroupResponse::OffsetFetch(fetched))
                 if fetched.error == ErrorCode::NONE =>
             {
                 for one in fetched.topics.into_iter().flat_map(|topic| topic.partitions) {
@@ -183,17 +189,19 @@ impl Member {
                     let topic = self.topic.clone();
                     let partition = one.partition;
                     let offset = one.offset;
-                    env.note(Note::OffsetFetched { id, from, group, topic, partition, offset });
-                    if what == Asked::Offsets {
+                    env.note(Observation::OffsetFetched { id, from, group, topic, partition, offset });
+                    if what == RequestKind::Offsets {
                         self.positions.insert(partition, offset.max(0));
                         self.committed.insert(partition, offset.max(0));
                     }
                 }
                 self.stage = Stage::Reads;
             }
-            (Asked::Offsets | Asked::Check, Answer::OffsetFetch(fetched)) => self.failed(env, fetched.error),
-            (_, Answer::Heartbeat(error)) => self.check_error(env, error),
-            (_, Answer::OffsetCommit(reported)) => {
+            (RequestKind::Offsets | RequestKind::Check, GroupResponse::OffsetFetch(fetched)) => {
+                self.failed(env, fetched.error)
+            }
+            (_, GroupResponse::Heartbeat(error)) => self.check_error(env, error),
+            (_, GroupResponse::OffsetCommit(reported)) => {
                 let of_partitions =
                     reported.topics.iter().flatten().copied().find(|code| *code != ErrorCode::NONE);
                 self.check_error(
@@ -205,7 +213,7 @@ impl Member {
                     },
                 );
             }
-            (Asked::Leave, _) => {
+            (RequestKind::Leave, _) => {
                 self.stage = Stage::Out;
                 self.member_id = "".into();
                 self.next = env.now.plus(200);
@@ -228,7 +236,7 @@ impl Member {
                 self.stage = Stage::Out;
             }
             ErrorCode::REBALANCE_IN_PROGRESS | ErrorCode::ILLEGAL_GENERATION => self.stage = Stage::Out,
-            _ => self.cluster.refresh(),
+            _ => self.cluster.mark_stale(),
         }
     }
 
@@ -249,11 +257,11 @@ impl Member {
         members.iter().enumerate().map(|(at, member)| (member.clone(), of(at))).collect()
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         if self.asked.is_some_and(|(_, deadline, _)| deadline <= env.now) {
             self.asked = None;
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
         if self.asked.is_some() || self.next > env.now {
             return;
@@ -263,7 +271,7 @@ impl Member {
             Stage::Out => self.join(env),
             Stage::Joined => self.ask(
                 env,
-                Asked::Sync,
+                RequestKind::Sync,
                 SyncGroup {
                     group_id: self.group.clone(),
                     generation_id: self.generation,
@@ -275,17 +283,17 @@ impl Member {
                 }
                 .command(),
             ),
-            Stage::Assigned => self.ask_offsets(env, Asked::Offsets),
+            Stage::Assigned => self.ask_offsets(env, RequestKind::Offsets),
             Stage::Reads => self.work(env, known),
         }
     }
 
-    fn work(&mut self, env: &mut Env<'_>, known: &Known) {
+    fn work(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         if self.next_heartbeat <= env.now {
             self.next_heartbeat = env.now.plus(120);
             return self.ask(
                 env,
-                Asked::Heartbeat,
+                RequestKind::Heartbeat,
                 Heartbeat {
                     group_id: self.group.clone(),
                     generation_id: self.generation,
@@ -296,7 +304,7 @@ impl Member {
             );
         }
         if self.positions.is_empty() && env.rng.permille(100) {
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
         if self.planned.is_some() && self.planned != self.subscribed() {
             // The topic has more partitions or was created again, so the group's leader starts a rebalance.
@@ -310,12 +318,12 @@ impl Member {
             return self.commit(env);
         }
         if env.rng.permille(40) {
-            return self.ask_offsets(env, Asked::Check);
+            return self.ask_offsets(env, RequestKind::Check);
         }
         if !known.draining && env.rng.permille(3) {
             let members = vec![LeavingMember { member_id: self.member_id.clone(), group_instance_id: None }];
             let leave = LeaveGroup { group_id: self.group.clone(), members };
-            return self.ask(env, Asked::Leave, leave.command());
+            return self.ask(env, RequestKind::Leave, leave.command());
         }
         let partitions: Vec<i32> = self.positions.keys().copied().collect();
         let (Some(partition), Some(topic)) =
@@ -324,11 +332,11 @@ impl Member {
             return;
         };
         let tp = TopicPartitionId { topic: topic.id, partition };
-        let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
+        let Some(leader) = self.cluster.leader(tp) else { return self.cluster.mark_stale() };
         let id = env.id();
         let asked = FetchPartition::of_consumer(tp, self.positions[&partition]);
         env.send(leader, Message::Fetch { id, reader: Reader::Consumer, partitions: vec![asked] });
-        self.asked = Some((id, env.now.plus(CLIENT_TIMEOUT_MS), Asked::Read(tp)));
+        self.asked = Some((id, env.now.plus(CLIENT_TIMEOUT_MS), RequestKind::Read(tp)));
     }
 
     fn join(&mut self, env: &mut Env<'_>) {
@@ -346,15 +354,15 @@ impl Member {
             requires_known_member_id: true,
             supports_skipping_assignment: true,
         };
-        self.ask(env, Asked::Join, join.command());
+        self.ask(env, RequestKind::Join, join.command());
     }
 
-    fn ask_offsets(&mut self, env: &mut Env<'_>, why: Asked) {
+    fn ask_offsets(&mut self, env: &mut Env<'_>, why: RequestKind) {
         let partitions = self.positions.keys().copied().collect();
         let topic = FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions };
         self.ask(env, why, fetch_offsets(self.group.clone(), topic));
-        if let Some((id, _, Asked::Offsets | Asked::Check)) = self.asked {
-            env.note(Note::OffsetsAsked { id, stable: true });
+        if let Some((id, _, RequestKind::Offsets | RequestKind::Check)) = self.asked {
+            env.note(Observation::OffsetsAsked { id, stable: true });
         }
     }
 
@@ -379,20 +387,20 @@ impl Member {
             knows_member_epochs: false,
             topics: vec![topic],
         };
-        self.ask(env, Asked::Commit, commit.command());
+        self.ask(env, RequestKind::Commit, commit.command());
     }
 
-    fn ask(&mut self, env: &mut Env<'_>, what: Asked, command: Command) {
+    fn ask(&mut self, env: &mut Env<'_>, what: RequestKind, command: Command) {
         let coordinators =
             self.cluster.image.topic(OFFSETS_TOPIC).map(|topic| (topic.id, topic.partition_count()));
-        let Some((topic, count)) = coordinators else { return self.cluster.refresh() };
+        let Some((topic, count)) = coordinators else { return self.cluster.mark_stale() };
         let partition = partition_for_key(&self.group, count);
         let Some(leader) = self.cluster.leader(TopicPartitionId { topic, partition }) else {
-            return self.cluster.refresh();
+            return self.cluster.mark_stale();
         };
         let id = env.id();
         env.send(leader, Message::Group { id, partition, command: Box::new(command) });
-        let patience = if what == Asked::Join { 4 * CLIENT_TIMEOUT_MS } else { CLIENT_TIMEOUT_MS };
+        let patience = if what == RequestKind::Join { 4 * CLIENT_TIMEOUT_MS } else { CLIENT_TIMEOUT_MS };
         self.asked = Some((id, env.now.plus(patience), what));
     }
 

@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_groups::{Command, FetchTopic, OffsetFetch};
 use ottla_metadata::Image;
-use ottla_state_machine::Ask as _;
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
 pub(crate) use auditor::Auditor;
@@ -24,11 +24,11 @@ pub(crate) use copier::{Copier, GROUP as COPIERS, INPUT, OUTPUT};
 pub(crate) use deleter::Deleter;
 pub(crate) use member::Member;
 pub(crate) use modern::ModernMember;
-pub(crate) use operator::{Operator, Wanted};
+pub(crate) use operator::{Operator, TopicSpec};
 pub(crate) use producer::Producer;
 pub(crate) use rereader::Rereader;
-pub(crate) use watcher::Watcher;
-pub(crate) use worker::Worker;
+pub(crate) use watcher::LagMonitor;
+pub(crate) use worker::ShareConsumer;
 
 use crate::{
     env::{Addr, Env},
@@ -40,7 +40,7 @@ pub(crate) const CLIENT_TIMEOUT_MS: i64 = 700;
 
 /// What clients know about the simulation without sending a request: its nodes and its current phase.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct SimulationState {
     pub(crate) brokers: Vec<NodeId>,
     pub(crate) controllers: Vec<NodeId>,
     /// Number of disks that each node has lost.
@@ -50,7 +50,7 @@ pub(crate) struct Known {
     pub(crate) has_random_faults: bool,
     /// True while the operator must make no changes, because its random reassignments would do the balancer's
     /// work.
-    pub(crate) operator_rests: bool,
+    pub(crate) operator_paused: bool,
     /// True if clients must finish their work and start no more.
     pub(crate) draining: bool,
     /// A partition that has been leaderless for a long time after it lost files. The operator ends the wait
@@ -65,15 +65,21 @@ pub(crate) enum Client {
     Modern(Box<ModernMember>),
     Operator(Operator),
     Deleter(Deleter),
-    Watcher(Watcher),
+    Watcher(LagMonitor),
     Copier(Copier),
     Auditor(Auditor),
-    Worker(Worker),
+    Worker(ShareConsumer),
     Rereader(Rereader),
 }
 
 impl Client {
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
+    pub(crate) fn on_message(
+        &mut self,
+        env: &mut Env<'_>,
+        known: &SimulationState,
+        from: Addr,
+        message: Message,
+    ) {
         match self {
             Self::Producer(it) => it.on_message(env, known, from, message),
             Self::Member(it) => it.on_message(env, known, from, message),
@@ -88,7 +94,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         match self {
             Self::Producer(it) => it.on_time(env, known),
             Self::Member(it) => it.on_time(env, known),
@@ -143,24 +149,24 @@ fn fetch_offsets(group_id: Arc<str>, topic: FetchTopic) -> Command {
 
 /// A client's metadata, refreshed after errors.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub(crate) struct MetadataCache {
     pub(crate) image: Arc<Image>,
     asked: Option<(u64, Millis)>,
     stale: bool,
     retry: Millis,
 }
 
-impl Cluster {
+impl MetadataCache {
     pub(crate) fn new() -> Self {
         Self { image: Arc::new(Image::new()), asked: None, stale: true, retry: Millis(0) }
     }
 
     /// Marks the metadata as outdated.
-    pub(crate) fn refresh(&mut self) {
+    pub(crate) fn mark_stale(&mut self) {
         self.stale = true;
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         if self.asked.is_some_and(|(_, deadline)| deadline <= env.now) {
             self.asked = None;
         }
@@ -178,7 +184,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn take(&mut self, env: &Env<'_>, id: u64, image: Arc<Image>) {
+    pub(crate) fn update(&mut self, env: &Env<'_>, id: u64, image: Arc<Image>) {
         if self.asked.is_none_or(|(asked, _)| asked != id) {
             return;
         }

@@ -10,27 +10,27 @@ mod settings;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use ottla_groups::{Answer, Command};
+use ottla_groups::{Command, GroupResponse};
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC};
 
 use settings::{Protocol, Settings, Subscription};
 
-use super::{Cluster, Known};
+use super::{MetadataCache, SimulationState};
 use crate::{
-    env::{Addr, Env, Note},
-    holding::{Assignable, Confirmation, Holding, TIMEOUT_MS},
+    env::{Addr, Env, Observation},
+    member_state::{Assignable, Confirmation, MemberState, TIMEOUT_MS},
     message::Message,
 };
 
 /// Timeout for the response to a heartbeat, in milliseconds. After a timeout, the member sends a full
 /// heartbeat.
-const PATIENCE_MS: i64 = 350;
+const RESPONSE_TIMEOUT_MS: i64 = 350;
 /// Backoff before a request is retried, in milliseconds.
 const RETRY_MS: i64 = 40;
 
 /// The outstanding membership request.
 #[derive(Debug)]
-struct Asked {
+struct InFlightRequest {
     id: u64,
     deadline: Millis,
     confirmation: Confirmation,
@@ -39,14 +39,14 @@ struct Asked {
 #[derive(Debug)]
 pub(crate) struct ModernMember {
     settings: Settings,
-    cluster: Cluster,
+    cluster: MetadataCache,
     /// False before the first start, and after a leave or crash.
     is_running: bool,
     member_id: Arc<str>,
     subscription: Subscription,
     assignor: Option<&'static str>,
-    holding: Holding,
-    asked: Option<Asked>,
+    holding: MemberState,
+    asked: Option<InFlightRequest>,
     /// The last answered request. `None` after a failure or a change of the subscription.
     confirmed: Option<Confirmation>,
     classic: classic::Progress,
@@ -63,12 +63,16 @@ impl ModernMember {
     fn new(settings: Settings) -> Self {
         Self {
             settings,
-            cluster: Cluster::new(),
+            cluster: MetadataCache::new(),
             is_running: false,
             member_id: "".into(),
             subscription: Subscription::default(),
             assignor: None,
-            holding: Holding { group: settings.group, process: settings.process, ..Holding::default() },
+            holding: MemberState {
+                group: settings.group,
+                process: settings.process,
+                ..MemberState::default()
+            },
             asked: None,
             confirmed: None,
             classic: classic::Progress::default(),
@@ -79,9 +83,15 @@ impl ModernMember {
         }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
+    pub(crate) fn on_message(
+        &mut self,
+        env: &mut Env<'_>,
+        known: &SimulationState,
+        from: Addr,
+        message: Message,
+    ) {
         match message {
-            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::MetadataResponse { id, image } => self.cluster.update(env, id, image),
             Message::GroupAnswer { .. } if !known.draining && env.rng.permille(30) => {
                 env.trace_line(|| "loses this response".into());
             }
@@ -90,7 +100,7 @@ impl ModernMember {
                     let result = answer.and_then(|answer| self.answered(env, asked.confirmation, *answer));
                     result.unwrap_or_else(|error| self.failed(env, error));
                 } else if answer.is_ok_and(|answer| commits::is_accepted(&answer)) {
-                    env.note(Note::CommitAccepted { id, from });
+                    env.note(Observation::CommitAccepted { id, from });
                 }
             }
             Message::Disconnected => {
@@ -109,13 +119,13 @@ impl ModernMember {
         &mut self,
         env: &mut Env<'_>,
         request: Confirmation,
-        answer: Answer,
+        answer: GroupResponse,
     ) -> Result<(), ErrorCode> {
         match answer {
-            Answer::ConsumerHeartbeat(answer) => {
+            GroupResponse::ConsumerHeartbeat(answer) => {
                 self.heartbeat_answered(env, request, &answer.map_err(|error| error.code)?);
             }
-            Answer::StreamsHeartbeat(answer) => {
+            GroupResponse::StreamsHeartbeat(answer) => {
                 self.heartbeat_answered(env, request, &answer.map_err(|error| error.code)?.member);
             }
             answer => self.classic_answered(env, request, answer)?,
@@ -130,7 +140,7 @@ impl ModernMember {
             ErrorCode::REQUEST_TIMED_OUT
             | ErrorCode::NOT_COORDINATOR
             | ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => self.cluster.refresh(),
+            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS => self.cluster.mark_stale(),
             _ => {
                 if error == ErrorCode::UNKNOWN_MEMBER_ID && self.settings.protocol == Protocol::Classic {
                     self.member_id = "".into();
@@ -141,7 +151,7 @@ impl ModernMember {
     }
 
     /// Starts using a new assignment immediately. Revoked partitions are released later, sometimes too late.
-    fn take(&mut self, env: &mut Env<'_>, assigned: BTreeSet<Assignable>) {
+    fn apply_assignment(&mut self, env: &mut Env<'_>, assigned: BTreeSet<Assignable>) {
         if self.holding.revoking.is_empty() {
             let longest_ms = env.rng.pick(&[0, 0, 50, 400, 2 * TIMEOUT_MS]).expect("some");
             self.revoke_at = env.now.plus(env.rng.between(0, longest_ms.into()));
@@ -155,12 +165,15 @@ impl ModernMember {
     /// Records that the coordinator has responded to `request` without an error.
     fn confirm(&mut self, env: &mut Env<'_>, request: Confirmation) {
         self.session_end = request.sent.plus(TIMEOUT_MS.into());
-        env.note(Note::Holds { holding: self.holding.clone(), confirmation: Some(request.clone()) });
+        env.note(Observation::MemberState {
+            holding: self.holding.clone(),
+            confirmation: Some(request.clone()),
+        });
         self.confirmed = Some(request);
     }
 
     fn note_holding(&self, env: &mut Env<'_>) {
-        env.note(Note::Holds { holding: self.holding.clone(), confirmation: None });
+        env.note(Observation::MemberState { holding: self.holding.clone(), confirmation: None });
     }
 
     /// Releases all partitions. The next request rejoins the group.
@@ -173,7 +186,7 @@ impl ModernMember {
         self.note_holding(env);
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         if self.asked.take_if(|asked| asked.deadline <= env.now).is_some() {
             self.failed(env, ErrorCode::REQUEST_TIMED_OUT);
@@ -194,7 +207,7 @@ impl ModernMember {
         if !self.is_running {
             self.start(env);
         } else if !known.draining && self.next_upset <= env.now {
-            return self.upset(env);
+            return self.disrupt(env);
         }
         self.work(env);
     }
@@ -216,7 +229,7 @@ impl ModernMember {
         self.note_holding(env);
     }
 
-    fn upset(&mut self, env: &mut Env<'_>) {
+    fn disrupt(&mut self, env: &mut Env<'_>) {
         self.next_upset = env.now.plus(env.rng.between(200, 3_000));
         match env.rng.below(8) {
             0..3 => self.stop(env, true),
@@ -243,7 +256,7 @@ impl ModernMember {
             self.send(env, command);
         }
         self.is_running = false;
-        self.next = env.now.plus(env.rng.between(20, self.settings.longest_rest_ms));
+        self.next = env.now.plus(env.rng.between(20, self.settings.max_pause_ms));
     }
 
     fn work(&mut self, env: &mut Env<'_>) {
@@ -253,7 +266,7 @@ impl ModernMember {
             self.abandon(env);
         }
         if env.rng.permille(80) {
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
         let command = match self.settings.protocol {
             Protocol::Classic => self.classic_request(env),
@@ -275,13 +288,17 @@ impl ModernMember {
         let patience_ms = if classic::waits_for_others(&command) { i64::from(TIMEOUT_MS) } else { 0 };
         let (Some(from), Some(id)) = (self.coordinator(), self.send(env, command)) else { return };
         let confirmation = Confirmation { from, sent: env.now, used: self.holding.used() };
-        self.asked = Some(Asked { id, deadline: env.now.plus(patience_ms + PATIENCE_MS), confirmation });
+        self.asked = Some(InFlightRequest {
+            id,
+            deadline: env.now.plus(patience_ms + RESPONSE_TIMEOUT_MS),
+            confirmation,
+        });
     }
 
     /// Returns the id of the request, or `None` if the coordinator is unknown.
     fn send(&mut self, env: &mut Env<'_>, command: Command) -> Option<u64> {
         let Some((tp, to)) = self.cluster.image.coordinator_of(OFFSETS_TOPIC, self.settings.group) else {
-            self.cluster.refresh();
+            self.cluster.mark_stale();
             return None;
         };
         let id = env.id();

@@ -17,18 +17,18 @@ use ottla_codec::{
     },
     text::wire,
 };
-use ottla_controller_core::{Answer, Command};
+use ottla_controller_core::{Command, CommandResponse};
 use ottla_metadata::feature;
 use ottla_raft::VoterChange;
 use ottla_types::{ErrorCode, Millis, NodeId, is_internal_topic};
 use uuid::Uuid;
 
-use super::{CLIENT_TIMEOUT_MS, INPUT, Known as World, OUTPUT};
+use super::{CLIENT_TIMEOUT_MS, INPUT, OUTPUT, SimulationState as World};
 use crate::{
     broker::{RETENTION_BYTES, UNCLEAN_ELECTION},
-    env::{Env, Note, Risk},
+    env::{Env, Observation, RiskyRequest},
     message::Message,
-    quorum::{FOUNDERS, directory_after, voter},
+    quorum::{INITIAL_VOTERS, directory_after, voter},
     variant::Variant,
 };
 
@@ -38,9 +38,9 @@ pub(crate) struct Operator {
     asked: Option<(u64, Millis)>,
     next: Millis,
     /// Topics to create.
-    plan: VecDeque<Wanted>,
+    plan: VecDeque<TopicSpec>,
     factor: i16,
-    topics: Vec<Known>,
+    topics: Vec<CreatedTopic>,
     variant: Variant,
     /// The voters of the quorum, as far as the operator knows.
     voters: BTreeSet<NodeId>,
@@ -52,7 +52,7 @@ pub(crate) struct Operator {
 
 /// A topic to create.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct TopicSpec {
     pub(crate) name: String,
     pub(crate) partitions: i32,
     /// `min.insync.replicas`.
@@ -63,11 +63,11 @@ pub(crate) struct Wanted {
 
 /// A topic that was created.
 #[derive(Clone, Debug)]
-struct Known {
+struct CreatedTopic {
     name: String,
     partitions: i32,
     /// The settings that the topic was created with.
-    wanted: Wanted,
+    wanted: TopicSpec,
     /// The id from the CreateTopics response.
     id: Option<Uuid>,
 }
@@ -75,7 +75,7 @@ struct Known {
 impl Operator {
     pub(crate) fn new(
         hint: NodeId,
-        plan: Vec<Wanted>,
+        plan: Vec<TopicSpec>,
         transaction_version: Option<i16>,
         variant: Variant,
     ) -> Self {
@@ -90,9 +90,9 @@ impl Operator {
     }
 
     /// Lets the operator also change topics that a mirror creates.
-    pub(crate) fn adopt(&mut self, topics: Vec<Wanted>) {
+    pub(crate) fn adopt(&mut self, topics: Vec<TopicSpec>) {
         for wanted in topics {
-            self.topics.push(Known {
+            self.topics.push(CreatedTopic {
                 name: wanted.name.clone(),
                 partitions: wanted.partitions,
                 wanted,
@@ -121,10 +121,10 @@ impl Operator {
         {
             self.asked = None;
             self.next = env.now.plus(40);
-            env.note(Note::OperatorDone { is_decided: answer.is_ok() });
+            env.note(Observation::OperatorDone { is_decided: answer.is_ok() });
             match answer.map(|answer| *answer) {
                 Err(leader) => self.try_another(env, known, leader),
-                Ok(Answer::CreateTopics(answer)) => {
+                Ok(CommandResponse::CreateTopics(answer)) => {
                     let topic = answer.topics.first();
                     let code = topic.map_or(0, |topic| topic.error_code);
                     if (code == 0 || code == ErrorCode::TOPIC_ALREADY_EXISTS.0)
@@ -133,10 +133,10 @@ impl Operator {
                         let id = if code == 0 { topic.map(|topic| topic.topic_id) } else { None };
                         let name = wanted.name.clone();
                         let partitions = wanted.partitions;
-                        self.topics.push(Known { name, partitions, wanted, id });
+                        self.topics.push(CreatedTopic { name, partitions, wanted, id });
                     }
                 }
-                Ok(Answer::UpdateFeatures(answer)) if answer.error_code == 0 => {
+                Ok(CommandResponse::UpdateFeatures(answer)) if answer.error_code == 0 => {
                     self.transaction_version = None
                 }
                 Ok(_) => {}
@@ -160,7 +160,7 @@ impl Operator {
         if self.asked.is_some_and(|(_, deadline)| deadline <= env.now) {
             self.asked = None;
             self.try_another(env, known, None);
-            env.note(Note::OperatorDone { is_decided: false });
+            env.note(Observation::OperatorDone { is_decided: false });
         }
         if self.asked.is_some() || self.next > env.now {
             return;
@@ -170,9 +170,9 @@ impl Operator {
             Some(wanted) => self.create(wanted),
             None if let Some(version) = self.transaction_version => set_transaction_version(version),
             None if let Some((name, index)) = &known.leaderless => {
-                elect_uncleanly(env, Risk::EndOfWait, name, vec![*index])
+                elect_uncleanly(env, RiskyRequest::EndOfWait, name, vec![*index])
             }
-            None if known.draining || known.operator_rests => return,
+            None if known.draining || known.operator_paused => return,
             None => {
                 let pause = env.rng.between(200, 1500);
                 self.next = env.now.plus(pause);
@@ -190,8 +190,8 @@ impl Operator {
         self.asked = Some((id, env.now.plus(2 * CLIENT_TIMEOUT_MS)));
     }
 
-    fn create(&self, wanted: &Wanted) -> Command {
-        let Wanted { name, partitions, min_isr, unclean } = wanted;
+    fn create(&self, wanted: &TopicSpec) -> Command {
+        let TopicSpec { name, partitions, min_isr, unclean } = wanted;
         let set = |name, value: &str| {
             CreatableTopicConfig::default().with_name(wire(name)).with_value(Some(wire(value)))
         };
@@ -212,7 +212,7 @@ impl Operator {
             self.transaction_version = Some(2);
         }
         let at = env.rng.index(self.topics.len());
-        let Known { name, partitions, wanted, .. } = self.topics.get(at)?.clone();
+        let CreatedTopic { name, partitions, wanted, .. } = self.topics.get(at)?.clone();
         // Markers and committed positions identify topics only by name, so a topic that transactions use must
         // not be deleted.
         let stays = is_internal_topic(&name) || [INPUT, OUTPUT].contains(&&*name);
@@ -274,7 +274,7 @@ impl Operator {
     /// Adds or removes a voter. Usually keeps at least two voters.
     fn change_voters(&mut self, env: &mut Env<'_>, known: &World) {
         if self.voters.is_empty() {
-            self.voters.extend(&known.controllers[..FOUNDERS]);
+            self.voters.extend(&known.controllers[..INITIAL_VOTERS]);
         }
         let Some(node) = env.rng.pick(&known.controllers) else { return };
         let mut voter = voter(node);
@@ -313,12 +313,12 @@ impl Operator {
             let allowed = if env.rng.permille(700) { "true" } else { "false" };
             return configure(name, UNCLEAN_ELECTION, allowed);
         }
-        elect_uncleanly(env, Risk::UncleanElection, name, (0..partitions).collect())
+        elect_uncleanly(env, RiskyRequest::UncleanElection, name, (0..partitions).collect())
     }
 
     /// Deletes a topic, and plans to create it again even if the deletion fails.
     fn delete(&mut self, env: &mut Env<'_>, at: usize) -> Command {
-        let Known { name, wanted, id, .. } = self.topics.swap_remove(at);
+        let CreatedTopic { name, wanted, id, .. } = self.topics.swap_remove(at);
         self.plan.push_back(wanted);
         let by_id = if id.is_some() && env.rng.permille(500) { id } else { None };
         let topic = match by_id {
@@ -337,8 +337,8 @@ impl Operator {
     }
 }
 
-fn elect_uncleanly(env: &mut Env<'_>, risk: Risk, name: &str, partitions: Vec<i32>) -> Command {
-    env.note(Note::Risks { risk, topic: name.into(), partitions: partitions.clone() });
+fn elect_uncleanly(env: &mut Env<'_>, risk: RiskyRequest, name: &str, partitions: Vec<i32>) -> Command {
+    env.note(Observation::Risks { risk, topic: name.into(), partitions: partitions.clone() });
     let topic = TopicPartitions::default().with_topic(TopicName(wire(name))).with_partitions(partitions);
     Command::ElectLeaders(
         ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(Some(vec![topic])),

@@ -9,12 +9,12 @@ use std::{
 use ottla_transactions::ProducerIds;
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, TopicPartitionId, is_internal_topic};
 
-use super::{CLIENT_TIMEOUT_MS, Cluster, Known, OUTPUT};
+use super::{CLIENT_TIMEOUT_MS, MetadataCache, OUTPUT, SimulationState};
 use crate::{
-    env::{Addr, Env, Note},
-    log::{Batch, Payload, unplaced},
+    env::{Addr, Env, Observation},
+    log::{Batch, Payload, new_batch_info},
     message::Message,
-    network::Turn,
+    network::BatchPosition,
     sharing::DEAD_LETTERS,
 };
 
@@ -36,7 +36,7 @@ struct Queue {
     next_number: u64,
     pending: VecDeque<Unacknowledged>,
     /// The position of the next batch on each open connection.
-    connections: BTreeMap<Addr, Turn>,
+    connections: BTreeMap<Addr, BatchPosition>,
     retry: Millis,
     /// True after a read-only topic has rejected a batch. Real clients drop such a batch, so brokers do not
     /// preserve ordering after it. This client retries it, and therefore sends one batch at a time until it
@@ -54,7 +54,7 @@ struct Queue {
 
 #[derive(Debug)]
 pub(crate) struct Producer {
-    cluster: Cluster,
+    cluster: MetadataCache,
     partitions: BTreeMap<TopicPartitionId, Queue>,
     next_batch: Millis,
     pace_ms: i64,
@@ -72,7 +72,7 @@ fn new_id(env: &mut Env<'_>, ids: Option<&ProducerIds>) -> i64 {
 impl Producer {
     pub(crate) fn new(pace_ms: i64) -> Self {
         Self {
-            cluster: Cluster::new(),
+            cluster: MetadataCache::new(),
             partitions: BTreeMap::new(),
             next_batch: Millis(0),
             pace_ms,
@@ -84,10 +84,16 @@ impl Producer {
         Self { ids: Some(ids), ..self }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
+    pub(crate) fn on_message(
+        &mut self,
+        env: &mut Env<'_>,
+        known: &SimulationState,
+        from: Addr,
+        message: Message,
+    ) {
         match message {
-            Message::MetadataIs { id, image } => {
-                self.cluster.take(env, id, image);
+            Message::MetadataResponse { id, image } => {
+                self.cluster.update(env, id, image);
                 self.look_for_topics(env);
             }
             Message::Produced { id, result } => self.produced(env, from, id, result),
@@ -119,7 +125,7 @@ impl Producer {
         for it in self.partitions.values_mut().flat_map(|queue| &mut queue.pending) {
             if it.asked.is_some_and(|(_, _, to)| to == from) {
                 it.asked = None;
-                self.cluster.refresh();
+                self.cluster.mark_stale();
             }
         }
     }
@@ -137,26 +143,37 @@ impl Producer {
                 let done = queue.pending.remove(at).expect("the index is valid");
                 queue.gaps = 0;
                 queue.known = true;
-                let sent = done.batch.facts;
-                env.note(Note::Acked { tp: *tp, base_offset, content: done.batch.content, sent, from });
+                let sent = done.batch.info;
+                env.note(Observation::Acked {
+                    tp: *tp,
+                    base_offset,
+                    content: done.batch.content_id,
+                    sent,
+                    from,
+                });
             }
             Err(code) => {
                 queue.pending[at].asked = None;
                 queue.retry = env.now.plus(if code == ErrorCode::POLICY_VIOLATION { 700 } else { 30 });
-                self.cluster.refresh();
+                self.cluster.mark_stale();
                 if code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && at == 0 {
                     queue.gaps += 1;
                     if queue.gaps >= 12 {
-                        let sequence = queue.pending[0].batch.facts.first_sequence;
-                        env.note(Note::SequenceLost { tp: *tp, from, producer: queue.producer_id, sequence });
-                        queue.start_over(env, self.ids.as_deref());
+                        let sequence = queue.pending[0].batch.info.first_sequence;
+                        env.note(Observation::SequenceLost {
+                            tp: *tp,
+                            from,
+                            producer: queue.producer_id,
+                            sequence,
+                        });
+                        queue.reset_producer_id(env, self.ids.as_deref());
                     }
                 }
             }
         }
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         if self.next_batch <= env.now {
             let pause = env.rng.between(1, 2 * self.pace_ms);
@@ -167,13 +184,13 @@ impl Producer {
         }
         for (tp, queue) in &mut self.partitions {
             let Some(leader) = queue.leader(&self.cluster, *tp) else {
-                self.cluster.refresh();
+                self.cluster.mark_stale();
                 queue.time_out(env.now);
                 queue.retry = queue.retry.max(env.now.plus(50));
                 continue;
             };
             if queue.send(env, *tp, leader) {
-                self.cluster.refresh();
+                self.cluster.mark_stale();
             }
         }
     }
@@ -189,7 +206,7 @@ impl Producer {
             })
             .collect();
         tps.sort();
-        let Some(tp) = env.rng.pick(&tps) else { return self.cluster.refresh() };
+        let Some(tp) = env.rng.pick(&tps) else { return self.cluster.mark_stale() };
         let producer_id =
             self.partitions.get(&tp).map_or_else(|| new_id(env, self.ids.as_deref()), |it| it.producer_id);
         let queue = self.partitions.entry(tp).or_insert_with(|| Queue {
@@ -215,9 +232,9 @@ impl Producer {
             queue.next_value
         });
         let payload = Arc::new(Payload::Values(values.collect()));
-        let facts = unplaced((queue.producer_id, 0, queue.next_sequence), count, env.wall);
+        let metadata = new_batch_info((queue.producer_id, 0, queue.next_sequence), count, env.wall);
         queue.next_sequence += count;
-        let batch = Batch::new(facts, tp, env.id(), payload);
+        let batch = Batch::new(metadata, tp, env.id(), payload);
         queue.next_number += 1;
         queue.pending.push_back(Unacknowledged {
             number: queue.next_number,
@@ -249,7 +266,7 @@ impl Producer {
 impl Queue {
     /// Returns the leader. Like real clients, this one ignores metadata with an older leader epoch (KIP-320),
     /// but only until its first acknowledgement, as in [`Self::window`].
-    fn leader(&mut self, cluster: &Cluster, tp: TopicPartitionId) -> Option<Addr> {
+    fn leader(&mut self, cluster: &MetadataCache, tp: TopicPartitionId) -> Option<Addr> {
         let epoch = cluster.image.partition_by_id(tp.topic, tp.partition)?.leader_epoch;
         self.leader_epoch = self.leader_epoch.max(epoch);
         if self.known || epoch == self.leader_epoch { cluster.leader(tp) } else { None }
@@ -290,7 +307,7 @@ impl Queue {
             let id = env.id();
             it.asked = Some((id, env.now.plus(CLIENT_TIMEOUT_MS), leader));
             it.was_sent = true;
-            let turn = self.connections.entry(leader).or_insert(Turn::first(id));
+            let turn = self.connections.entry(leader).or_insert(BatchPosition::first(id));
             env.send(leader, Message::Produce { turn: *turn, id, tp, batch: it.batch.clone() });
             turn.number += 1;
         }
@@ -299,15 +316,15 @@ impl Queue {
 
     /// Takes a new producer id and renumbers all pending batches, as a client does after its records were
     /// lost.
-    fn start_over(&mut self, env: &mut Env<'_>, ids: Option<&ProducerIds>) {
+    fn reset_producer_id(&mut self, env: &mut Env<'_>, ids: Option<&ProducerIds>) {
         self.producer_id = new_id(env, ids);
         self.gaps = 0;
         self.known = false;
         self.next_sequence = 0;
         for it in &mut self.pending {
-            let count = i32::try_from(it.batch.facts.last_offset + 1).expect("few");
-            it.batch.facts = unplaced((self.producer_id, 0, self.next_sequence), count, env.wall);
-            it.batch.content = env.id();
+            let count = i32::try_from(it.batch.info.last_offset + 1).expect("few");
+            it.batch.info = new_batch_info((self.producer_id, 0, self.next_sequence), count, env.wall);
+            it.batch.content_id = env.id();
             it.asked = None;
             self.next_sequence += count;
         }

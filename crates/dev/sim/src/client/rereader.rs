@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use ottla_types::{ErrorCode, Millis, Offset, TopicPartitionId, is_internal_topic};
 
-use super::{CLIENT_TIMEOUT_MS, Cluster, Known};
+use super::{CLIENT_TIMEOUT_MS, MetadataCache, SimulationState};
 use crate::{
-    env::{Env, Note},
+    env::{Env, Observation},
     message::{FetchPartition, FetchedPartition, Message, Reader},
 };
 
 #[derive(Debug)]
 pub(crate) struct Rereader {
-    cluster: Cluster,
+    cluster: MetadataCache,
     positions: BTreeMap<TopicPartitionId, Offset>,
     asked: Option<(u64, Millis)>,
     next: Millis,
@@ -21,12 +21,12 @@ pub(crate) struct Rereader {
 
 impl Rereader {
     pub(crate) fn new() -> Self {
-        Self { cluster: Cluster::new(), positions: BTreeMap::new(), asked: None, next: Millis(0) }
+        Self { cluster: MetadataCache::new(), positions: BTreeMap::new(), asked: None, next: Millis(0) }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, message: Message) {
+    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &SimulationState, message: Message) {
         match message {
-            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::MetadataResponse { id, image } => self.cluster.update(env, id, image),
             Message::Fetched { id, partitions }
                 if self.asked.take_if(|(asked, _)| *asked == id).is_some() =>
             {
@@ -46,17 +46,17 @@ impl Rereader {
         let from = *position;
         match found.error {
             ErrorCode::NONE | ErrorCode::OFFSET_OUT_OF_RANGE => {}
-            _ => return self.cluster.refresh(),
+            _ => return self.cluster.mark_stale(),
         }
-        let next = found.batches.last().map(|last| last.facts.last_offset + 1);
+        let next = found.batches.last().map(|last| last.info.last_offset + 1);
         *position = next.filter(|next| *next < found.high_watermark).unwrap_or(found.log_start);
-        env.note(Note::Consumed { tp: found.tp, from, batches: found.batches });
+        env.note(Observation::Consumed { tp: found.tp, from, batches: found.batches });
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         if self.asked.take_if(|(_, deadline)| *deadline <= env.now).is_some() {
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
         if self.asked.is_some() || self.next > env.now {
             return;
@@ -70,10 +70,10 @@ impl Rereader {
         tps.sort();
         if env.rng.permille(50) {
             // There may be new topics and partitions.
-            self.cluster.refresh();
+            self.cluster.mark_stale();
         }
-        let Some(tp) = env.rng.pick(&tps) else { return self.cluster.refresh() };
-        let Some(leader) = self.cluster.leader(tp) else { return self.cluster.refresh() };
+        let Some(tp) = env.rng.pick(&tps) else { return self.cluster.mark_stale() };
+        let Some(leader) = self.cluster.leader(tp) else { return self.cluster.mark_stale() };
         let id = env.id();
         let from = self.positions.get(&tp).copied().unwrap_or(0);
         let partitions = vec![FetchPartition::of_consumer(tp, from)];

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use ottla_groups::{Answer, FetchTopic, OffsetFetch};
-use ottla_state_machine::Ask as _;
+use ottla_groups::{FetchTopic, GroupResponse, OffsetFetch};
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, TopicId};
 
-use super::{Cluster, Known};
+use super::{MetadataCache, SimulationState};
 use crate::{
-    env::{Addr, Env, Note},
+    env::{Addr, Env, Observation},
     message::Message,
 };
 
@@ -17,50 +17,56 @@ use crate::{
 const PACE_MS: i64 = 40;
 
 #[derive(Debug)]
-pub(crate) struct Watcher {
+pub(crate) struct LagMonitor {
     group: Arc<str>,
     topic: Arc<str>,
-    cluster: Cluster,
+    cluster: MetadataCache,
     next: Millis,
 }
 
-impl Watcher {
+impl LagMonitor {
     pub(crate) fn new(group: &str, topic: &str) -> Self {
-        Self { group: group.into(), topic: topic.into(), cluster: Cluster::new(), next: Millis(0) }
+        Self { group: group.into(), topic: topic.into(), cluster: MetadataCache::new(), next: Millis(0) }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, from: Addr, message: Message) {
+    pub(crate) fn on_message(
+        &mut self,
+        env: &mut Env<'_>,
+        known: &SimulationState,
+        from: Addr,
+        message: Message,
+    ) {
         match message {
-            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::MetadataResponse { id, image } => self.cluster.update(env, id, image),
             Message::GroupAnswer { id, answer } => match answer.map(|answer| *answer) {
-                Ok(Answer::OffsetFetch(fetched)) if fetched.error == ErrorCode::NONE => {
+                Ok(GroupResponse::OffsetFetch(fetched)) if fetched.error == ErrorCode::NONE => {
                     for one in fetched.topics.into_iter().flat_map(|topic| topic.partitions) {
                         let group = self.group.clone();
                         let topic = self.topic.clone();
                         let partition = one.partition;
                         let offset = one.offset;
-                        env.note(Note::OffsetFetched { id, from, group, topic, partition, offset });
+                        env.note(Observation::OffsetFetched { id, from, group, topic, partition, offset });
                     }
                 }
-                _ => self.cluster.refresh(),
+                _ => self.cluster.mark_stale(),
             },
             Message::Disconnected => {
                 self.cluster.disconnected(env.now);
-                self.cluster.refresh();
+                self.cluster.mark_stale();
             }
             _ => {}
         }
         self.on_time(env, known);
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         if self.next > env.now {
             return;
         }
         self.next = env.now.plus(PACE_MS);
         let Some((tp, coordinator)) = self.cluster.image.coordinator_of(OFFSETS_TOPIC, &self.group) else {
-            return self.cluster.refresh();
+            return self.cluster.mark_stale();
         };
         let topic =
             FetchTopic { name: self.topic.clone(), topic_id: TopicId::ZERO, partitions: vec![0, 1, 2] };
@@ -74,7 +80,7 @@ impl Watcher {
         let id = env.id();
         let command = Box::new(fetch.command());
         env.send(coordinator, Message::Group { id, partition: tp.partition, command });
-        env.note(Note::OffsetsAsked { id, stable: require_stable });
+        env.note(Observation::OffsetsAsked { id, stable: require_stable });
     }
 
     pub(crate) fn deadline(&self) -> Millis {

@@ -6,35 +6,35 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_groups::{
-    Answer,
+    GroupResponse,
     modern::{JOIN_EPOCH, LEAVE_EPOCH, MemberHeartbeat},
     share::ShareHeartbeat,
 };
-use ottla_state_machine::Ask as _;
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::{ErrorCode, Millis, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
-use super::{Cluster, Known};
+use super::{MetadataCache, SimulationState};
 use crate::{
     env::Env,
     message::Message,
-    sharing::{Action, GROUP, LOCK_MS, Outcome, QUEUES, ShareRequest},
+    sharing::{AcknowledgeType, GROUP, LOCK_MS, QUEUES, ShareAction, ShareRequest},
 };
 
 /// Longest wait for a response, in milliseconds. The worker then refreshes its metadata.
-const PATIENCE_MS: i64 = 250;
+const RESPONSE_TIMEOUT_MS: i64 = 250;
 /// Pause after an error or an empty fetch, in milliseconds.
 const RETRY_MS: i64 = 40;
 
 /// Acknowledgements that the worker will send, or has sent.
 #[derive(Debug)]
-struct Decided {
+struct PendingAcknowledgements {
     tp: TopicPartitionId,
-    outcomes: Vec<(Offset, Outcome)>,
+    outcomes: Vec<(Offset, AcknowledgeType)>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Worker {
-    cluster: Cluster,
+pub(crate) struct ShareConsumer {
+    cluster: MetadataCache,
     /// Empty before the first start, and after a leave or crash.
     member_id: Arc<str>,
     epoch: i32,
@@ -44,7 +44,7 @@ pub(crate) struct Worker {
     next_heartbeat: Millis,
     /// The id and partition of the outstanding request to a leader.
     asked: Option<(u64, TopicPartitionId)>,
-    decided: Option<Decided>,
+    decided: Option<PendingAcknowledgements>,
     /// After the last fault, the partition whose last fetch returned records. It is fetched again at once,
     /// because empty fetches from other partitions would slow down the catch-up.
     behind: Option<TopicPartitionId>,
@@ -52,10 +52,10 @@ pub(crate) struct Worker {
     next: Millis,
 }
 
-impl Worker {
+impl ShareConsumer {
     pub(crate) fn new() -> Self {
         Self {
-            cluster: Cluster::new(),
+            cluster: MetadataCache::new(),
             member_id: "".into(),
             epoch: JOIN_EPOCH,
             assigned: Vec::new(),
@@ -68,13 +68,13 @@ impl Worker {
         }
     }
 
-    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &Known, message: Message) {
+    pub(crate) fn on_message(&mut self, env: &mut Env<'_>, known: &SimulationState, message: Message) {
         match message {
-            Message::MetadataIs { id, image } => self.cluster.take(env, id, image),
+            Message::MetadataResponse { id, image } => self.cluster.update(env, id, image),
             Message::GroupAnswer { id, answer } if self.heartbeat == Some(id) => {
                 self.heartbeat_answered(env, answer.map(|answer| *answer));
             }
-            Message::Shared { id, result } => {
+            Message::ShareResponse { id, result } => {
                 if let Some((_, tp)) = self.asked.take_if(|(asked, _)| *asked == id) {
                     match result {
                         Ok(offsets) => self.work_on(env, known, tp, offsets),
@@ -88,7 +88,7 @@ impl Worker {
         self.on_time(env, known);
     }
 
-    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &Known) {
+    pub(crate) fn on_time(&mut self, env: &mut Env<'_>, known: &SimulationState) {
         self.cluster.on_time(env, known);
         if self.next_heartbeat <= env.now {
             self.beat(env);
@@ -101,41 +101,47 @@ impl Worker {
             self.failed(env);
         } else if !known.draining && env.rng.permille(10) {
             self.stop(env);
-        } else if let Some(Decided { tp, outcomes }) = &self.decided {
+        } else if let Some(PendingAcknowledgements { tp, outcomes }) = &self.decided {
             let tp = *tp;
-            let action = Action::Acknowledge(outcomes.clone());
+            let action = ShareAction::Acknowledge(outcomes.clone());
             self.ask(env, tp, action);
         } else if let Some(tp) = self.behind.take().or_else(|| env.rng.pick(&self.assigned)) {
             let max_records = env.rng.pick(&[1, 4, 20, 20]).expect("some");
             let is_exact = env.rng.permille(500);
-            self.ask(env, tp, Action::Fetch { max_records, is_exact });
+            self.ask(env, tp, ShareAction::Fetch { max_records, is_exact });
         }
     }
 
     /// Chooses an outcome for each fetched record, or for each record whose lock was renewed.
-    fn work_on(&mut self, env: &mut Env<'_>, known: &Known, tp: TopicPartitionId, mut offsets: Vec<Offset>) {
+    fn work_on(
+        &mut self,
+        env: &mut Env<'_>,
+        known: &SimulationState,
+        tp: TopicPartitionId,
+        mut offsets: Vec<Offset>,
+    ) {
         let sent = self.decided.take();
         self.behind = (known.draining && sent.is_some()).then_some(tp);
         let pause_ms = if sent.is_none() && offsets.is_empty() { RETRY_MS } else { env.rng.between(0, 10) };
-        let renewed = sent.iter().flat_map(|sent| &sent.outcomes).filter(|it| it.1 == Outcome::Renew);
+        let renewed = sent.iter().flat_map(|sent| &sent.outcomes).filter(|it| it.1 == AcknowledgeType::Renew);
         offsets.extend(renewed.map(|(offset, _)| *offset));
         let is_slow = !known.draining && !offsets.is_empty() && env.rng.permille(30);
         self.next = env.now.plus(if is_slow { env.rng.between(0, (2 * LOCK_MS).into()) } else { pause_ms });
         let decide = |offset: Offset| match env.rng.below(100) {
-            _ if known.draining => Some((offset, Outcome::Accept)),
+            _ if known.draining => Some((offset, AcknowledgeType::Accept)),
             0..3 => None,
-            3..12 => Some((offset, Outcome::Release)),
-            12..16 => Some((offset, Outcome::Reject)),
-            16..19 => Some((offset, Outcome::Renew)),
-            _ => Some((offset, Outcome::Accept)),
+            3..12 => Some((offset, AcknowledgeType::Release)),
+            12..16 => Some((offset, AcknowledgeType::Reject)),
+            16..19 => Some((offset, AcknowledgeType::Renew)),
+            _ => Some((offset, AcknowledgeType::Accept)),
         };
         let outcomes: Vec<_> = offsets.into_iter().filter_map(decide).collect();
-        self.decided = (!outcomes.is_empty()).then_some(Decided { tp, outcomes });
+        self.decided = (!outcomes.is_empty()).then_some(PendingAcknowledgements { tp, outcomes });
     }
 
     /// Handles an error or a timeout. The acknowledgements are often sent again, perhaps to another leader.
     fn failed(&mut self, env: &mut Env<'_>) {
-        self.cluster.refresh();
+        self.cluster.mark_stale();
         self.next = env.now.plus(RETRY_MS);
         self.decided.take_if(|_| env.rng.permille(500));
     }
@@ -144,23 +150,23 @@ impl Worker {
     fn stop(&mut self, env: &mut Env<'_>) {
         if self.epoch > 0 && env.rng.permille(500) {
             for tp in self.assigned.clone() {
-                self.ask(env, tp, Action::Close);
+                self.ask(env, tp, ShareAction::Close);
             }
             self.epoch = LEAVE_EPOCH;
             self.beat(env);
         }
         let next = env.now.plus(env.rng.between(20, 500));
-        let cluster = std::mem::replace(&mut self.cluster, Cluster::new());
+        let cluster = std::mem::replace(&mut self.cluster, MetadataCache::new());
         *self = Self { cluster, next, next_heartbeat: next, ..Self::new() };
     }
 
-    fn ask(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, action: Action) {
+    fn ask(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, action: ShareAction) {
         let Some(leader) = self.cluster.leader(tp) else { return self.failed(env) };
         let id = env.id();
         let request = ShareRequest { member: self.member_id.clone(), tp, action };
         env.send(leader, Message::Share { id, request });
         self.asked = Some((id, tp));
-        self.next = env.now.plus(PATIENCE_MS);
+        self.next = env.now.plus(RESPONSE_TIMEOUT_MS);
     }
 
     /// Sends a heartbeat. If the previous one got no response, the worker rejoins to learn its assignment.
@@ -170,12 +176,12 @@ impl Worker {
             self.member_id = format!("{}-{incarnation}", env.node).into();
         }
         if self.heartbeat.take().is_some() {
-            self.cluster.refresh();
+            self.cluster.mark_stale();
             self.epoch = self.epoch.min(JOIN_EPOCH);
         }
-        self.next_heartbeat = env.now.plus(PATIENCE_MS);
+        self.next_heartbeat = env.now.plus(RESPONSE_TIMEOUT_MS);
         let Some((tp, to)) = self.cluster.image.coordinator_of(OFFSETS_TOPIC, GROUP) else {
-            return self.cluster.refresh();
+            return self.cluster.mark_stale();
         };
         let member = MemberHeartbeat {
             group_id: GROUP.into(),
@@ -192,12 +198,12 @@ impl Worker {
         self.heartbeat = Some(id);
     }
 
-    fn heartbeat_answered(&mut self, env: &Env<'_>, answer: Result<Answer, ErrorCode>) {
+    fn heartbeat_answered(&mut self, env: &Env<'_>, answer: Result<GroupResponse, ErrorCode>) {
         self.heartbeat = None;
-        let Ok(Answer::ShareHeartbeat(Ok(answer))) = answer else {
+        let Ok(GroupResponse::ShareHeartbeat(Ok(answer))) = answer else {
             self.epoch = JOIN_EPOCH;
             self.next_heartbeat = env.now.plus(2 * RETRY_MS);
-            return self.cluster.refresh();
+            return self.cluster.mark_stale();
         };
         self.epoch = answer.member_epoch;
         self.next_heartbeat = env.now.plus(answer.heartbeat_interval_ms.into());

@@ -1,7 +1,7 @@
 //! Compaction of a simulated log by the real [`Cleaning`], like `cleaner/run.rs` of `ottla-replica-manager`.
 //!
 //! The log remembers each batch as it was written, because the oracle compares logs offset by offset. Brokers
-//! and clients use only the part that is still [`Stored`].
+//! and clients use only the part that is still [`CompactionState`].
 
 use std::hash::RandomState;
 
@@ -9,9 +9,9 @@ use bytes::Bytes;
 use ottla_records::{BatchBuilder, DEFAULT_RECORD_LIMIT, Producer};
 use ottla_replica_core::Partition;
 use ottla_storage_core::{
-    Marker, TransactionEnd,
+    TransactionEnd, TransactionOutcome,
     compaction::{
-        BatchOutcome, Cleaning, CleaningFacts, CleaningLimits, LogFacts, OffsetMap, SegmentFacts, assess,
+        BatchOutcome, Cleaning, CleaningLimits, CleaningParams, LogSummary, OffsetMap, SegmentSummary, assess,
     },
 };
 use ottla_types::{Millis, Offset};
@@ -24,7 +24,7 @@ const LIMITS: CleaningLimits = CleaningLimits { min_dirty_ratio: 0.0, min_lag_ms
 
 /// What remains of a batch after compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Stored {
+pub(crate) enum CompactionState {
     #[default]
     Whole,
     /// The batch that the cleaner has written instead, in Kafka's format.
@@ -34,22 +34,22 @@ pub(crate) enum Stored {
 
 impl Batch {
     pub(crate) fn is_removed(&self) -> bool {
-        self.stored == Stored::Removed
+        self.stored == CompactionState::Removed
     }
 
     /// Returns the offsets of the records that have survived compaction.
     pub(crate) fn stored_offsets(&self) -> Vec<Offset> {
         let mut offsets = Vec::new();
         match &self.stored {
-            Stored::Whole => offsets.extend(self.facts.base_offset..=self.facts.last_offset),
-            Stored::Rewritten(bytes) => {
+            CompactionState::Whole => offsets.extend(self.info.base_offset..=self.info.last_offset),
+            CompactionState::Rewritten(bytes) => {
                 let batch = ottla_records::Batch::parse(bytes, 0).expect("the cleaner writes valid batches");
                 let mut records = batch.records().expect("the batch is not compressed");
                 while let Some(record) = records.try_next().expect("the cleaner writes valid records") {
                     offsets.push(record.offset);
                 }
             }
-            Stored::Removed => {}
+            CompactionState::Removed => {}
         }
         offsets
     }
@@ -61,21 +61,21 @@ impl Batch {
 
     /// Returns a coordinator's batch or a marker in Kafka's format.
     fn encode(&self) -> Option<ottla_records::Batch> {
-        let facts = &self.facts;
-        let producer = Producer { id: facts.producer_id, epoch: facts.epoch, base_sequence: -1 };
-        let builder = BatchBuilder::new(facts.base_offset).producer(producer);
-        let mut builder = builder.transactional(facts.transactional).control(facts.control);
+        let metadata = &self.info;
+        let producer = Producer { id: metadata.producer_id, epoch: metadata.epoch, base_sequence: -1 };
+        let builder = BatchBuilder::new(metadata.base_offset).producer(producer);
+        let mut builder = builder.transactional(metadata.transactional).control(metadata.control);
         let bytes = match (&self.stored, &*self.payload) {
-            (Stored::Rewritten(bytes), _) => bytes.clone(),
-            (Stored::Whole, Payload::Records(records)) => {
+            (CompactionState::Rewritten(bytes), _) => bytes.clone(),
+            (CompactionState::Whole, Payload::Records(records)) => {
                 for (key, value) in records {
-                    builder.append(facts.max_timestamp.0, Some(key), value.as_deref(), &[]);
+                    builder.append(metadata.max_timestamp.0, Some(key), value.as_deref(), &[]);
                 }
                 builder.build()
             }
-            (Stored::Whole, Payload::End(end)) => {
-                let key = [0, 0, 0, u8::from(end.marker == Marker::Commit)];
-                builder.append(facts.max_timestamp.0, Some(&key), Some(&[0; 6]), &[]);
+            (CompactionState::Whole, Payload::End(end)) => {
+                let key = [0, 0, 0, u8::from(end.marker == TransactionOutcome::Commit)];
+                builder.append(metadata.max_timestamp.0, Some(&key), Some(&[0; 6]), &[]);
                 builder.build()
             }
             _ => return None,
@@ -89,9 +89,9 @@ impl Batch {
 impl Log {
     /// Returns the end of the files that may be compacted now. `None` if there are none.
     pub(crate) fn cleanable_end(&self, partition: &Partition, now: Millis) -> Option<Offset> {
-        let segment = |base, size| SegmentFacts { base, size, first_timestamp: -1, max_timestamp: -1 };
+        let segment = |base, size| SegmentSummary { base, size, first_timestamp: -1, max_timestamp: -1 };
         let segments: Vec<_> = self.stored_files().iter().map(|file| segment(file.base, file.size)).collect();
-        let log = LogFacts {
+        let log = LogSummary {
             segments: &segments,
             log_start: self.start,
             log_end: self.end,
@@ -109,13 +109,13 @@ impl Log {
         (end, now): (Offset, Millis),
         keeps_deletions: bool,
     ) -> usize {
-        if !self.is_sound(self.start..end) {
+        if !self.verify_range(self.start..end) {
             return 0;
         }
         self.sync_to(self.end);
         self.checkpoint_recovery_point();
         self.cleaned_to = end;
-        let facts = CleaningFacts {
+        let metadata = CleaningParams {
             now,
             delete_retention_ms: DELETE_RETENTION_MS,
             high_watermark: partition.high_watermark(),
@@ -126,7 +126,7 @@ impl Log {
         };
         // The seed of the hash does not influence the result.
         let map = OffsetMap::new(RandomState::new(), self.start, end.unsigned_abs(), usize::MAX, 0.9);
-        let mut cleaning = Cleaning::new(map, self.start, facts);
+        let mut cleaning = Cleaning::new(map, self.start, metadata);
         if keeps_deletions {
             cleaning.keep_deletions();
         }
@@ -140,8 +140,7 @@ impl Log {
     }
 
     fn clean(&mut self, cleaning: &mut Cleaning, end: Offset) -> usize {
-        let cleanable =
-            self.batches.iter_mut().filter(|it| (self.start..end).contains(&it.facts.last_offset));
+        let cleanable = self.batches.iter_mut().filter(|it| (self.start..end).contains(&it.info.last_offset));
         let encoded: Vec<_> = cleanable.filter_map(|batch| Some((batch.encode()?, batch))).collect();
         for (real, _) in &encoded {
             assert!(cleaning.index(&real.header, real.payload()).is_ok_and(|has_room| has_room));
@@ -152,8 +151,8 @@ impl Log {
             let mut out = Vec::new();
             let stored = match cleaning.clean(&real.header, real.payload(), &mut out).expect("it is valid") {
                 BatchOutcome::Unchanged => continue,
-                BatchOutcome::Rewritten(_) => Stored::Rewritten(out.into()),
-                BatchOutcome::Removed => Stored::Removed,
+                BatchOutcome::Rewritten(_) => CompactionState::Rewritten(out.into()),
+                BatchOutcome::Removed => CompactionState::Removed,
             };
             changed += usize::from(stored != batch.stored);
             batch.stored = stored;

@@ -2,7 +2,7 @@
 //!
 //! These failures are injected while no process is running. They can leave gaps, which recovery must detect.
 
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::Offset;
 
 use super::Log;
@@ -22,7 +22,7 @@ impl Log {
                 1 => rng.pick(&dirty),
                 _ => None,
             };
-            let hole = self.dropped.range(base..end).next().copied();
+            let hole = self.failed_sync.range(base..end).next().copied();
             if let Some(kept) = unwritten.into_iter().chain(hole).min() {
                 self.shorten(at, kept, hole == Some(kept) || rng.permille(300));
                 // The directory entry of a new file can be lost, too.
@@ -40,22 +40,22 @@ impl Log {
 
     /// Makes the last batch dirty again, unless the checkpoint covers it. Only an injected bug calls this.
     pub(crate) fn unsync_last(&mut self) {
-        let last = self.batches.last().map(|it| it.facts.base_offset);
+        let last = self.batches.last().map(|it| it.info.base_offset);
         self.dirty.extend(last.filter(|base| Some(*base) >= self.checkpoint));
     }
 
     /// Fails a sync. As on Linux, the pages that were not written become clean and stay readable. Returns
     /// the first offset in such a page.
     pub(crate) fn fail_sync(&mut self, rng: &mut Rng) -> Option<Offset> {
-        self.dropped.extend(self.dirty.extract_if(.., |_| rng.permille(600)));
-        self.dropped.first().map(|first| self.end_before(*first))
+        self.failed_sync.extend(self.dirty.extract_if(.., |_| rng.permille(600)));
+        self.failed_sync.first().map(|first| self.end_before(*first))
     }
 
     /// Writes the dirty pages and drops all pages, so that reads show what the disk has.
     pub(super) fn drop_cache(&mut self) {
         self.dirty.clear();
         for at in 0..self.files.len() {
-            if let Some(hole) = self.dropped.range(self.files[at].base..self.files[at].end).next() {
+            if let Some(hole) = self.failed_sync.range(self.files[at].base..self.files[at].end).next() {
                 self.shorten(at, *hole, true);
             }
         }
@@ -67,13 +67,13 @@ impl Log {
             return None;
         }
         let before = self.bases();
-        self.keep_outcomes();
+        self.build_producer_snapshot();
         let at = rng.index(self.files.len());
         let base = self.files[at].base;
         let end = self.files[at].end;
         match rng.below(5) {
             0 | 1 => {
-                let cut = self.batch_at(rng.between(base, end)).map_or(end, |batch| batch.facts.base_offset);
+                let cut = self.batch_at(rng.between(base, end)).map_or(end, |batch| batch.info.base_offset);
                 self.shorten(at, cut.max(base), rng.permille(500));
             }
             2 | 3 => {
@@ -95,17 +95,17 @@ impl Log {
     /// True if no failure has left a gap or a torn file before this offset.
     pub(crate) fn is_whole_to(&self, offset: Offset) -> bool {
         let mut pairs = self.files.windows(2).filter(|it| it[1].base <= offset);
-        self.loss.is_none_or(|loss| loss == Loss::End)
+        self.loss.is_none_or(|loss| loss == LogLoss::End)
             && self.files.first().is_some_and(|first| first.base <= self.start)
             && pairs.all(|it| !it[0].is_torn && it[0].end == it[1].base)
     }
 
     fn bases(&self) -> Vec<Offset> {
-        self.batches.iter().map(|batch| batch.facts.base_offset).collect()
+        self.batches.iter().map(|batch| batch.info.base_offset).collect()
     }
 
     fn lacks(&self, base: Offset) -> bool {
-        self.batches.binary_search_by_key(&base, |batch| batch.facts.base_offset).is_err()
+        self.batches.binary_search_by_key(&base, |batch| batch.info.base_offset).is_err()
     }
 
     /// Returns the end offset of a log that has lost the batch at `offset`. The end is earlier if compaction
@@ -113,9 +113,9 @@ impl Log {
     fn end_before(&self, mut offset: Offset) -> Offset {
         let known = self.checkpoint.unwrap_or(0);
         while let Some(gap) =
-            self.batch_at(offset - 1).filter(|it| it.is_removed() && it.facts.base_offset >= known)
+            self.batch_at(offset - 1).filter(|it| it.is_removed() && it.info.base_offset >= known)
         {
-            offset = gap.facts.base_offset;
+            offset = gap.info.base_offset;
         }
         offset
     }

@@ -3,10 +3,12 @@
 //!
 //! Simulates `recovery/load.rs` and `recovery/rebuild.rs` of `ottla-storage`.
 
-use ottla_storage_core::recovery::{Expected, Gaps, Judgement, Loss, Segment, judge};
+use ottla_storage_core::recovery::{
+    ExpectedLog, GapPolicy, LogLoss, RecoveryPlan, VerifiedSegment, plan_recovery,
+};
 use ottla_types::Offset;
 
-use super::{File, Log};
+use super::{Log, SegmentFile};
 use crate::{PlantedFault, env::Env};
 
 impl Log {
@@ -15,36 +17,39 @@ impl Log {
         if let Some(files) = self.closed.take() {
             *self = *files;
         }
-        if !self.dropped.is_empty() && !env.has(PlantedFault::TrustPageCache) {
+        if !self.failed_sync.is_empty() && !env.has_bug(PlantedFault::TrustPageCache) {
             self.drop_cache();
         }
-        self.damage.values_mut().for_each(|damage| damage.is_found = false);
+        self.corruption.values_mut().for_each(|corruption| corruption.is_found = false);
         let mut judgement = self.judge(env);
-        let found = if env.has(PlantedFault::HideLoss) { None } else { judgement.loss };
-        if found.is_some_and(Loss::is_closed) {
+        let found = if env.has_bug(PlantedFault::HideLoss) { None } else { judgement.loss };
+        if found.is_some_and(LogLoss::is_closed) {
             *self = Self { closed: Some(Box::new(std::mem::take(self))), loss: found, ..Self::default() };
             return;
         }
         judgement.keep -=
-            usize::from(unclean && env.has(PlantedFault::DropLastSegment) && judgement.keep > 0);
+            usize::from(unclean && env.has_bug(PlantedFault::DropLastSegment) && judgement.keep > 0);
         self.open(&judgement, unclean);
         self.outcomes = None;
-        self.loss = Loss::merge(self.loss, found, self.start);
+        self.loss = LogLoss::merge(self.loss, found, self.start);
         if self.checkpoint.is_some() {
             self.checkpoint_recovery_point();
         }
     }
 
-    pub(super) fn judge(&self, env: &Env<'_>) -> Judgement {
-        let gaps =
-            if env.has(PlantedFault::AcceptGaps) { Gaps::NormalUpTo(Offset::MAX) } else { Gaps::Known };
-        let found: Vec<Segment> = self.files.iter().map(|file| self.verify(file)).collect();
-        judge(&Expected { start: self.start, synced: self.checkpoint.unwrap_or(0), gaps }, &found)
+    pub(super) fn judge(&self, env: &Env<'_>) -> RecoveryPlan {
+        let gaps = if env.has_bug(PlantedFault::AcceptGaps) {
+            GapPolicy::NormalUpTo(Offset::MAX)
+        } else {
+            GapPolicy::Known
+        };
+        let found: Vec<VerifiedSegment> = self.files.iter().map(|file| self.verify(file)).collect();
+        plan_recovery(&ExpectedLog { start: self.start, synced: self.checkpoint.unwrap_or(0), gaps }, &found)
     }
 
     /// Removes what a crash has left after the valid end of the log. If the oldest segments were lost,
     /// advances the log start to the first remaining file.
-    pub(super) fn open(&mut self, judgement: &Judgement, unclean: bool) {
+    pub(super) fn open(&mut self, judgement: &RecoveryPlan, unclean: bool) {
         self.files.truncate(judgement.keep);
         if judgement.lost_start.is_some()
             && let Some(first) = self.files.first()
@@ -63,8 +68,8 @@ impl Log {
         self.recovery_point = self.checkpoint.unwrap_or(0).clamp(self.start, end);
     }
 
-    fn verify(&self, file: &File) -> Segment {
+    fn verify(&self, file: &SegmentFile) -> VerifiedSegment {
         let empty = self.read(file.base, file.end, 1).is_empty();
-        Segment { base: file.base, end: file.end, empty, torn: file.is_torn }
+        VerifiedSegment { base: file.base, end: file.end, empty, torn: file.is_torn }
     }
 }

@@ -10,41 +10,41 @@ use std::ops::Range;
 
 use ottla_storage_core::{
     BatchInfo, EpochEnd,
-    recovery::{Loss, LostMarkers, Outcomes, Substitute},
+    recovery::{KnownOutcomes, LogLoss, LostMarkers, SyntheticMarker},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
-use super::{Batch, File, Log, Payload, Stored, unplaced};
+use super::{Batch, CompactionState, Log, Payload, SegmentFile, new_batch_info};
 use crate::{
     PlantedFault,
-    env::{Env, Note},
+    env::{Env, Observation},
 };
 
 /// Number of offsets between two snapshots of the producers.
 const SNAPSHOT_INTERVAL: Offset = 16;
-/// The `content` of a batch that fills a gap, and of a synthetic marker whose outcome is a guess.
-const FILLER: u64 = u64::MAX;
+/// The `content_id` of a batch that fills a gap, and of a synthetic marker whose outcome is a guess.
+const PLACEHOLDER: u64 = u64::MAX;
 const GUESS: u64 = u64::MAX - 1;
 
 impl Batch {
     /// True for a placeholder batch or synthetic marker that has replaced a lost batch.
-    pub(crate) fn is_filler(&self) -> bool {
-        self.content >= GUESS
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.content_id >= GUESS
     }
 
     /// True for a synthetic marker that aborts a transaction whose real outcome is unknown.
     pub(crate) fn is_guess(&self) -> bool {
-        self.content == GUESS
+        self.content_id == GUESS
     }
 }
 
 impl Log {
     /// Builds the producer snapshot that the last checkpoint would have stored. It is needed only after a
     /// loss of files.
-    pub(super) fn keep_outcomes(&mut self) {
+    pub(super) fn build_producer_snapshot(&mut self) {
         let end = self.checkpoint.unwrap_or(0) / SNAPSHOT_INTERVAL * SNAPSHOT_INTERVAL;
         let producers = self.producers_before(end);
-        self.outcomes.get_or_insert(Outcomes { end, producers, stored: Vec::new() });
+        self.outcomes.get_or_insert(KnownOutcomes { end, producers, stored: Vec::new() });
         self.producers_before_loss = Some(Box::new(self.producers()));
     }
 
@@ -82,9 +82,9 @@ impl Log {
         loop {
             let mut lost = LostMarkers::new(&self.producers_before(self.start), judgement.gaps.clone());
             for batch in
-                self.batches.iter().filter(|it| it.facts.last_offset >= self.start && !it.is_removed())
+                self.batches.iter().filter(|it| it.info.last_offset >= self.start && !it.is_removed())
             {
-                lost.record(&batch.facts, batch.stored_end());
+                lost.record(&batch.info, batch.stored_end());
             }
             let markers = lost.decide(&known);
             if !markers.undecided.is_empty() {
@@ -96,52 +96,52 @@ impl Log {
                 self.start = judgement.gaps.remove(0).end;
                 self.files.retain(|file| file.base >= self.start);
                 self.epochs.advance_start(self.remote_start.unwrap_or(self.start));
-                self.loss = Some(Loss::salvaged(self.loss, former_start, self.end));
+                self.loss = Some(LogLoss::salvaged(self.loss, former_start, self.end));
                 continue;
             }
             for (gap, markers) in judgement.gaps.iter().cloned().zip(markers.by_gap) {
-                let producer = |one: &Substitute| (one.batch.producer_id, one.batch.epoch);
+                let producer = |one: &SyntheticMarker| (one.batch.producer_id, one.batch.epoch);
                 self.guessed
                     .extend(markers.iter().filter(|one| one.is_guess && known.end < gap.end).map(producer));
-                self.fill(tp, gap, if env.has(PlantedFault::SkipSubstitutes) { &[] } else { &markers });
+                self.fill(tp, gap, if env.has_bug(PlantedFault::SkipSubstitutes) { &[] } else { &markers });
             }
             let log = Box::new(self.clone());
-            env.note(Note::Salvaged { tp, log, gaps: judgement.gaps, known_end: known.end });
+            env.note(Observation::Salvaged { tp, log, gaps: judgement.gaps, known_end: known.end });
             return self.checkpoint_recovery_point();
         }
     }
 
     /// Adds a file with one batch for each offset of `gap`.
-    pub(super) fn fill(&mut self, tp: TopicPartitionId, gap: Range<Offset>, markers: &[Substitute]) {
+    pub(super) fn fill(&mut self, tp: TopicPartitionId, gap: Range<Offset>, markers: &[SyntheticMarker]) {
         self.files.retain(|file| file.base != gap.start);
-        self.files.push(File { base: gap.start, end: gap.end, is_torn: false });
+        self.files.push(SegmentFile { base: gap.start, end: gap.end, is_torn: false });
         for offset in gap {
             let marker = markers.iter().find(|one| one.batch.base_offset == offset);
             let empty = BatchInfo {
                 base_offset: offset,
                 last_offset: offset,
-                ..unplaced((-1, -1, -1), 1, Millis(-1))
+                ..new_batch_info((-1, -1, -1), 1, Millis(-1))
             };
-            let facts = marker.map_or(empty, |one| one.batch);
-            let is_guess = self.guessed.contains(&(facts.producer_id, facts.epoch))
+            let metadata = marker.map_or(empty, |one| one.batch);
+            let is_guess = self.guessed.contains(&(metadata.producer_id, metadata.epoch))
                 || marker.is_some_and(|one| one.is_guess && self.remote_start.is_some());
             self.batches.push(Batch {
-                facts,
+                info: metadata,
                 tp,
                 leader_epoch: self.epochs.epoch_of(offset).unwrap_or(-1),
-                content: if is_guess { GUESS } else { FILLER },
+                content_id: if is_guess { GUESS } else { PLACEHOLDER },
                 payload: marker.map_or(Payload::Values(Vec::new()), |one| Payload::End(one.end)).into(),
-                stored: Stored::Whole,
+                stored: CompactionState::Whole,
             });
         }
         self.files.sort_by_key(|file| file.base);
-        self.batches.sort_by_key(|batch| batch.facts.base_offset);
+        self.batches.sort_by_key(|batch| batch.info.base_offset);
     }
 
     /// Gives the batches from `from` on another epoch, and syncs them.
     pub(crate) fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) {
         self.high_watermark = self.high_watermark.min(from);
-        let later = self.batches.iter_mut().filter(|batch| batch.facts.base_offset >= from);
+        let later = self.batches.iter_mut().filter(|batch| batch.info.base_offset >= from);
         later.for_each(|batch| batch.leader_epoch = epoch);
         self.epochs.truncate_to(from);
         self.epochs.assign(epoch, from);
@@ -155,16 +155,16 @@ impl Log {
         let end_offset = files.files.last().map_or(files.start, |last| last.end);
         let epoch = files.epochs.epoch_of(end_offset - 1).unwrap_or(-1);
         let mut batches = files.read(files.start, end_offset, usize::MAX);
-        batches.retain(|batch| !files.damage.contains_key(&batch.facts.last_offset));
-        self.kept = [files.kept.clone(), batches].concat();
+        batches.retain(|batch| !files.corruption.contains_key(&batch.info.last_offset));
+        self.stray_batches = [files.stray_batches.clone(), batches].concat();
         self.old_end = Some(EpochEnd { epoch, end_offset });
-        self.loss = Some(Loss::End);
+        self.loss = Some(LogLoss::End);
     }
 
     /// Finishes a resync. The old log is deleted if the new one has replaced it.
-    pub(crate) fn end_refill(&mut self, is_replaced: bool) {
+    pub(crate) fn end_resync(&mut self, is_replaced: bool) {
         self.sync_to(self.end);
         self.old_end = None;
-        self.kept.retain(|_| !is_replaced);
+        self.stray_batches.retain(|_| !is_replaced);
     }
 }

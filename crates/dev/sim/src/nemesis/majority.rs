@@ -16,7 +16,8 @@ const FEWEST_VOTERS: usize = 3;
 pub(super) fn is_dispensable(world: &World, node: NodeId) -> bool {
     let controllers = &world.known.controllers;
     !controllers.contains(&node)
-        || (!world.nemesis.needed.contains(&node) && controllers.iter().all(|id| has_disk(world, *id)))
+        || (!world.nemesis.protected_controllers.contains(&node)
+            && controllers.iter().all(|id| has_disk(world, *id)))
 }
 
 /// Records a voter change that arrives at a controller. Returns false if the change must be dropped, because
@@ -34,18 +35,18 @@ pub(crate) fn admit_change(world: &mut World, to: NodeId, change: &VoterChange) 
     }
     let is_safe = voters.iter().all(|id| has_disk(world, *id));
     if is_safe {
-        world.nemesis.needed.extend(voters);
+        world.nemesis.protected_controllers.extend(voters);
     }
     is_safe
 }
 
 /// Allows the protected controllers to lose their disks again, once all controllers know of at least three
 /// voters and no removal can still take effect.
-pub(super) fn review(world: &mut World) {
+pub(super) fn release_protected_disks(world: &mut World) {
     let all = || world.known.controllers.iter().map(|id| running(world, *id));
     let Some(leader) = all().flatten().find(|it| it.is_active() && it.has_answered_all()) else { return };
     if all().all(|it| it.is_some_and(|it| it.term() == leader.term() && it.voters().len() >= FEWEST_VOTERS)) {
-        world.nemesis.needed.clear();
+        world.nemesis.protected_controllers.clear();
     }
 }
 

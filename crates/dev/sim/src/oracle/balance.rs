@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_metadata::{Image, Partition, ResourceType};
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
-use super::{Cause, Oracle, Violation, unless, wrong};
+use super::{LossCause, Oracle, Violation, fail_if_some, violation};
 use crate::{balancer::INTERVAL_MS, broker::CORDONED_DIRS, disk::Disk, variant::Variant};
 
 /// Time without a request after which the balancer is considered finished. Its longest pause is 60 intervals.
@@ -64,13 +64,13 @@ impl Balance {
                 let leaders = partitions.iter().filter(|it| it.leader == id).count();
                 racks.entry(variant.rack(id)).or_default().push((id, [replicas, leaders]));
             } else if let Some(held) = held {
-                return wrong("leaving-brokers-empty", format!("broker {id} has a replica of {held:?}"));
+                return violation("leaving-brokers-empty", format!("broker {id} has a replica of {held:?}"));
             }
         }
         for partition in partitions {
             let used: BTreeSet<_> = partition.replicas.iter().map(|id| variant.rack(*id)).collect();
             if used.len() < racks.len().min(partition.replicas.len()) {
-                return wrong("replicas-span-racks", format!("{partition:?} is only in {used:?}"));
+                return violation("replicas-span-racks", format!("{partition:?} is only in {used:?}"));
             }
         }
         for loads in racks.values() {
@@ -79,7 +79,7 @@ impl Balance {
                 counts().max() > counts().min().map(|low| low + 1)
             };
             if differs(0) || differs(1) {
-                return wrong("brokers-are-even", format!("replicas and leaders are {racks:?}"));
+                return violation("brokers-are-even", format!("replicas and leaders are {racks:?}"));
             }
         }
         Ok(())
@@ -106,18 +106,21 @@ impl Oracle {
             return Ok(());
         }
         self.balance.check_placement(&self.image, &self.variant)?;
-        unless("throttles-end", self.balance.throttle(&self.image))?;
+        fail_if_some("throttles-end", self.balance.throttle(&self.image))?;
         let busy = self.balance.last.filter(|(_, at)| now < at.plus(QUIET_MS));
-        unless("balancer-stops", busy.map(|(host, at)| format!("node {host} still sent requests at {at:?}")))
+        fail_if_some(
+            "balancer-stops",
+            busy.map(|(host, at)| format!("node {host} still sent requests at {at:?}")),
+        )
     }
 
     /// Records that a node and its disk are permanently gone. The durability checks treat this like a power
     /// failure of that one node.
     pub(crate) fn died(&mut self, node: NodeId, disk: &Disk) {
         self.balance.dead.insert(node);
-        self.damaged.insert(node);
+        self.nodes_with_unreported_loss.insert(node);
         let records = disk.logs.iter().map(|(tp, log)| (*tp, 0..log.stored_end()));
-        self.hit(node, records.collect(), Cause::Crash);
+        self.record_destroyed(node, records.collect(), LossCause::Crash);
     }
 
     /// Checks the partitions whose replicas a batch of metadata has changed.
@@ -135,10 +138,10 @@ impl Oracle {
                 if in_sync < minimum
                     && old.isr.iter().any(|member| stays(old, *member) && !stays(after, *member))
                 {
-                    return wrong("moves-keep-minimum", format!("the minimum is {minimum}; {}", text()));
+                    return violation("moves-keep-minimum", format!("the minimum is {minimum}; {}", text()));
                 }
                 if factor(after) != factor(old) {
-                    return wrong("moves-keep-factor", text());
+                    return violation("moves-keep-factor", text());
                 }
             }
         }
@@ -148,7 +151,8 @@ impl Oracle {
 
 /// True if `node` is a replica, and not one that a canceled reassignment was adding.
 fn stays(partition: &Partition, node: NodeId) -> bool {
-    partition.is_replica(node) && !(partition.is_cancelled() && partition.adding_replicas.contains(&node))
+    partition.is_replica(node)
+        && !(partition.is_reassignment_canceled() && partition.adding_replicas.contains(&node))
 }
 
 /// Returns the replication factor, not counting the replicas that are being removed.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_storage_core::Marker;
+use ottla_storage_core::TransactionOutcome;
 use ottla_types::{NodeId, Offset, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, wrong};
-use crate::log::{Batch, Entry, Log, Payload};
+use super::{Disks, Oracle, Violation, violation};
+use crate::log::{Batch, Log, Payload, RecordId};
 
 type Record<'a> = (Offset, &'a Bytes, Option<&'a Bytes>);
 
@@ -32,13 +32,13 @@ impl Oracle {
             return Ok(());
         };
         let batches = log.read(0, log.end(), usize::MAX);
-        let written = last_values(&batches, |it| (it.facts.base_offset..=it.facts.last_offset).collect());
+        let written = last_values(&batches, |it| (it.info.base_offset..=it.info.last_offset).collect());
         let stored = stored_values(log);
         if stored == written {
             return Ok(());
         }
         let what = format!("{tp:?}: node {node} has the values at {stored:?} instead of {written:?}");
-        wrong("compaction-keeps-last-values", what)
+        violation("compaction-keeps-last-values", what)
     }
 }
 
@@ -47,7 +47,7 @@ impl Oracle {
 /// A leader that replicated such a log does not know the epochs whose batches are all gone, so it tells a
 /// follower whose log ends in one of those epochs to truncate (KIP-279). The follower then fetches the later
 /// values.
-pub(super) fn has_removed(log: &Log, (offset, entry): (Offset, Entry)) -> bool {
+pub(super) fn has_removed(log: &Log, (offset, entry): (Offset, RecordId)) -> bool {
     log.batch_at(offset).is_some_and(|batch| batch.is_removed() && batch.entry(offset) == Some(entry))
 }
 
@@ -62,13 +62,13 @@ fn last_values(batches: &[Batch], offsets: impl Fn(&Batch) -> Vec<Offset>) -> [V
     let mut committed: Vec<Record<'_>> = Vec::new();
     let mut open: BTreeMap<i64, Vec<Record<'_>>> = BTreeMap::new();
     for batch in batches {
-        let producer = batch.facts.producer_id;
+        let producer = batch.info.producer_id;
         for offset in offsets(batch) {
             match &*batch.payload {
                 Payload::Records(records) => {
                     let (key, value) =
-                        &records[usize::try_from(offset - batch.facts.base_offset).expect("few")];
-                    let list = if batch.facts.transactional {
+                        &records[usize::try_from(offset - batch.info.base_offset).expect("few")];
+                    let list = if batch.info.transactional {
                         open.entry(producer).or_default()
                     } else {
                         &mut committed
@@ -77,7 +77,7 @@ fn last_values(batches: &[Batch], offsets: impl Fn(&Batch) -> Vec<Offset>) -> [V
                 }
                 Payload::End(end) => {
                     let records = open.remove(&producer).unwrap_or_default();
-                    if end.marker == Marker::Commit {
+                    if end.marker == TransactionOutcome::Commit {
                         committed.extend(records);
                     }
                 }
@@ -98,15 +98,15 @@ mod tests {
     use ottla_types::{Millis, TopicId};
 
     use super::*;
-    use crate::log::{Stored, unplaced};
+    use crate::log::{CompactionState, new_batch_info};
 
     const TP: TopicPartitionId = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
-    const RECORD: Entry = Entry { leader_epoch: 3, content: 7, index: 0 };
+    const RECORD: RecordId = RecordId { leader_epoch: 3, content: 7, index: 0 };
 
     /// Returns a log that has [`RECORD`] at offset 0, in the given state of compaction.
-    fn log(stored: Stored) -> Log {
-        let facts = unplaced((-1, -1, -1), 1, Millis(0));
-        let batch = Batch::new(facts, TP, RECORD.content, Arc::new(Payload::Values(vec![1])));
+    fn log(stored: CompactionState) -> Log {
+        let metadata = new_batch_info((-1, -1, -1), 1, Millis(0));
+        let batch = Batch::new(metadata, TP, RECORD.content, Arc::new(Payload::Values(vec![1])));
         let mut log = Log::default();
         log.append(Batch { leader_epoch: RECORD.leader_epoch, stored, ..batch });
         log
@@ -114,9 +114,9 @@ mod tests {
 
     #[test]
     fn excuses_only_the_record_that_compaction_has_removed() {
-        assert!(has_removed(&log(Stored::Removed), (0, RECORD)));
-        assert!(!has_removed(&log(Stored::Whole), (0, RECORD)));
-        assert!(!has_removed(&log(Stored::Removed), (0, Entry { content: 8, ..RECORD })));
-        assert!(!has_removed(&log(Stored::Removed), (1, RECORD)));
+        assert!(has_removed(&log(CompactionState::Removed), (0, RECORD)));
+        assert!(!has_removed(&log(CompactionState::Whole), (0, RECORD)));
+        assert!(!has_removed(&log(CompactionState::Removed), (0, RecordId { content: 8, ..RECORD })));
+        assert!(!has_removed(&log(CompactionState::Removed), (1, RECORD)));
     }
 }

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, partition::History, wrong};
-use crate::log::{Entry, Log};
+use super::{Disks, Oracle, Violation, partition::PartitionHistory, violation};
+use crate::log::{Log, RecordId};
 
-impl History {
+impl PartitionHistory {
     /// Returns the offsets of the committed records that a replica has deleted while it was unaware of an
     /// unclean election.
     pub(super) fn committed_deleted_late(&self) -> BTreeSet<Offset> {
-        let is_committed = |(offset, entry): &&(Offset, Entry)| {
+        let is_committed = |(offset, entry): &&(Offset, RecordId)| {
             usize::try_from(*offset)
                 .ok()
                 .and_then(|at| self.committed.get(at))
@@ -26,10 +26,11 @@ impl History {
         let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
         let has = || match log.entry(offset) {
             Some(entry) => entry == committed || self.may_fill(offset),
-            None => committed == Entry::GAP || self.has_two_copies(offset),
+            None => committed == RecordId::GAP || self.has_two_copies(offset),
         };
         let is_deleted = || offset < self.deleted || self.deleted_late.contains(&(offset, committed));
-        (offset < log.start() && (committed == Entry::GAP || is_deleted())) || (offset < log.end() && has())
+        (offset < log.start() && (committed == RecordId::GAP || is_deleted()))
+            || (offset < log.end() && has())
     }
 }
 
@@ -40,7 +41,7 @@ impl Oracle {
     }
 
     /// True if a replica that has missed an unclean election has deleted this committed record.
-    pub(crate) fn is_deleted_late(&self, tp: TopicPartitionId, offset: Offset, entry: Entry) -> bool {
+    pub(crate) fn is_deleted_late(&self, tp: TopicPartitionId, offset: Offset, entry: RecordId) -> bool {
         self.partitions.get(&tp).is_some_and(|history| history.deleted_late.contains(&(offset, entry)))
     }
 
@@ -58,7 +59,7 @@ impl Oracle {
         if history.unclean.is_past(epoch) {
             let log = disks.log(node, tp);
             let records = (history.deleted..to).filter_map(|offset| Some((offset, log?.entry(offset)?)));
-            let was_committed = |(offset, entry): &(Offset, Entry)| {
+            let was_committed = |(offset, entry): &(Offset, RecordId)| {
                 let committed = usize::try_from(*offset).ok().and_then(|at| history.committed.get(at));
                 committed.is_some_and(|it| it.0 == *entry)
                     || history.unclean.is_lost(*offset, entry.content, entry.index)
@@ -70,11 +71,11 @@ impl Oracle {
         if to > committed {
             // A follower keeps the records that were lost in an election until it reaches the new leader.
             let last = disks.log(node, tp).and_then(|log| log.read(0, to, usize::MAX).pop());
-            if last.is_some_and(|it| history.unclean.is_lost(it.facts.base_offset, it.content, 0)) {
+            if last.is_some_and(|it| history.unclean.is_lost(it.info.base_offset, it.content_id, 0)) {
                 return Ok(());
             }
             let what = format!("{tp:?}: node {node} deletes up to {to}; {committed} records are committed");
-            return wrong("deleted-are-committed", what);
+            return violation("deleted-are-committed", what);
         }
         history.deleted = history.deleted.max(to);
         Ok(())
@@ -92,12 +93,13 @@ impl Oracle {
         let partition = self.image.partition_by_id(tp.topic, tp.partition);
         let isr = partition.filter(|it| it.leader_epoch == epoch).map_or(&[][..], |it| &it.isr);
         let has = |node: &&NodeId| {
-            !self.damaged.contains(node) && disks.log(**node, tp).is_some_and(|log| log.start() < before)
+            !self.nodes_with_unreported_loss.contains(node)
+                && disks.log(**node, tp).is_some_and(|log| log.start() < before)
         };
         match isr.iter().find(has) {
             Some(node) => {
                 let what = format!("{tp:?}: in-sync node {node} still has records before {before}");
-                wrong("in-sync-have-deleted", what)
+                violation("in-sync-have-deleted", what)
             }
             None => Ok(()),
         }

@@ -12,25 +12,25 @@ use std::{
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, partition::History, wrong};
-use crate::{disk::Destroyed, log::Log};
+use super::{Disks, Oracle, Violation, partition::PartitionHistory, violation};
+use crate::{disk::LostRanges, log::Log};
 
 /// The reason why a disk lacks records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum LossCause {
     /// A power failure, a failed sync, or the permanent loss of the node.
     Crash,
     LostFiles,
     /// The replica has discarded its log in order to resync it from the leader.
-    Damage,
+    Corruption,
 }
 
 /// Records that a node has lost and has not yet synced to disk again.
 #[derive(Debug)]
-struct Hit {
+struct LostRange {
     node: NodeId,
     offsets: Range<Offset>,
-    cause: Cause,
+    cause: LossCause,
 }
 
 /// What was acknowledged in one partition, and which records faults have destroyed in its logs.
@@ -42,13 +42,13 @@ pub(super) struct Durability {
     acknowledged: Offset,
     /// For each replica, the offset up to which it has had the committed records.
     held: BTreeMap<NodeId, Offset>,
-    hits: Vec<Hit>,
+    hits: Vec<LostRange>,
     /// Each value that `min.insync.replicas` has had, with the end offset of the committed records when it
     /// last applied.
     minimums: BTreeMap<usize, Offset>,
     /// The end offset of the records that existed only on the leader after the last unclean election, and the
     /// size of the largest ISR that has had them since.
-    sparse: (Offset, usize),
+    under_replicated_prefix: (Offset, usize),
     /// The offset range of each legitimate removal of records from replicas, either by an election that lost
     /// them or by the cancellation of an unfinished reassignment.
     pub(super) removals: Vec<Range<Offset>>,
@@ -84,13 +84,13 @@ impl Durability {
 
     /// Records that an unclean election has left only one copy of the records before `end`.
     pub(super) fn elected_uncleanly(&mut self, end: Offset) {
-        self.sparse = (end, 1);
+        self.under_replicated_prefix = (end, 1);
     }
 
     /// Records that `copies` replicas are in sync and have the records before `end`.
     pub(super) fn replicated(&mut self, end: Offset, copies: usize) {
-        if end >= self.sparse.0 {
-            self.sparse.1 = copies.max(self.sparse.1);
+        if end >= self.under_replicated_prefix.0 {
+            self.under_replicated_prefix.1 = copies.max(self.under_replicated_prefix.1);
         }
     }
 
@@ -100,14 +100,17 @@ impl Durability {
     pub(super) fn check_excuse(&self, tp: TopicPartitionId, offset: Offset) -> Result<(), Violation> {
         let nodes: BTreeSet<NodeId> = self.hits_at(offset).map(|hit| hit.node).collect();
         let minimum = self.minimums.iter().find(|(_, end)| offset < **end).map(|(copies, _)| *copies);
-        let minimum = minimum.into_iter().chain((offset < self.sparse.0).then_some(self.sparse.1)).min();
+        let minimum = minimum
+            .into_iter()
+            .chain((offset < self.under_replicated_prefix.0).then_some(self.under_replicated_prefix.1))
+            .min();
         if minimum.is_some_and(|minimum| nodes.len() >= minimum) {
             return Ok(());
         }
         let what = format!(
             "{tp:?}: the record at {offset} needs {minimum:?} copies, and only {nodes:?} have lost it"
         );
-        wrong("committed-survives", what)
+        violation("committed-survives", what)
     }
 
     /// Checks that the faults explain the loss of the record at `offset` from all disks.
@@ -123,7 +126,8 @@ impl Durability {
     ) -> Result<(), Violation> {
         let nodes: BTreeSet<NodeId> = self.hits_at(offset).map(|hit| hit.node).collect();
         let has = |cause| self.hits_at(offset).any(|hit| hit.cause == cause);
-        let is_beyond_promise = has(Cause::LostFiles) || (has(Cause::Crash) && nodes.len() > 1 && !always);
+        let is_beyond_promise =
+            has(LossCause::LostFiles) || (has(LossCause::Crash) && nodes.len() > 1 && !always);
         let are_all_hit = self.held.iter().all(|(node, held)| *held <= offset || nodes.contains(node));
         if offset >= self.acknowledged || (is_beyond_promise && are_all_hit) {
             return Ok(());
@@ -131,10 +135,10 @@ impl Durability {
         let Self { held, hits, .. } = self;
         let what =
             format!("{tp:?}: the acknowledged record at {offset} is gone from {held:?} after {hits:?}");
-        wrong("acknowledged-survives", what)
+        violation("acknowledged-survives", what)
     }
 
-    fn hits_at(&self, offset: Offset) -> impl Iterator<Item = &Hit> {
+    fn hits_at(&self, offset: Offset) -> impl Iterator<Item = &LostRange> {
         self.hits.iter().filter(move |hit| hit.offsets.contains(&offset))
     }
 
@@ -150,7 +154,7 @@ impl Durability {
 
     /// True if a node has lost files, and still lacks their records.
     pub(super) fn lacks_files(&self) -> bool {
-        self.hits.iter().any(|hit| hit.cause == Cause::LostFiles)
+        self.hits.iter().any(|hit| hit.cause == LossCause::LostFiles)
     }
 
     /// Records an allowed loss of the records from `offset` on. New records get the offsets from `log_end`
@@ -162,12 +166,12 @@ impl Durability {
     }
 }
 
-impl History {
+impl PartitionHistory {
     /// Records that the `min.insync.replicas` in `image` has applied to the records committed so far.
     pub(super) fn note_minimum(&mut self, tp: TopicPartitionId, image: &Image) {
         let Some(topic) = image.topic_by_id(tp.topic) else { return };
         let Some(partition) = topic.partition(tp.partition) else { return };
-        let staying = partition.replicas.len() - partition.newcomers().count();
+        let staying = partition.replicas.len() - partition.adding_replicas_catching_up().count();
         let copies = crate::broker::rules(image, &topic.name).min_insync_replicas.min(staying);
         self.durability.note_minimum(self.end(), copies);
     }
@@ -194,11 +198,11 @@ impl Oracle {
         durability.acknowledged = durability.acknowledged.max(end);
         // The replica may have discarded its log for a resync since it committed the batch.
         let committed =
-            || history.batches.iter().rfind(|it| it.facts.last_offset == end - 1 && it.leader_epoch <= epoch);
+            || history.batches.iter().rfind(|it| it.info.last_offset == end - 1 && it.leader_epoch <= epoch);
         let last = log
             .batch_at(end - 1)
             .or_else(committed)
-            .map(|batch| (batch.facts.base_offset, batch.leader_epoch));
+            .map(|batch| (batch.info.base_offset, batch.leader_epoch));
         let is_copied = last.is_some_and(|last| durability.copied.contains(&last));
         let durable = log.durable_end();
         let partition = self.image.partition_by_id(tp.topic, tp.partition);
@@ -209,32 +213,34 @@ impl Oracle {
             && partition.is_some_and(|it| it.has_leader() && !it.is_in_sync(node));
         if durable < end && !has_left && (self.variant.always_syncs || !is_copied) {
             let what = format!("{tp:?}: node {node} acknowledges {end}, and its disk holds {durable}");
-            return wrong("acknowledged-unsynced", what);
+            return violation("acknowledged-unsynced", what);
         }
         let Some(partition) =
             partition.filter(|it| self.variant.always_syncs && (it.leader_epoch == epoch || has_left))
         else {
             return Ok(());
         };
-        let is_excused =
-            |member: &NodeId| self.damaged.contains(member) && durability.is_hit(*member, end - 1);
+        let is_excused = |member: &NodeId| {
+            self.nodes_with_unreported_loss.contains(member) && durability.is_hit(*member, end - 1)
+        };
         for member in partition.isr.iter().filter(|member| !is_excused(member)) {
-            let durable =
-                disks.stored_log(*member, tp, self.damaged.contains(member)).map_or(0, Log::durable_end);
+            let durable = disks
+                .stored_log(*member, tp, self.nodes_with_unreported_loss.contains(member))
+                .map_or(0, Log::durable_end);
             if durable < end {
                 let what =
                     format!("{tp:?}: {end} is acknowledged, and the disk of node {member} holds {durable}");
-                return wrong("in-sync-have-synced", what);
+                return violation("in-sync-have-synced", what);
             }
         }
         Ok(())
     }
 
     /// Records that a fault has destroyed these offsets on `node`.
-    pub(crate) fn hit(&mut self, node: NodeId, destroyed: Destroyed, cause: Cause) {
+    pub(crate) fn record_destroyed(&mut self, node: NodeId, destroyed: LostRanges, cause: LossCause) {
         for (tp, offsets) in destroyed {
-            self.damaged.insert(node);
-            self.partitions.entry(tp).or_default().durability.hits.push(Hit { node, offsets, cause });
+            self.nodes_with_unreported_loss.insert(node);
+            self.partitions.entry(tp).or_default().durability.hits.push(LostRange { node, offsets, cause });
         }
     }
 
@@ -264,8 +270,11 @@ impl Oracle {
         let Some(partition) = self.image.partition_by_id(tp.topic, tp.partition) else { return };
         let history = self.partitions.entry(tp).or_default();
         let synced = |node: &NodeId| {
-            let is_sound = partition.is_in_sync(*node) && !self.damaged.contains(node);
-            disks.log(*node, tp).filter(|log| is_sound && log.damage.is_empty()).map_or(0, Log::durable_end)
+            let is_intact = partition.is_in_sync(*node) && !self.nodes_with_unreported_loss.contains(node);
+            disks
+                .log(*node, tp)
+                .filter(|log| is_intact && log.corruption.is_empty())
+                .map_or(0, Log::durable_end)
         };
         let nodes = history.durability.hits.iter().map(|hit| hit.node);
         let former: Vec<NodeId> = nodes.filter(|node| !partition.is_replica(*node)).collect();
@@ -277,19 +286,19 @@ impl Oracle {
 
     /// Records that a replica has discarded its log for a resync, and checks that it does not stay in the ISR
     /// without the committed records.
-    pub(super) fn started_over(
+    pub(super) fn resync_started(
         &mut self,
         node: NodeId,
         tp: TopicPartitionId,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
-        self.starts_over += 1;
+        self.resyncs += 1;
         let history = self.partitions.entry(tp).or_default();
         let offsets = 0..history.end();
-        history.durability.hits.push(Hit { node, offsets, cause: Cause::Damage });
+        history.durability.hits.push(LostRange { node, offsets, cause: LossCause::Corruption });
         let is_in_sync =
             self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.is_in_sync(node));
-        if is_in_sync { self.has_all(node, tp, (0, Offset::MAX), disks) } else { Ok(()) }
+        if is_in_sync { self.check_has_committed(node, tp, (0, Offset::MAX), disks) } else { Ok(()) }
     }
 
     /// Returns the offset range of each legitimate removal of records from replicas, oldest first.
@@ -305,7 +314,7 @@ impl Oracle {
     /// True if a node other than `node` has lost files, and still lacks their records.
     pub(crate) fn lacks_files_beside(&self, node: NodeId, tp: TopicPartitionId) -> bool {
         let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| &it.durability.hits);
-        hits.any(|hit| hit.node != node && hit.cause == Cause::LostFiles)
+        hits.any(|hit| hit.node != node && hit.cause == LossCause::LostFiles)
     }
 
     /// True if a node other than `node` has lost the record at `offset`, because it lost files or was
@@ -313,7 +322,7 @@ impl Oracle {
     pub(crate) fn is_destroyed_beside(&self, node: NodeId, tp: TopicPartitionId, offset: Offset) -> bool {
         let mut hits = self.partitions.get(&tp).into_iter().flat_map(|it| it.durability.hits_at(offset));
         hits.any(|hit| {
-            hit.node != node && (hit.cause == Cause::LostFiles || self.balance.dead.contains(&hit.node))
+            hit.node != node && (hit.cause == LossCause::LostFiles || self.balance.dead.contains(&hit.node))
         })
     }
 }
@@ -332,10 +341,10 @@ mod tests {
     #[test]
     fn excuses_a_loss_only_when_each_copy_is_hit() {
         let hits = vec![
-            Hit { node: 1, offsets: 0..6, cause: Cause::LostFiles },
-            Hit { node: 2, offsets: 3..4, cause: Cause::Crash },
-            Hit { node: 3, offsets: 0..10, cause: Cause::Damage },
-            Hit { node: 4, offsets: 0..10, cause: Cause::Damage },
+            LostRange { node: 1, offsets: 0..6, cause: LossCause::LostFiles },
+            LostRange { node: 2, offsets: 3..4, cause: LossCause::Crash },
+            LostRange { node: 3, offsets: 0..10, cause: LossCause::Corruption },
+            LostRange { node: 4, offsets: 0..10, cause: LossCause::Corruption },
         ];
         let mut durability = Durability { acknowledged: 10, hits, ..Durability::default() };
         durability.holds(2, 5);
@@ -345,7 +354,7 @@ mod tests {
     #[test]
     fn excuses_a_loss_only_when_the_minimum_of_nodes_is_hit() {
         let tp = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
-        let hit = |node, offsets| Hit { node, offsets, cause: Cause::LostFiles };
+        let hit = |node, offsets| LostRange { node, offsets, cause: LossCause::LostFiles };
         let hits = vec![hit(1, 0..8), hit(1, 0..9), hit(2, 6..9)];
         let mut durability = Durability { hits, ..Durability::default() };
         durability.note_minimum(2, 1);
@@ -357,9 +366,9 @@ mod tests {
     #[test]
     fn excuses_only_destroyed_offsets_until_their_repair() {
         let hits = vec![
-            Hit { node: 1, offsets: 1..3, cause: Cause::LostFiles },
-            Hit { node: 2, offsets: 4..8, cause: Cause::Crash },
-            Hit { node: 3, offsets: 6..10, cause: Cause::Crash },
+            LostRange { node: 1, offsets: 1..3, cause: LossCause::LostFiles },
+            LostRange { node: 2, offsets: 4..8, cause: LossCause::Crash },
+            LostRange { node: 3, offsets: 6..10, cause: LossCause::Crash },
         ];
         let mut durability = Durability { acknowledged: 10, hits, ..Durability::default() };
         assert_eq!(excused(&durability), [1, 2, 6, 7]);
@@ -374,8 +383,8 @@ mod tests {
     }
 
     #[test]
-    fn remembers_lost_files_until_the_end_of_the_refill() {
-        let hits = vec![Hit { node: 1, offsets: 8..9, cause: Cause::LostFiles }];
+    fn remembers_lost_files_until_the_end_of_the_resync() {
+        let hits = vec![LostRange { node: 1, offsets: 8..9, cause: LossCause::LostFiles }];
         let mut durability = Durability { hits, ..Durability::default() };
         durability.lost_from(8, 8);
         durability.acknowledged = 10;

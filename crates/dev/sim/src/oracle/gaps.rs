@@ -3,13 +3,13 @@
 
 use ottla_types::{NodeId, Offset};
 
-use super::{Disks, Oracle, partition::History};
+use super::{Disks, Oracle, partition::PartitionHistory};
 use crate::{
-    env::Note,
-    log::{Entry, Log},
+    env::Observation,
+    log::{Log, RecordId},
 };
 
-impl History {
+impl PartitionHistory {
     /// True if remote storage may have two segments for `offset` with the same leader epoch: one from an
     /// elected log with a gap there, and one with the record. A read may use either.
     pub(super) fn has_two_copies(&self, offset: Offset) -> bool {
@@ -38,15 +38,15 @@ impl History {
     /// True if a leader may have had no record at this committed offset.
     pub(super) fn may_skip(&self, offset: Offset) -> bool {
         self.is_gap(offset)
-            || self.unclean.is_lost(offset, Entry::GAP.content, Entry::GAP.index)
+            || self.unclean.is_lost(offset, RecordId::GAP.content, RecordId::GAP.index)
             || self.has_two_copies(offset)
     }
 }
 
 impl Oracle {
     /// Records up to which offset a replica relies on remote storage.
-    pub(super) fn note_remote(&mut self, node: NodeId, note: &Note, disks: &Disks<'_>) {
-        if let Note::Tiers { tp, .. } = note
+    pub(super) fn note_remote(&mut self, node: NodeId, note: &Observation, disks: &Disks<'_>) {
+        if let Observation::Tiers { tp, .. } = note
             && let Some(log) = disks.log(node, *tp)
         {
             let history = self.partitions.entry(*tp).or_default();

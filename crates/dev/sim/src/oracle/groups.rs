@@ -9,7 +9,7 @@ use std::{
 use ottla_groups::{Record, modern::ModernRecord};
 use ottla_types::{NodeId, OFFSETS_TOPIC, TopicPartitionId, partition_for_key};
 
-use super::{Oracle, Violation, wrong};
+use super::{Oracle, Violation, violation};
 use crate::log::{Batch, Payload};
 
 /// Group, topic, partition.
@@ -19,7 +19,7 @@ pub(super) type Key = (Arc<str>, Arc<str>, i32);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CoordinatorRole {
     /// The broker is the coordinator according to the committed metadata.
-    Present,
+    Current,
     /// The broker was replaced by one of its in-sync replicas, so it can no longer commit a barrier.
     Replaced,
     /// The broker was replaced in an unclean election, so it can still commit barriers with its old ISR.
@@ -33,7 +33,7 @@ pub(crate) struct Groups {
     offsets: BTreeMap<Key, Vec<(usize, i64)>>,
     commits: usize,
     /// For each OffsetFetch request, the value of `commits` when it was sent, and its `require_stable` flag.
-    asked: BTreeMap<u64, (usize, bool)>,
+    offset_fetches: BTreeMap<u64, (usize, bool)>,
     /// Owner of each partition, by group and generation.
     owners: BTreeMap<(Arc<str>, i32), BTreeMap<i32, Arc<str>>>,
     /// Number of classic groups that became consumer groups.
@@ -53,10 +53,10 @@ impl Groups {
     /// Records a committed batch of `__consumer_offsets`. Returns the keys for which it commits an offset.
     pub(super) fn committed(&mut self, batch: &Batch) -> Vec<Key> {
         let mut written = Vec::new();
-        let Payload::Records(facts) = &*batch.payload else { return written };
+        let Payload::Records(metadata) = &*batch.payload else { return written };
         // Batches are committed again after a loss, but compaction may have removed records by then.
         let stored = batch.stored_offsets();
-        for (at, (key, value)) in (batch.facts.base_offset..).zip(facts) {
+        for (at, (key, value)) in (batch.info.base_offset..).zip(metadata) {
             self.commits += 1;
             let (key, offset) = match Record::decode(key, value.as_deref()) {
                 Ok(Some(Record::Offset { group, topic, partition, value })) => {
@@ -103,7 +103,7 @@ impl Groups {
     }
 
     pub(super) fn asked(&mut self, id: u64, stable: bool) {
-        self.asked.insert(id, (self.commits, stable));
+        self.offset_fetches.insert(id, (self.commits, stable));
     }
 
     /// Checks a committed offset that a member received. It must be the latest one at the time of the
@@ -118,11 +118,11 @@ impl Groups {
         offset: i64,
         sender: CoordinatorRole,
     ) -> Result<(), Violation> {
-        let Some((asked, stable)) = self.asked.get(&id).copied() else { return Ok(()) };
+        let Some((asked, stable)) = self.offset_fetches.get(&id).copied() else { return Ok(()) };
         let history =
             self.offsets.get(&(group.clone(), topic.clone(), partition)).map_or(&[][..], Vec::as_slice);
         let knows_latest =
-            sender == CoordinatorRole::Present || (stable && sender == CoordinatorRole::Replaced);
+            sender == CoordinatorRole::Current || (stable && sender == CoordinatorRole::Replaced);
         let oldest = if knows_latest { history.iter().rposition(|(at, _)| *at <= asked) } else { None };
         if self.lost_at.is_some_and(|lost_at| oldest.is_none_or(|oldest| history[oldest].0 <= lost_at))
             || oldest.is_some_and(|oldest| self.doubtful.contains(&history[oldest].0))
@@ -133,7 +133,7 @@ impl Groups {
         let never = offset == -1 && oldest.is_none();
         if !never && !allowed.iter().any(|(_, known)| *known == offset) {
             let what = format!("{group} of {topic}-{partition} got offset {offset}; allowed are {allowed:?}");
-            return wrong("offsets-do-not-go-back", what);
+            return violation("offsets-do-not-go-back", what);
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl Groups {
                 let what = format!(
                     "{group} in generation {generation}: partition {partition} belongs to both {owner} and {member}"
                 );
-                return wrong("one-owner-per-generation", what);
+                return violation("one-owner-per-generation", what);
             }
         }
         Ok(())
@@ -171,7 +171,7 @@ impl Oracle {
         if has_missed_election {
             CoordinatorRole::ReplacedUncleanly
         } else if self.image.partition_by_id(tp.topic, tp.partition).is_some_and(|it| it.leader == node) {
-            CoordinatorRole::Present
+            CoordinatorRole::Current
         } else {
             CoordinatorRole::Replaced
         }

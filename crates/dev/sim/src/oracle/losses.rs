@@ -9,14 +9,14 @@ use ottla_storage_core::BatchInfo;
 use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
 use super::{Oracle, partition::has_same_sequences};
-use crate::{env::Risk, log::Batch, sharing::QUEUES};
+use crate::{env::RiskyRequest, log::Batch, sharing::QUEUES};
 
 /// Time in ms for which a request without a response may still take effect. After that, it no longer excuses
 /// a loss.
 const UNANSWERED_MS: i64 = 10_000;
 
 struct Request {
-    risk: Risk,
+    risk: RiskyRequest,
     topic: Arc<str>,
     partitions: Vec<i32>,
     /// `None` while the operator is waiting for the response.
@@ -25,10 +25,10 @@ struct Request {
 
 /// The operator's requests that accept data loss and may still take effect.
 #[derive(Default)]
-pub(super) struct Risks(Vec<Request>);
+pub(super) struct LossyRequests(Vec<Request>);
 
-impl Risks {
-    pub(super) fn sent(&mut self, risk: Risk, topic: &Arc<str>, partitions: &[i32]) {
+impl LossyRequests {
+    pub(super) fn sent(&mut self, risk: RiskyRequest, topic: &Arc<str>, partitions: &[i32]) {
         self.0.push(Request {
             risk,
             topic: Arc::clone(topic),
@@ -44,7 +44,7 @@ impl Risks {
     }
 
     /// True if a request of this kind may take effect for the partition now.
-    pub(super) fn has(&self, now: Millis, risk: Risk, topic: &str, partition: i32) -> bool {
+    pub(super) fn has(&self, now: Millis, risk: RiskyRequest, topic: &str, partition: i32) -> bool {
         let mut open = self.0.iter().filter(|it| it.expires.is_none_or(|at| now < at));
         open.any(|it| it.risk == risk && *it.topic == *topic && it.partitions.contains(&partition))
     }
@@ -63,7 +63,7 @@ impl Oracle {
         let mut batches = self.partitions.get(&tp).into_iter().flat_map(|history| &history.batches);
         self.transactions.may_repeat((sent.producer_id, sent.epoch))
             && batches.any(|it| {
-                it.facts.base_offset == base && it.content != content && has_same_sequences(&it.facts, sent)
+                it.info.base_offset == base && it.content_id != content && has_same_sequences(&it.info, sent)
             })
     }
 
@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        log::{Payload, unplaced},
+        log::{Payload, new_batch_info},
         sharing::{JOBS, ShareEvent},
     };
 
@@ -106,8 +106,8 @@ mod tests {
 
     /// Returns a transactional batch with the offsets 0 to 2, from epoch 5 of producer 1.
     fn batch() -> Batch {
-        let facts = BatchInfo { transactional: true, ..unplaced((1, 5, 0), 3, Millis(0)) };
-        Batch { leader_epoch: 0, ..Batch::new(facts, TP, 1, Arc::new(Payload::Values(vec![1, 2, 3]))) }
+        let metadata = BatchInfo { transactional: true, ..new_batch_info((1, 5, 0), 3, Millis(0)) };
+        Batch { leader_epoch: 0, ..Batch::new(metadata, TP, 1, Arc::new(Payload::Values(vec![1, 2, 3]))) }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The oracle, which checks the invariants after every step of the simulation.
 //!
-//! Nodes and clients report what they do as [`Note`]s. A note only says what happened, never whether that was
+//! Nodes and clients report what they do as [`Observation`]s. A note only says what happened, never whether that was
 //! correct: the oracle decides that from its own history of everything that was promised to clients, and from
 //! the actual contents of the simulated disks. The rules are those of `docs/durability.md`:
 //!
@@ -30,14 +30,14 @@
 
 mod balance;
 mod compaction;
-mod copies;
 mod deletion;
 mod durability;
-mod facts;
 mod gaps;
 mod groups;
 mod losses;
 mod markers;
+mod metadata;
+mod mirrors;
 mod ownership;
 mod partition;
 mod reports;
@@ -54,21 +54,21 @@ use std::{
 };
 
 use ottla_metadata::Image;
-use ottla_storage_core::Copied;
+use ottla_storage_core::RepairResult;
 use ottla_types::{LeaderEpoch, Millis, NodeId, OFFSETS_TOPIC, TopicPartitionId};
 
 use crate::{
     disk::Disk,
-    env::{Addr, Note},
+    env::{Addr, Observation},
     log::Log,
-    quorum::FactBatch,
+    quorum::MetadataBatch,
     tiering::TierEvent,
     variant::Variant,
 };
 
 pub use balance::BalanceCounts;
 pub(crate) use compaction::stored_values;
-pub(crate) use durability::Cause;
+pub(crate) use durability::LossCause;
 
 /// A failed check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,13 +79,13 @@ pub struct Violation {
     pub what: String,
 }
 
-pub(crate) fn wrong(check: &'static str, what: impl Into<String>) -> Result<(), Violation> {
+pub(crate) fn violation(check: &'static str, what: impl Into<String>) -> Result<(), Violation> {
     Err(Violation { check, what: what.into() })
 }
 
 /// Fails `check` if `found` describes a problem.
-pub(crate) fn unless(check: &'static str, found: Option<String>) -> Result<(), Violation> {
-    found.map_or(Ok(()), |what| wrong(check, what))
+pub(crate) fn fail_if_some(check: &'static str, found: Option<String>) -> Result<(), Violation> {
+    found.map_or(Ok(()), |what| violation(check, what))
 }
 
 /// The disks of all nodes.
@@ -112,25 +112,25 @@ pub(crate) struct Oracle {
     variant: Variant,
     /// Nodes whose disk has lost records, and that have not registered since. No controller can know of the
     /// loss yet.
-    damaged: BTreeSet<NodeId>,
+    nodes_with_unreported_loss: BTreeSet<NodeId>,
     /// Number of elections after all in-sync and eligible replicas were gone.
     pub(crate) recoveries: usize,
     /// Number of corrupt batches that were replaced in place.
     pub(crate) repairs: usize,
     /// Number of corrupt replicas that were resynced from the leader.
-    pub(crate) starts_over: usize,
+    pub(crate) resyncs: usize,
     /// Number of batches that compaction has rewritten or removed.
     pub(crate) compacted: usize,
     /// All committed metadata batches, in order.
-    facts: Vec<Arc<FactBatch>>,
+    metadata: Vec<Arc<MetadataBatch>>,
     /// The image of all committed metadata.
     pub(crate) image: Image,
-    partitions: BTreeMap<TopicPartitionId, partition::History>,
+    partitions: BTreeMap<TopicPartitionId, partition::PartitionHistory>,
     /// The active controller of each term.
     active_controllers: BTreeMap<LeaderEpoch, NodeId>,
     reports: reports::Reports,
     topics: topics::Topics,
-    risks: losses::Risks,
+    risks: losses::LossyRequests,
     /// The true time of the latest note.
     now: Millis,
     pub(crate) groups: groups::Groups,
@@ -152,7 +152,7 @@ impl Oracle {
         &mut self,
         now: Millis,
         node: Addr,
-        note: &Note,
+        note: &Observation,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         self.now = now;
@@ -161,26 +161,26 @@ impl Oracle {
             self.tiers.on(node, note, &self.partitions, disks)?;
         }
         match note {
-            Note::Facts { from } => {
-                let batches = disks.disk(node).map_or(&[][..], |disk| &disk.quorum.facts[*from..]);
+            Observation::MetadataCommitted { from } => {
+                let batches = disks.disk(node).map_or(&[][..], |disk| &disk.quorum.metadata[*from..]);
                 for batch in batches {
-                    self.fact(node, batch, disks)?;
+                    self.entry(node, batch, disks)?;
                 }
                 Ok(())
             }
-            Note::Led { tp, epoch, high_watermark, has_lost_start } => {
+            Observation::BecameLeader { tp, epoch, high_watermark, has_lost_start } => {
                 if self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic) {
                     self.ownership.led(now, node, *epoch);
                 }
                 self.led(node, *tp, (*epoch, *has_lost_start), disks)?;
-                self.note_substitutes(node, *tp, disks)?;
+                self.record_synthetic_markers(node, *tp, disks)?;
                 self.keeps_last_values(node, *tp, disks)?;
                 self.inherited(node, *tp, *epoch, *high_watermark, disks)
             }
-            Note::HighWatermark { tp, epoch, leads, from, to } => {
+            Observation::HighWatermark { tp, epoch, leads, from, to } => {
                 self.advanced(node, *tp, (*epoch, *leads), (*from, *to), disks)
             }
-            Note::Truncated { tp, epoch, removed } => {
+            Observation::Truncated { tp, epoch, removed } => {
                 let history = self.partitions.entry(*tp).or_default();
                 removed.iter().for_each(|(offset, _)| history.durability.gives_up(node, *offset));
                 // A follower truncates the records that were lost in an election only some time after that
@@ -197,30 +197,30 @@ impl Oracle {
                 needed.retain(|record| is_eligible || !may_drop(*record));
                 history.truncated(node, *tp, *epoch, &needed)
             }
-            Note::Copied { tp, base_offset, leader_epoch } => {
+            Observation::Copied { tp, base_offset, leader_epoch } => {
                 self.partitions.entry(*tp).or_default().durability.copied(*base_offset, *leader_epoch);
                 Ok(())
             }
-            Note::Repairs { copied } => {
-                self.repairs += usize::from(*copied == Copied::All);
+            Observation::Repairs { copied } => {
+                self.repairs += usize::from(*copied == RepairResult::All);
                 Ok(())
             }
-            Note::Salvaged { tp, log, gaps, known_end } => {
+            Observation::Salvaged { tp, log, gaps, known_end } => {
                 self.keeps_outcomes(node, *tp, log, (gaps, *known_end))
             }
-            Note::StartedOver { tp } => self.started_over(node, *tp, disks),
-            Note::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
-            Note::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
-            Note::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),
-            Note::Duplicate { tp, offset, sent, stored } => {
+            Observation::ResyncStarted { tp } => self.resync_started(node, *tp, disks),
+            Observation::Deletes { tp, epoch, to } => self.deletes(node, *tp, *epoch, *to, disks),
+            Observation::Deleted { tp, epoch, before } => self.deleted(*tp, *epoch, *before, disks),
+            Observation::Acknowledges { tp, epoch, end } => self.acknowledges(node, *tp, *epoch, *end, disks),
+            Observation::Duplicate { tp, offset, sent, stored } => {
                 partition::duplicate(node, *tp, *offset, sent, stored.as_ref())
             }
-            Note::Acked { tp, base_offset, content, sent, .. }
+            Observation::Acked { tp, base_offset, content, sent, .. }
                 if self.has_twin(*tp, (*base_offset, *content), sent) =>
             {
                 Ok(())
             }
-            Note::Acked { tp, base_offset, content, from, .. }
+            Observation::Acked { tp, base_offset, content, from, .. }
                 if self.partitions.get(tp).is_some_and(|it| it.is_lost_start(*base_offset))
                     && disks
                         .log(*from, *tp)
@@ -229,79 +229,79 @@ impl Oracle {
             {
                 Ok(())
             }
-            Note::Acked { tp, base_offset, content, sent, from } => {
+            Observation::Acked { tp, base_offset, content, sent, from } => {
                 let history = self.partitions.entry(*tp).or_default();
                 history.acked(*from, *tp, (*base_offset, *content, sent.last_offset + 1))
             }
-            Note::SequenceLost { tp, from, producer, sequence } => {
+            Observation::SequenceLost { tp, from, producer, sequence } => {
                 self.sequence_lost(*tp, *from, *producer, *sequence)
             }
-            Note::Consumed { tp, from, batches } => {
+            Observation::Consumed { tp, from, batches } => {
                 self.partitions.entry(*tp).or_default().consumed(*tp, *from, batches)
             }
-            Note::Assigned { group, generation, member, partitions } => {
+            Observation::Assigned { group, generation, member, partitions } => {
                 self.groups.assigned((group, *generation), member, partitions)
             }
-            Note::Holds { holding, confirmation } => {
+            Observation::MemberState { holding, confirmation } => {
                 self.ownership.holds(now, node, holding, confirmation.as_ref())
             }
-            Note::Commits { id } => {
+            Observation::Commits { id } => {
                 self.ownership.commits(now, node, *id);
                 Ok(())
             }
-            Note::CommitAccepted { id, from } => self.ownership.committed(*from, *id),
-            Note::OffsetsAsked { id, stable } => {
+            Observation::CommitAccepted { id, from } => self.ownership.committed(*from, *id),
+            Observation::OffsetsAsked { id, stable } => {
                 self.groups.asked(*id, *stable);
                 Ok(())
             }
-            Note::OffsetFetched { id, from, group, topic, partition, offset } => {
+            Observation::OffsetFetched { id, from, group, topic, partition, offset } => {
                 let sender = self.coordinator_role(*from, group);
                 self.groups.fetched(*id, (group, topic, *partition), *offset, sender)
             }
-            Note::TransactionBegins { transaction, producer, partition, originals } => {
+            Observation::TransactionBegins { transaction, producer, partition, originals } => {
                 self.transactions.begins(node, *transaction, *producer, *partition, originals);
                 Ok(())
             }
-            Note::TransactionEnded { transaction, commit } => {
+            Observation::TransactionEnded { transaction, commit } => {
                 self.transactions.decided(*transaction, *commit)
             }
-            Note::ReadCommitted { tp, range, records } => self.transactions.read(*tp, range, records),
-            Note::Shares { tp, .. } if self.image.topic_by_id(tp.topic).is_none() => Ok(()),
-            Note::Shares { tp, epoch, event } => self.shared(*tp, *epoch, event),
-            Note::Mirrors { tp, epoch, event } => self.mirrored(node, (*tp, *epoch), event, disks),
-            Note::Reports(sent) => {
+            Observation::ReadCommitted { tp, range, records } => self.transactions.read(*tp, range, records),
+            Observation::Shares { tp, .. } if self.image.topic_by_id(tp.topic).is_none() => Ok(()),
+            Observation::Shares { tp, epoch, event } => self.shared(*tp, *epoch, event),
+            Observation::Mirrors { tp, epoch, event } => self.mirrored(node, (*tp, *epoch), event, disks),
+            Observation::Reports(sent) => {
                 self.reports.sent(node, sent, disks);
                 reports::check_sent(node, sent, disks)
             }
-            Note::Reported { broker_epoch, tp, epoch } => {
+            Observation::Reported { broker_epoch, tp, epoch } => {
                 let is_active = self.last_controller() == Some(node);
                 self.reports.received(now, *broker_epoch, (*tp, *epoch), is_active);
                 Ok(())
             }
-            Note::Active { term } => {
+            Observation::Active { term } => {
                 self.reports.controller_changed();
                 let first = *self.active_controllers.entry(*term).or_insert(node);
                 if first != node {
                     let what = format!("controllers {first} and {node} are both active in term {term}");
-                    return wrong("one-controller-per-term", what);
+                    return violation("one-controller-per-term", what);
                 }
                 Ok(())
             }
-            Note::Balances(actions) => {
+            Observation::Balances(actions) => {
                 self.balance.sent(now, node, actions.reassignments.len());
                 Ok(())
             }
-            Note::Risks { risk, topic, partitions } => {
+            Observation::Risks { risk, topic, partitions } => {
                 self.risks.sent(*risk, topic, partitions);
                 Ok(())
             }
-            Note::OperatorDone { is_decided } => {
+            Observation::OperatorDone { is_decided } => {
                 self.risks.done(now, *is_decided);
                 Ok(())
             }
-            Note::Unknown { topic, position } => self.topics.unknown(node, *topic, *position),
-            Note::Served { topic, position } => self.topics.served(node, *topic, *position),
-            Note::Tiers { tp, event: TierEvent::Resumed(remote, producers) } => {
+            Observation::UnknownTopic { topic, position } => self.topics.unknown(node, *topic, *position),
+            Observation::Served { topic, position } => self.topics.served(node, *topic, *position),
+            Observation::Tiers { tp, event: TierEvent::Resumed(remote, producers) } => {
                 let history = self.partitions.entry(*tp).or_default();
                 let last = disks.log(node, *tp).and_then(|log| log.entry(remote.end - 1));
                 let revives = remote.end > history.end()
@@ -314,12 +314,12 @@ impl Oracle {
                 }
                 Ok(())
             }
-            Note::Tiers { tp, event: TierEvent::StartedFromBucket(offset) } => {
+            Observation::Tiers { tp, event: TierEvent::StartedFromBucket(offset) } => {
                 let history = self.partitions.entry(*tp).or_default();
                 history.skipped = history.skipped.max(*offset);
                 Ok(())
             }
-            Note::Tiers { .. } | Note::Stopped | Note::Trace(_) => Ok(()),
+            Observation::Tiers { .. } | Observation::Stopped | Observation::Trace(_) => Ok(()),
         }
     }
 
@@ -330,24 +330,24 @@ impl Oracle {
 
     /// Checks that the cluster has recovered. Called after all faults are healed.
     pub(crate) fn check_recovered(&self, now: Millis, disks: &Disks<'_>) -> Result<(), Violation> {
-        unless("replicas-recover", self.difference(disks))?;
-        unless("deleted-topics-vanish", self.leftovers(disks))?;
-        unless("bucket-settles", self.tiers.unfinished(&self.image, disks))?;
+        fail_if_some("replicas-recover", self.difference(disks))?;
+        fail_if_some("deleted-topics-vanish", self.leftovers(disks))?;
+        fail_if_some("bucket-settles", self.tiers.unfinished(&self.image, disks))?;
         if !self.variant.mirrors {
             self.transactions.check_finished(&|tp| self.deleted_before(tp))?;
         }
-        unless("queues-drain", self.unfinished_shares())?;
-        unless("groups-settle", self.ownership.unstable(now, &self.image))?;
+        fail_if_some("queues-drain", self.unfinished_shares())?;
+        fail_if_some("groups-settle", self.ownership.unstable(now, &self.image))?;
         self.check_balanced(now)
     }
 
     /// Returns the number of partitions that lost committed records in a way that is allowed.
-    pub(crate) fn tainted(&self) -> usize {
+    pub(crate) fn partitions_with_allowed_loss(&self) -> usize {
         self.partitions.values().filter(|history| history.unclean.has_lost()).count()
     }
 
     /// Returns the number of committed records.
     pub(crate) fn committed(&self) -> usize {
-        self.partitions.values().map(partition::History::len).sum()
+        self.partitions.values().map(partition::PartitionHistory::len).sum()
     }
 }

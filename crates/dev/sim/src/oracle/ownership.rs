@@ -19,10 +19,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, Millis};
 
-use super::{Violation, wrong};
+use super::{Violation, violation};
 use crate::{
     env::Addr,
-    holding::{Assignable, Confirmation, Holding, STATEFUL, Source, TIMEOUT_MS},
+    member_state::{Assignable, Confirmation, MemberState, STATEFUL, Source, TIMEOUT_MS},
 };
 
 /// Length of a lease in milliseconds. The coordinator's clock may run 5 % too fast.
@@ -45,7 +45,7 @@ pub(crate) struct Ownership {
 
 #[derive(Default)]
 struct Member {
-    holding: Holding,
+    holding: MemberState,
     /// The partitions that the member received under a lease and is still using.
     leased: BTreeSet<Assignable>,
     lease_end: Millis,
@@ -94,7 +94,7 @@ impl Ownership {
         &mut self,
         now: Millis,
         addr: Addr,
-        holding: &Holding,
+        holding: &MemberState,
         confirmation: Option<&Confirmation>,
     ) -> Result<(), Violation> {
         let confirmation = confirmation.filter(|it| self.has_coordinated(it.from, it.sent));
@@ -128,7 +128,7 @@ impl Ownership {
     }
 
     /// Compares the assignment of the member at `addr` with all leased partitions of its group.
-    fn check_conflicts(&self, now: Millis, addr: Addr, holding: &Holding) -> Result<(), Violation> {
+    fn check_conflicts(&self, now: Millis, addr: Addr, holding: &MemberState) -> Result<(), Violation> {
         let group = holding.group;
         let rivals = self.members.iter().filter(|(_, it)| it.holding.group == group && it.lease_end > now);
         for (other, member) in rivals {
@@ -140,10 +140,10 @@ impl Ownership {
                         continue;
                     }
                     if !item.is_standby && !used.is_standby {
-                        return wrong("one-owner", what());
+                        return violation("one-owner", what());
                     }
                     if shares_process {
-                        return wrong("one-copy-per-process", what());
+                        return violation("one-copy-per-process", what());
                     }
                 }
             }
@@ -167,7 +167,7 @@ impl Ownership {
     pub(super) fn committed(&self, from: Addr, id: u64) -> Result<(), Violation> {
         match self.zombie_commits.get(&id) {
             Some(ZombieCommit { sent, item }) if self.has_coordinated(from, *sent) => {
-                wrong("zombies-cannot-commit", format!("node {from} accepts a former owner of {item:?}"))
+                violation("zombies-cannot-commit", format!("node {from} accepts a former owner of {item:?}"))
             }
             _ => Ok(()),
         }
@@ -175,7 +175,7 @@ impl Ownership {
 
     /// Returns the reason why a group is not stable. `image` has the committed metadata.
     pub(crate) fn unstable(&self, now: Millis, image: &Image) -> Option<String> {
-        let mut groups: BTreeMap<&str, Vec<&Holding>> = BTreeMap::new();
+        let mut groups: BTreeMap<&str, Vec<&MemberState>> = BTreeMap::new();
         for (addr, Member { holding, lease_end, .. }) in &self.members {
             if holding.topics.is_empty() {
                 continue;
@@ -194,20 +194,20 @@ impl Ownership {
 }
 
 /// Returns what is wrong with the assignment of one group, or `None` if it is complete.
-fn flaw(members: &[&Holding], image: &Image) -> Option<&'static str> {
+fn flaw(members: &[&MemberState], image: &Image) -> Option<&'static str> {
     if members.iter().any(|member| member.epoch != members[0].epoch) {
         return Some("the epochs differ");
     }
-    if members.iter().any(|member| !member.assigned.is_subset(&wanted(member, image))) {
+    if members.iter().any(|member| !member.assigned.is_subset(&assignable_to(member, image))) {
         return Some("a member has a partition or task that it does not want");
     }
-    let all: BTreeSet<Assignable> = members.iter().flat_map(|member| wanted(member, image)).collect();
+    let all: BTreeSet<Assignable> = members.iter().flat_map(|member| assignable_to(member, image)).collect();
     let owners = |item: &Assignable| members.iter().filter(|member| member.assigned.contains(item)).count();
     all.iter().any(|item| owners(item) != 1).then_some("a partition or task does not have exactly one owner")
 }
 
 /// Returns all partitions or tasks that may be assigned to a member.
-fn wanted(member: &Holding, image: &Image) -> BTreeSet<Assignable> {
+fn assignable_to(member: &MemberState, image: &Image) -> BTreeSet<Assignable> {
     let topics: Vec<_> = member.topics.iter().filter_map(|name| image.topic(name)).collect();
     let mut items = BTreeSet::new();
     for topic in &topics {

@@ -7,17 +7,20 @@ use ottla_metadata::LeaderRecoveryState;
 use ottla_storage_core::BatchInfo;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, copies::Copies, durability::Durability, unclean::Unclean, wrong};
+use super::{
+    Disks, Oracle, Violation, durability::Durability, mirrors::MirrorHistory, unclean::UncleanElections,
+    violation,
+};
 use crate::{
     env::Addr,
-    log::{Batch, Entry, Log},
+    log::{Batch, Log, RecordId},
 };
 
 /// The history of one partition.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct PartitionHistory {
     /// Committed records by offset, each with the leader epoch in which it was committed.
-    pub(super) committed: Vec<(Entry, LeaderEpoch)>,
+    pub(super) committed: Vec<(RecordId, LeaderEpoch)>,
     /// All batches that any leader has committed, including those that were lost later.
     pub(super) batches: Vec<Batch>,
     pub(super) leaders: BTreeMap<LeaderEpoch, NodeId>,
@@ -31,7 +34,7 @@ pub(super) struct History {
     pub(super) log_starts: BTreeSet<Offset>,
     /// Records that were deleted by replicas that have missed an unclean election. This does not permit the
     /// deletion of other records at the same offsets.
-    pub(super) deleted_late: Vec<(Offset, Entry)>,
+    pub(super) deleted_late: Vec<(Offset, RecordId)>,
     /// A follower has skipped the remote records before this offset.
     pub(super) skipped: Offset,
     /// The offsets at which leaders have resumed after the end of remote storage, each with the producers in
@@ -40,9 +43,9 @@ pub(super) struct History {
     pub(super) resumed: Vec<(Offset, Vec<i64>, bool)>,
     /// A replica has relied on remote storage for the records before this offset.
     pub(super) remote_end: Offset,
-    pub(super) unclean: Unclean,
+    pub(super) unclean: UncleanElections,
     pub(super) durability: Durability,
-    pub(super) copies: Copies,
+    pub(super) copies: MirrorHistory,
 }
 
 fn at(offset: Offset) -> usize {
@@ -67,10 +70,10 @@ pub(super) fn duplicate(
         return Ok(());
     }
     let what = format!("{tp:?}: node {node} takes {sent:?} for a duplicate, but has {stored:?} at {offset}");
-    wrong("duplicate-is-stored", what)
+    violation("duplicate-is-stored", what)
 }
 
-impl History {
+impl PartitionHistory {
     pub(super) fn len(&self) -> usize {
         self.committed.len()
     }
@@ -90,7 +93,7 @@ impl History {
         super::topics::check_origin(node, tp, log)?;
         let first = *self.leaders.entry(epoch).or_insert(node);
         if first != node {
-            return wrong(
+            return violation(
                 "one-leader-per-epoch",
                 format!("{tp:?}: nodes {first} and {node} lead in epoch {epoch}"),
             );
@@ -112,7 +115,7 @@ impl History {
                 let what = format!(
                     "{tp:?}: node {node} leads in epoch {epoch} with {has:?} at {offset}; committed in epoch {term} is {entry:?}"
                 );
-                wrong("leader-has-all", what)
+                violation("leader-has-all", what)
             }
             None => Ok(()),
         }
@@ -129,9 +132,9 @@ impl History {
         node: NodeId,
         tp: TopicPartitionId,
         epoch: LeaderEpoch,
-        removed: &[(Offset, Entry)],
+        removed: &[(Offset, RecordId)],
     ) -> Result<(), Violation> {
-        let is_committed = |(offset, entry): &&(Offset, Entry)| {
+        let is_committed = |(offset, entry): &&(Offset, RecordId)| {
             let committed = self.committed.get(at(*offset));
             *offset >= self.deleted && committed.is_some_and(|(it, since)| it == entry && *since <= epoch)
         };
@@ -139,7 +142,7 @@ impl History {
             _ if self.unclean.is_past(epoch) => Ok(()),
             Some((offset, _)) => {
                 let what = format!("{tp:?}: node {node} truncates the committed record at {offset}");
-                wrong("truncated-committed", what)
+                violation("truncated-committed", what)
             }
             None => Ok(()),
         }
@@ -161,7 +164,7 @@ impl History {
                 let what = format!(
                     "{tp:?}: node {from} acknowledged batch {content} at {offset}; committed is {entry:?}"
                 );
-                return wrong("acknowledged-is-committed", what);
+                return violation("acknowledged-is-committed", what);
             }
         }
         Ok(())
@@ -169,7 +172,7 @@ impl History {
 
     /// True if an allowed loss has left no record at `offset`.
     pub(super) fn is_gap(&self, offset: Offset) -> bool {
-        self.committed.get(at(offset)).is_some_and(|(entry, _)| *entry == Entry::GAP)
+        self.committed.get(at(offset)).is_some_and(|(entry, _)| *entry == RecordId::GAP)
     }
 
     pub(super) fn consumed(
@@ -179,26 +182,29 @@ impl History {
         batches: &[Batch],
     ) -> Result<(), Violation> {
         let mut next = from;
-        for batch in batches.iter().filter(|batch| !batch.is_filler()) {
-            let base = batch.facts.base_offset;
+        for batch in batches.iter().filter(|batch| !batch.is_placeholder()) {
+            let base = batch.info.base_offset;
             if (next..base).any(|offset| !self.may_skip(offset)) {
-                return wrong(
+                return violation(
                     "consumed-is-committed",
                     format!("{tp:?}: a consumer at offset {next} received offset {base}"),
                 );
             }
-            for offset in base..=batch.facts.last_offset {
-                let entry =
-                    Entry { leader_epoch: batch.leader_epoch, content: batch.content, index: offset - base };
+            for offset in base..=batch.info.last_offset {
+                let entry = RecordId {
+                    leader_epoch: batch.leader_epoch,
+                    content: batch.content_id,
+                    index: offset - base,
+                };
                 let committed = self.committed.get(at(offset)).map(|(entry, _)| *entry);
                 let lost = self.unclean.is_lost(offset, entry.content, entry.index);
                 if committed != Some(entry) && !lost && !self.may_fill(offset) {
                     let what =
                         format!("{tp:?}: a consumer read {entry:?} at {offset}; committed is {committed:?}");
-                    return wrong("consumed-is-committed", what);
+                    return violation("consumed-is-committed", what);
                 }
             }
-            next = batch.facts.last_offset + 1;
+            next = batch.info.last_offset + 1;
         }
         Ok(())
     }
@@ -212,84 +218,89 @@ impl History {
         let lacking = self.resumed.iter().filter(|(_, known, _)| !known.contains(&producer));
         let excused = |(offset, _, is_unclean): &(Offset, _, bool)| match is_unclean {
             true => *offset,
-            false => self.unclean.damaged_before.min(*offset),
+            false => self.unclean.elected_log_end.min(*offset),
         };
         lacking.map(excused).fold(0, Offset::max)
     }
 
     /// True if a loss may have destroyed the batches that this producer wrote before `batch`.
     fn may_lack_predecessor(&self, batch: &BatchInfo) -> bool {
-        batch.base_offset < self.unclean.damaged_before
-            || self.batches.iter().any(|it| it.facts.producer_id == batch.producer_id)
+        batch.base_offset < self.unclean.elected_log_end
+            || self.batches.iter().any(|it| it.info.producer_id == batch.producer_id)
     }
 
     /// True if the sequence numbers of this batch are checked here, which applies to this cluster's
     /// idempotent producers. Transactional batches are left to `oracle/transactions.rs`, because their
     /// sequence numbers restart with the epoch of each transaction.
-    pub(super) fn has_checked_sequence(&self, Batch { facts, content, leader_epoch, .. }: &Batch) -> bool {
+    pub(super) fn has_checked_sequence(
+        &self,
+        Batch { info: metadata, content_id: content, leader_epoch, .. }: &Batch,
+    ) -> bool {
         // A mirror can bring back the batches that this cluster has written and lost.
         let has_returned = || {
             self.copies.writable.contains(leader_epoch)
                 && self
                     .producers
-                    .get(&facts.producer_id)
-                    .is_some_and(|(_, next)| *next == facts.first_sequence)
+                    .get(&metadata.producer_id)
+                    .is_some_and(|(_, next)| *next == metadata.first_sequence)
         };
-        facts.producer_id >= 0
-            && !facts.transactional
+        metadata.producer_id >= 0
+            && !metadata.transactional
             && (!self.copies.copied.contains(content) || has_returned())
     }
 
     /// Checks and records a batch that a leader's high watermark has passed for the first time.
     fn commit(&mut self, tp: TopicPartitionId, epoch: LeaderEpoch, batch: &Batch) -> Result<(), Violation> {
-        let facts = &batch.facts;
+        let metadata = &batch.info;
         if batch.tp != tp {
-            let what = format!("{tp:?}: batch {} is committed, written for {:?}", batch.content, batch.tp);
-            return wrong("records-stay-in-their-topic", what);
+            let what = format!("{tp:?}: batch {} is committed, written for {:?}", batch.content_id, batch.tp);
+            return violation("records-stay-in-their-topic", what);
         }
         if self
             .producers
-            .get(&facts.producer_id)
+            .get(&metadata.producer_id)
             .is_some_and(|(end, _)| self.was_read_only_since(end - 1, batch.leader_epoch))
         {
-            self.producers.remove(&facts.producer_id);
+            self.producers.remove(&metadata.producer_id);
         }
         // The oracle forgets a producer only in the case above or after a loss, and picks it up again from
         // this batch.
-        let is_resumed = facts.producer_id >= 0
-            && !self.producers.contains_key(&facts.producer_id)
-            && self.may_lack_predecessor(facts);
+        let is_resumed = metadata.producer_id >= 0
+            && !self.producers.contains_key(&metadata.producer_id)
+            && self.may_lack_predecessor(metadata);
         self.batches.push(batch.clone());
-        for offset in facts.base_offset..=facts.last_offset {
-            let index = offset - facts.base_offset;
-            self.committed
-                .push((Entry { leader_epoch: batch.leader_epoch, content: batch.content, index }, epoch));
+        for offset in metadata.base_offset..=metadata.last_offset {
+            let index = offset - metadata.base_offset;
+            self.committed.push((
+                RecordId { leader_epoch: batch.leader_epoch, content: batch.content_id, index },
+                epoch,
+            ));
         }
         if !self.has_checked_sequence(batch) {
             return Ok(());
         }
         // A leader accepts any first sequence number from an unknown producer. A producer is unknown to the
         // leader if its batches were deleted before the leader could copy them.
-        let first = if is_resumed { facts.first_sequence } else { 0 };
-        let skipped = self.skipped.min(self.unclean.damaged_before);
-        let forgotten = self.deleted.max(skipped).max(self.resumed_without(facts.producer_id));
-        let (end, next) = self.producers.entry(facts.producer_id).or_insert((Offset::MAX, first));
+        let first = if is_resumed { metadata.first_sequence } else { 0 };
+        let skipped = self.skipped.min(self.unclean.elected_log_end);
+        let forgotten = self.deleted.max(skipped).max(self.resumed_without(metadata.producer_id));
+        let (end, next) = self.producers.entry(metadata.producer_id).or_insert((Offset::MAX, first));
         // A batch that follows a gap is committed a second time. Its sequence was checked the first time,
         // against the losses known then.
-        let is_checked = self.unclean.is_lost(facts.base_offset, batch.content, 0);
-        if *next != facts.first_sequence && *end > forgotten && !is_checked {
+        let is_checked = self.unclean.is_lost(metadata.base_offset, batch.content_id, 0);
+        if *next != metadata.first_sequence && *end > forgotten && !is_checked {
             let what = format!(
                 "{tp:?}: producer {} has sequence {} at offset {}, {next} was next",
-                facts.producer_id, facts.first_sequence, facts.base_offset
+                metadata.producer_id, metadata.first_sequence, metadata.base_offset
             );
-            return wrong("producer-batches-in-order", what);
+            return violation("producer-batches-in-order", what);
         }
-        *end = facts.last_offset + 1;
-        *next = facts.last_sequence + 1;
+        *end = metadata.last_offset + 1;
+        *next = metadata.last_sequence + 1;
         Ok(())
     }
 
-    fn is_monotone(
+    fn check_high_watermark_monotonic(
         &mut self,
         tp: TopicPartitionId,
         epoch: LeaderEpoch,
@@ -298,7 +309,7 @@ impl History {
         let highest = self.high_watermarks.entry(epoch).or_insert(to);
         if to < *highest {
             let what = format!("{tp:?}: high watermark {highest} in epoch {epoch} moves from {from} to {to}");
-            return wrong("high-watermark-monotone", what);
+            return violation("high-watermark-monotone", what);
         }
         *highest = to.max(*highest);
         Ok(())
@@ -318,14 +329,14 @@ impl Oracle {
         let Some(log) = disks.log(node, tp) else { return Ok(()) };
         let history = self.partitions.entry(tp).or_default();
         if leads {
-            history.is_monotone(tp, epoch, (from, to))?;
+            history.check_high_watermark_monotonic(tp, epoch, (from, to))?;
         }
         if history.unclean.is_past(epoch) {
             if leads {
                 history.check_late_commit((node, log), (tp, epoch), from..to, disks)?;
             }
             for offset in from..if leads { to } else { from } {
-                history.unclean.note_lost(offset, log.entry(offset).unwrap_or(Entry::GAP));
+                history.unclean.note_lost(offset, log.entry(offset).unwrap_or(RecordId::GAP));
             }
             if leads {
                 let batches = log.read(from, to, usize::MAX);
@@ -349,7 +360,7 @@ impl Oracle {
                 let what = format!(
                     "{tp:?}: node {node} has {has:?} at {offset} in epoch {epoch}, committed: {committed:?}"
                 );
-                return wrong("equal-below-high-watermark", what);
+                return violation("equal-below-high-watermark", what);
             }
         }
         if to <= known {
@@ -359,7 +370,7 @@ impl Oracle {
             let what = format!(
                 "{tp:?}: node {node} follows with high watermark {to}; {known} records are committed"
             );
-            return wrong("follower-behind-leader", what);
+            return violation("follower-behind-leader", what);
         }
         let is_mirrored = self.is_mirrored(tp);
         let mut at = known;
@@ -369,28 +380,28 @@ impl Oracle {
                     at += 1;
                     continue;
                 }
-                return wrong(
+                return violation(
                     "equal-below-high-watermark",
                     format!("{tp:?}: node {node} lacks {at}, below its high watermark {to}"),
                 );
             };
-            if batch.facts.base_offset != at {
-                return wrong(
+            if batch.info.base_offset != at {
+                return violation(
                     "whole-batches",
                     format!("{tp:?}: node {node} committed a part of the batch at {at}"),
                 );
             }
-            at = batch.facts.last_offset + 1;
+            at = batch.info.last_offset + 1;
             let history = self.partitions.entry(tp).or_default();
             history.commit(tp, epoch, &batch)?;
-            if history.unclean.survivors.remove(&(batch.facts.base_offset, batch.content)) {
+            if history.unclean.survivors.remove(&(batch.info.base_offset, batch.content_id)) {
                 continue;
             }
             let topic = self.image.topic_by_id(tp.topic);
             // An emergency cutover splits transactions, so `pair/checks.rs` checks those in mirrored topics
             // instead.
-            if batch.facts.transactional && !is_mirrored {
-                let is_broken = self.transactions.has_broken(tp, batch.facts.producer_id);
+            if batch.info.transactional && !is_mirrored {
+                let is_broken = self.transactions.has_broken(tp, batch.info.producer_id);
                 let offsets = self.transactions.written(tp, &batch)?;
                 self.groups.offsets_committed(offsets, is_broken);
             } else if topic.is_some_and(|topic| &*topic.name == OFFSETS_TOPIC) {
@@ -423,12 +434,12 @@ impl Oracle {
         if partition.leader_epoch != epoch {
             return Ok(());
         }
-        partition.isr.iter().try_for_each(|member| self.has_all(*member, tp, (from, to), disks))
+        partition.isr.iter().try_for_each(|member| self.check_has_committed(*member, tp, (from, to), disks))
     }
 
     /// Checks that one in-sync replica has the committed records in this range. Until it registers again, it
     /// may lack those that a fault has destroyed on its disk.
-    pub(super) fn has_all(
+    pub(super) fn check_has_committed(
         &self,
         member: NodeId,
         tp: TopicPartitionId,
@@ -439,9 +450,9 @@ impl Oracle {
         if history.awaits_unclean() {
             return Ok(());
         }
-        let is_damaged = self.damaged.contains(&member);
-        let log = disks.stored_log(member, tp, is_damaged);
-        let is_excused = |offset| is_damaged && history.durability.is_hit(member, offset);
+        let is_corrupt = self.nodes_with_unreported_loss.contains(&member);
+        let log = disks.stored_log(member, tp, is_corrupt);
+        let is_excused = |offset| is_corrupt && history.durability.is_hit(member, offset);
         let mut lacked = (from..to.min(history.end())).filter_map(|at| history.lacks(log, at, at + 1));
         let is_source_gap = |offset| history.is_gap(offset) && history.copies.gaps.contains(&offset);
         let has_more = |offset| log.is_some_and(|log| history.precedes_elected(log, offset));
@@ -453,7 +464,7 @@ impl Oracle {
                     "{tp:?}: node {member} is in sync with {has:?} and lacks the committed record at {offset}; \
                      {deleted} are deleted"
                 );
-                wrong("in-sync-have-all", what)
+                violation("in-sync-have-all", what)
             }
             None => Ok(()),
         }
@@ -475,12 +486,12 @@ impl Oracle {
         // A loss or deletion does not excuse forgetting a producer whose last batch comes after it.
         let is_next = self.partitions.get(&tp).is_some_and(|it| {
             let skipped = it.skipped.max(it.resumed_without(producer));
-            let excused = it.deleted.max(skipped).max(it.unclean.damaged_before);
+            let excused = it.deleted.max(skipped).max(it.unclean.elected_log_end);
             !it.awaits_unclean()
                 && it.producers.get(&producer).is_some_and(|(end, next)| *end > excused && *next == sequence)
         });
         if leads && (lossless || is_next) {
-            return wrong(
+            return violation(
                 "producer-known",
                 format!("{tp:?}: leader {from} has forgotten the last batch of a producer"),
             );
@@ -512,8 +523,8 @@ impl Oracle {
                     let Some(log) = disks.log(*replica, tp) else {
                         return Some(format!("node {replica} has no log of {name}"));
                     };
-                    if !log.damage.is_empty() {
-                        return Some(format!("{name} is damaged on node {replica}: {:?}", log.damage));
+                    if !log.corruption.is_empty() {
+                        return Some(format!("{name} is damaged on node {replica}: {:?}", log.corruption));
                     }
                     let start = leader.start().max(log.start());
                     let differs = (start..leader.end()).find(|offset| {
@@ -530,7 +541,7 @@ impl Oracle {
                 if let Some(offset) = committed.and_then(|it| it.lacks(Some(leader), 0, Offset::MAX)) {
                     return Some(format!("{name} has lost the committed record at {offset}"));
                 }
-                let seen = committed.map_or(0, History::len);
+                let seen = committed.map_or(0, PartitionHistory::len);
                 if Offset::try_from(seen).ok() != Some(leader.end()) {
                     return Some(format!("{name} ends at {}, {seen} records are committed", leader.end()));
                 }

@@ -27,16 +27,16 @@ use ottla_metadata::Topic;
 use ottla_share_state::ShareKey;
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId, partition_for_key};
 
-use super::{Oracle, Violation, partition::History, transactions::Fate, wrong};
+use super::{Oracle, Violation, partition::PartitionHistory, transactions::RecordOutcome, violation};
 use crate::{
     log::{Batch, Payload},
-    sharing::{GROUP, LOCK_MS, Outcome, QUEUES, ShareCounts, ShareEvent, keys},
+    sharing::{AcknowledgeType, GROUP, LOCK_MS, QUEUES, ShareCounts, ShareEvent, keys},
 };
 
 #[derive(Default)]
 pub(crate) struct Shares {
     pub(crate) counts: ShareCounts,
-    queues: BTreeMap<TopicPartitionId, Queue>,
+    queues: BTreeMap<TopicPartitionId, SharePartitionHistory>,
     /// The highest committed epoch of the group.
     group_epoch: i32,
 }
@@ -47,7 +47,7 @@ struct Lock {
 }
 
 #[derive(Default)]
-struct Queue {
+struct SharePartitionHistory {
     /// The key of each committed record.
     keys: BTreeMap<Offset, Option<u64>>,
     /// Offsets of committed transaction markers, which a response may include after a record.
@@ -91,7 +91,7 @@ struct Leader<'a> {
     epoch: LeaderEpoch,
     orders_keys: bool,
     /// Returns the outcome of a transactional record, if the group has `read_committed`.
-    fate: &'a dyn Fn(Offset) -> Option<Fate>,
+    fate: &'a dyn Fn(Offset) -> Option<RecordOutcome>,
     counts: &'a mut ShareCounts,
 }
 
@@ -105,11 +105,11 @@ impl Shares {
             self.counts.dead_letters += new.count();
         } else if QUEUES.contains(&topic) {
             let queue = self.queues.entry(batch.tp).or_default();
-            queue.keys.remove(&batch.facts.base_offset);
-            queue.markers.extend(batch.facts.control.then_some(batch.facts.base_offset));
+            queue.keys.remove(&batch.info.base_offset);
+            queue.markers.extend(batch.info.control.then_some(batch.info.base_offset));
             queue.keys.extend(keys(batch));
-            queue.end = queue.end.max(batch.facts.last_offset + 1);
-            for offset in batch.facts.base_offset..=batch.facts.last_offset {
+            queue.end = queue.end.max(batch.info.last_offset + 1);
+            for offset in batch.info.base_offset..=batch.info.last_offset {
                 if !queue.ever_lost.contains(&(offset, batch.leader_epoch)) && queue.lost.remove(&offset) {
                     queue.reuse(offset, epoch);
                 }
@@ -121,7 +121,7 @@ impl Shares {
     pub(super) fn lost(&mut self, topic: &str, batch: &Batch) {
         if QUEUES.contains(&topic) {
             let queue = self.queues.entry(batch.tp).or_default();
-            for offset in batch.facts.base_offset..=batch.facts.last_offset {
+            for offset in batch.info.base_offset..=batch.info.last_offset {
                 queue.lost.insert(offset);
                 queue.ever_lost.insert((offset, batch.leader_epoch));
             }
@@ -136,13 +136,13 @@ impl Shares {
         let Payload::Records(records) = &*batch.payload else { return };
         // After a loss, batches are committed again, but without the records that compaction has removed.
         let offsets = batch.stored_offsets();
-        let stored = (batch.facts.base_offset..).zip(records).filter(|(offset, _)| offsets.contains(offset));
+        let stored = (batch.info.base_offset..).zip(records).filter(|(offset, _)| offsets.contains(offset));
         for record in stored.filter_map(|(_, (key, value))| Record::decode(key, value.as_deref()).ok()?) {
             match record {
                 Record::Share(_, ModernRecord::Epoch(Some(it))) => {
                     self.group_epoch = self.group_epoch.max(it.epoch)
                 }
-                Record::Share(_, ModernRecord::Own(Some(state))) => {
+                Record::Share(_, ModernRecord::Specific(Some(state))) => {
                     for (&topic, initialized) in &state.initialized {
                         for &partition in &initialized.partitions {
                             let queue = self.queues.entry(TopicPartitionId { topic, partition }).or_default();
@@ -188,7 +188,7 @@ impl Oracle {
         let queue = self.shares.queues.entry(tp).or_default();
         queue.deleted = deleted;
         queue.deleted_late =
-            self.partitions.get(&tp).map(History::committed_deleted_late).unwrap_or_default();
+            self.partitions.get(&tp).map(PartitionHistory::committed_deleted_late).unwrap_or_default();
         queue.end = queue.end.max(self.partitions.get(&tp).map_or(0, |history| history.end()));
         let fate =
             &|offset| if self.variant.shares_committed { self.transactions.fate(tp, offset) } else { None };
@@ -206,7 +206,8 @@ impl Oracle {
             self.image.topic_by_id(tp.topic)?;
             let mut open = queue.keys.range(queue.stored_start.max(self.deleted_before(*tp))..);
             let may_hang = |offset| {
-                self.variant.shares_committed && self.transactions.fate(*tp, offset) == Some(Fate::Doubtful)
+                self.variant.shares_committed
+                    && self.transactions.fate(*tp, offset) == Some(RecordOutcome::Doubtful)
             };
             let (offset, _) = open.find(|(offset, _)| !queue.lost.contains(offset) && !may_hang(**offset))?;
             Some(format!("{tp:?}: the share group has not finished offset {offset}"))
@@ -214,7 +215,7 @@ impl Oracle {
     }
 }
 
-impl Queue {
+impl SharePartitionHistory {
     fn on(&mut self, mut leader: Leader<'_>, event: &ShareEvent) -> Result<(), Violation> {
         match event {
             ShareEvent::Delivers { member, at, offsets } => {
@@ -224,7 +225,7 @@ impl Queue {
                     self.open.insert((leader.epoch, *offset), Some(lock));
                 }
             }
-            ShareEvent::Takes { member, at, outcomes } => {
+            ShareEvent::AppliesAcks { member, at, outcomes } => {
                 for (offset, outcome) in outcomes {
                     let lock = Lock { member: member.clone(), until: at.plus(LOCK_MS.into()) };
                     self.take(&leader, *offset, lock, *outcome)?;
@@ -236,7 +237,9 @@ impl Queue {
                 }
             }
             ShareEvent::Confirms { outcomes } => {
-                let is_final = |it: &&(Offset, Outcome)| matches!(it.1, Outcome::Accept | Outcome::Reject);
+                let is_final = |it: &&(Offset, AcknowledgeType)| {
+                    matches!(it.1, AcknowledgeType::Accept | AcknowledgeType::Reject)
+                };
                 for (offset, _) in outcomes.iter().filter(is_final) {
                     if self.is_lost(leader.epoch, *offset) {
                         continue;
@@ -251,7 +254,7 @@ impl Queue {
                     (self.stored_start..*start).find(|offset| !self.is_finished(&leader, *offset))
                 {
                     let what = format!("the start offset {start} passes the open record {offset}");
-                    return wrong("share-start-passes-finished", what);
+                    return violation("share-start-passes-finished", what);
                 }
             }
             ShareEvent::Loads { state_epoch } => {
@@ -267,7 +270,7 @@ impl Queue {
             }
             ShareEvent::Stored { start } => {
                 let passed = (self.stored_start..*start).filter_map(leader.fate);
-                leader.counts.aborted += passed.filter(|fate| *fate == Fate::Aborted).count();
+                leader.counts.aborted += passed.filter(|fate| *fate == RecordOutcome::Aborted).count();
                 let unseen = self.reused.range(..*start).find(|(_, since)| leader.epoch < **since);
                 self.stored_start = self.stored_start.max(unseen.map_or(*start, |(offset, _)| *offset));
             }
@@ -306,7 +309,7 @@ impl Queue {
             || is_gap
             || self.is_lost(leader.epoch, offset)
             || self.dead_letters.contains(&offset)
-            || matches!((leader.fate)(offset), Some(Fate::Aborted | Fate::Doubtful))
+            || matches!((leader.fate)(offset), Some(RecordOutcome::Aborted | RecordOutcome::Doubtful))
     }
 
     fn check_delivery(
@@ -320,18 +323,21 @@ impl Queue {
         }
         let Some(key) = self.keys.get(&offset).copied().or(self.markers.contains(&offset).then_some(None))
         else {
-            return wrong("share-delivers-committed", format!("offset {offset} is not committed"));
+            return violation("share-delivers-committed", format!("offset {offset} is not committed"));
         };
         let fate = (leader.fate)(offset);
-        if let Some(fate @ (Fate::Open | Fate::Aborted)) = fate {
-            return wrong("share-reads-committed", format!("the transaction of offset {offset} is {fate:?}"));
+        if let Some(fate @ (RecordOutcome::Open | RecordOutcome::Aborted)) = fate {
+            return violation(
+                "share-reads-committed",
+                format!("the transaction of offset {offset} is {fate:?}"),
+            );
         }
-        leader.counts.isolated += usize::from(fate == Some(Fate::Committed));
+        leader.counts.isolated += usize::from(fate == Some(RecordOutcome::Committed));
         if let Some(Some(Lock { member, until })) = self.open.get(&(leader.epoch, offset)) {
             if at < *until {
                 let what =
                     format!("offset {offset} is delivered at {at:?}; {member} holds it until {until:?}");
-                return wrong("share-one-holder", what);
+                return violation("share-one-holder", what);
             }
             leader.counts.expired += 1;
         }
@@ -339,7 +345,7 @@ impl Queue {
         let confirmed = if is_known { self.confirmed.get(&offset) } else { None };
         if let Some(epoch) = confirmed.filter(|epoch| **epoch <= leader.epoch) {
             let what = format!("offset {offset} returns; its outcome was confirmed in epoch {epoch}");
-            return wrong("share-confirmed-stays", what);
+            return violation("share-confirmed-stays", what);
         }
         let before = self.delivered.insert(offset, leader.epoch);
         leader.counts.taken_over += usize::from(before.is_some_and(|epoch| epoch < leader.epoch));
@@ -352,9 +358,10 @@ impl Queue {
             (is_out || !self.accepted.contains(&earlier)) && !self.is_over(leader, earlier)
         };
         match self.keys.range(..offset).find(|(earlier, its)| **its == key && is_open(**earlier)) {
-            Some((earlier, _)) => {
-                wrong("share-keys-in-order", format!("offset {offset} is delivered while {earlier} is open"))
-            }
+            Some((earlier, _)) => violation(
+                "share-keys-in-order",
+                format!("offset {offset} is delivered while {earlier} is open"),
+            ),
             None => Ok(()),
         }
     }
@@ -366,7 +373,7 @@ impl Queue {
         leader: &Leader<'_>,
         offset: Offset,
         renewed: Lock,
-        outcome: Outcome,
+        outcome: AcknowledgeType,
     ) -> Result<(), Violation> {
         let at = (leader.epoch, offset);
         if self.is_lost(leader.epoch, offset) {
@@ -379,13 +386,13 @@ impl Queue {
                 return Ok(());
             }
             let what = format!("{} acknowledges offset {offset} without holding it", renewed.member);
-            return wrong("share-holder-acknowledges", what);
+            return violation("share-holder-acknowledges", what);
         }
-        if outcome == Outcome::Accept {
+        if outcome == AcknowledgeType::Accept {
             self.accepted.insert(offset);
             self.open.remove(&at);
         } else {
-            self.open.insert(at, (outcome == Outcome::Renew).then_some(renewed));
+            self.open.insert(at, (outcome == AcknowledgeType::Renew).then_some(renewed));
         }
         Ok(())
     }

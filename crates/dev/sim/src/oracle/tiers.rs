@@ -16,14 +16,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_metadata::Image;
-use ottla_tiered_core::{Record, SegmentId, SegmentState};
+use ottla_tiered_core::{SegmentId, SegmentRecord, SegmentState};
 use ottla_types::{Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
-use super::{Disks, Violation, partition::History, wrong};
+use super::{Disks, Violation, partition::PartitionHistory, violation};
 use crate::{
-    env::Note,
-    log::{Batch, Entry, Log},
-    tiering::{DELETE_GRACE_MS, GRACE_MS, Object, Request, TierCounts, TierEvent},
+    env::Observation,
+    log::{Batch, Log, RecordId},
+    tiering::{DELETE_GRACE_MS, GRACE_MS, RemoteRequest, SegmentObject, TierCounts, TierEvent},
 };
 
 #[derive(Default)]
@@ -44,14 +44,14 @@ struct Tier {
     deleted: Offset,
     states: BTreeMap<SegmentId, SegmentState>,
     /// The objects in the bucket. The flag is true if the upload completed after its grace period.
-    objects: BTreeMap<SegmentId, (Arc<Object>, bool)>,
+    objects: BTreeMap<SegmentId, (Arc<SegmentObject>, bool)>,
 }
 
 impl Tier {
     /// True if a completely uploaded segment has this record. A segment from an uncleanly elected leader may
     /// have a gap in its place. Records that the uploading leader had already deleted do not count, because
     /// the segment has no leader epochs for them.
-    fn has(&self, offset: Offset, entry: Entry) -> bool {
+    fn has(&self, offset: Offset, entry: RecordId) -> bool {
         self.objects.iter().any(|(id, (object, _))| {
             object.segment.epoch_of(offset).is_some()
                 && self.states.get(id) == Some(&SegmentState::CopyFinished)
@@ -77,7 +77,7 @@ impl Tier {
     ///
     /// Retention may already have advanced the start of `log` in the same event, so only offsets below the
     /// leader's initial `high_watermark` are considered.
-    fn given_up(&self, history: &History, log: &Log, high_watermark: Offset) -> Option<Offset> {
+    fn given_up(&self, history: &PartitionHistory, log: &Log, high_watermark: Offset) -> Option<Offset> {
         let first = log.entry(log.start())?;
         let mut earlier = (0..log.start().min(high_watermark)).zip(&history.committed);
         earlier.find_map(|(offset, (entry, _))| {
@@ -88,7 +88,7 @@ impl Tier {
 
     fn check_copies(&self, node: NodeId, tp: TopicPartitionId, log: &Log) -> Result<(), Violation> {
         match self.unreadable(log, self.deleted) {
-            Some(what) => wrong("offloaded-are-copied", format!("{tp:?}: for node {node}, {what}")),
+            Some(what) => violation("offloaded-are-copied", format!("{tp:?}: for node {node}, {what}")),
             None => Ok(()),
         }
     }
@@ -97,8 +97,8 @@ impl Tier {
     ///
     /// The object of a failed upload may stay as long as it has a record that no completed upload of this log
     /// has. An upload that completes after the grace period may stay forever.
-    fn garbage(&self, log: &Log) -> Option<&Object> {
-        let is_replaced = |object: &Object| {
+    fn garbage(&self, log: &Log) -> Option<&SegmentObject> {
+        let is_replaced = |object: &SegmentObject| {
             (object.segment.offsets.start.max(log.start())..object.segment.offsets.end).all(|offset| {
                 let shared = object.entry(offset).filter(|entry| log.entry(offset) == Some(*entry));
                 shared.is_some_and(|entry| self.has(offset, entry))
@@ -132,14 +132,14 @@ impl Tiers {
     pub(super) fn on(
         &mut self,
         node: NodeId,
-        note: &Note,
-        histories: &BTreeMap<TopicPartitionId, History>,
+        note: &Observation,
+        histories: &BTreeMap<TopicPartitionId, PartitionHistory>,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
-        let (Note::Led { tp, .. }
-        | Note::Deletes { tp, .. }
-        | Note::HighWatermark { tp, leads: false, .. }
-        | Note::Tiers { tp, .. }) = note
+        let (Observation::BecameLeader { tp, .. }
+        | Observation::Deletes { tp, .. }
+        | Observation::HighWatermark { tp, leads: false, .. }
+        | Observation::Tiers { tp, .. }) = note
         else {
             return Ok(());
         };
@@ -147,22 +147,24 @@ impl Tiers {
         let tier = self.partitions.entry(*tp).or_default();
         let is_empty = |offset| histories.get(tp).is_some_and(|it| it.may_skip(offset));
         match note {
-            Note::Led { high_watermark, .. } => {
+            Observation::BecameLeader { high_watermark, .. } => {
                 if let Some(offset) =
                     histories.get(tp).and_then(|history| tier.given_up(history, log, *high_watermark))
                 {
                     let what = format!("{tp:?}: node {node} leads without the copied record at {offset}");
-                    return wrong("resumed-keeps-log-start", what);
+                    return violation("resumed-keeps-log-start", what);
                 }
                 tier.deleted = tier.deleted.max(log.start());
             }
-            Note::Deletes { to, .. } => tier.deleted = tier.deleted.max(*to),
-            Note::Tiers { event, .. } => return self.happened(node, *tp, event, log, histories.get(tp)),
+            Observation::Deletes { to, .. } => tier.deleted = tier.deleted.max(*to),
+            Observation::Tiers { event, .. } => {
+                return self.happened(node, *tp, event, log, histories.get(tp));
+            }
             _ if !(tier.deleted..log.start()).all(is_empty) => {
                 let start = log.start();
                 let deleted = tier.deleted;
                 let what = format!("{tp:?}: node {node} starts at {start}, and leaders at most at {deleted}");
-                return wrong("follower-keeps-log-start", what);
+                return violation("follower-keeps-log-start", what);
             }
             _ => {}
         }
@@ -175,7 +177,7 @@ impl Tiers {
         tp: TopicPartitionId,
         event: &TierEvent,
         log: &Log,
-        history: Option<&History>,
+        history: Option<&PartitionHistory>,
     ) -> Result<(), Violation> {
         let tier = self.partitions.entry(tp).or_default();
         match event {
@@ -190,7 +192,7 @@ impl Tiers {
             TierEvent::Resumed(remote, _) => {
                 self.counts.resumes += 1;
                 if remote.start > tier.deleted {
-                    return wrong(
+                    return violation(
                         "resumed-keeps-log-start",
                         format!("{tp:?}: node {node} starts at {}", remote.start),
                     );
@@ -202,7 +204,7 @@ impl Tiers {
                 batches.iter().try_for_each(|batch| check_served(node, tp, batch, log, history))
             }
             TierEvent::Missing(offset) if *offset >= tier.deleted && log.entry(*offset).is_some() => {
-                wrong("offloaded-are-found", format!("{tp:?}: node {node} finds no segment for {offset}"))
+                violation("offloaded-are-found", format!("{tp:?}: node {node} finds no segment for {offset}"))
             }
             TierEvent::Missing(_) => Ok(()),
         }
@@ -213,28 +215,28 @@ impl Tiers {
     pub(crate) fn stored(
         &mut self,
         at: Millis,
-        request: &Request,
+        request: &RemoteRequest,
         image: &Image,
         disks: &Disks<'_>,
     ) -> Result<(), Violation> {
         let tp = match request {
-            Request::Write(record) => record.partition(),
-            Request::Put(object) => object.segment.partition,
-            Request::Delete(tp, _) | Request::Mark(tp, _) | Request::Notice(tp, ..) => *tp,
+            RemoteRequest::Write(record) => record.partition(),
+            RemoteRequest::Put(object) => object.segment.partition,
+            RemoteRequest::Delete(tp, _) | RemoteRequest::Mark(tp, _) | RemoteRequest::Notice(tp, ..) => *tp,
         };
         self.check_grace(at, request, image)?;
         let tier = self.partitions.entry(tp).or_default();
         match request {
-            Request::Write(Record::Added(segment)) => {
+            RemoteRequest::Write(SegmentRecord::Added(segment)) => {
                 tier.states.entry(segment.id).or_insert(SegmentState::CopyStarted);
                 return Ok(());
             }
-            Request::Put(object) => {
+            RemoteRequest::Put(object) => {
                 let is_late = at > object.segment.started.plus(GRACE_MS);
                 tier.objects.insert(object.segment.id, (Arc::clone(object), is_late));
                 return Ok(());
             }
-            Request::Write(Record::Changed(change)) => {
+            RemoteRequest::Write(SegmentRecord::Changed(change)) => {
                 let state = tier.states.entry(change.id).or_insert(SegmentState::CopyStarted);
                 match (*state, change.state) {
                     (SegmentState::CopyStarted, SegmentState::CopyFinished) => self.counts.copies += 1,
@@ -247,8 +249,8 @@ impl Tiers {
                     return Ok(());
                 }
             }
-            Request::Delete(_, id) => drop(tier.objects.remove(id)),
-            Request::Mark(..) | Request::Notice(..) => return Ok(()),
+            RemoteRequest::Delete(_, id) => drop(tier.objects.remove(id)),
+            RemoteRequest::Mark(..) | RemoteRequest::Notice(..) => return Ok(()),
         }
         if self.noticed.contains_key(&tp.topic) {
             // Replicas that have not heard of the topic's deletion lose their remote records, too.
@@ -259,17 +261,20 @@ impl Tiers {
     }
 
     /// Checks that only deleted topics get deletion notices, and that objects are kept for the grace period.
-    fn check_grace(&mut self, at: Millis, request: &Request, image: &Image) -> Result<(), Violation> {
+    fn check_grace(&mut self, at: Millis, request: &RemoteRequest, image: &Image) -> Result<(), Violation> {
         match request {
-            Request::Notice(tp, ..) if image.topic_by_id(tp.topic).is_some() => {
-                return wrong("deletions-have-evidence", format!("{} exists, but gets a notice", tp.topic));
+            RemoteRequest::Notice(tp, ..) if image.topic_by_id(tp.topic).is_some() => {
+                return violation(
+                    "deletions-have-evidence",
+                    format!("{} exists, but gets a notice", tp.topic),
+                );
             }
-            Request::Notice(tp, ..) => drop(self.noticed.entry(tp.topic).or_insert(at)),
-            Request::Mark(_, id) => drop(self.marked.entry(*id).or_insert(at)),
-            Request::Delete(tp, id) => {
+            RemoteRequest::Notice(tp, ..) => drop(self.noticed.entry(tp.topic).or_insert(at)),
+            RemoteRequest::Mark(_, id) => drop(self.marked.entry(*id).or_insert(at)),
+            RemoteRequest::Delete(tp, id) => {
                 let since = self.marked.get(id).into_iter().chain(self.noticed.get(&tp.topic)).min();
                 if since.is_none_or(|since| at.since(*since) < DELETE_GRACE_MS) {
-                    return wrong("deleted-objects-stay", format!("{tp:?}: {id:?} is deleted too early"));
+                    return violation("deleted-objects-stay", format!("{tp:?}: {id:?} is deleted too early"));
                 }
             }
             _ => {}
@@ -297,15 +302,15 @@ fn check_served(
     tp: TopicPartitionId,
     batch: &Batch,
     log: &Log,
-    history: Option<&History>,
+    history: Option<&PartitionHistory>,
 ) -> Result<(), Violation> {
-    let offset = batch.facts.last_offset;
+    let offset = batch.info.last_offset;
     let served = batch.entry(offset);
     let own = log.entry(offset);
-    let is_from_gap = batch.is_filler() && history.is_some_and(|it| it.was_in_gap(offset));
+    let is_from_gap = batch.is_placeholder() && history.is_some_and(|it| it.was_in_gap(offset));
     if own.is_some() && served != own && !is_from_gap {
         let what = format!("{tp:?}: node {node} serves {served:?} at {offset}; its log had {own:?}");
-        return wrong("remote-reads-keep-lineage", what);
+        return violation("remote-reads-keep-lineage", what);
     }
     Ok(())
 }

@@ -6,16 +6,16 @@ use ottla_codec::persisted::metadata::MetadataRecord;
 use ottla_metadata::ResourceType;
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 
-use super::{Disks, Oracle, Violation, wrong};
-use crate::{env::Addr, log::Log, quorum::FactBatch};
+use super::{Disks, Oracle, Violation, violation};
+use crate::{env::Addr, log::Log, quorum::MetadataBatch};
 
 /// Offsets of the metadata log at which each topic was created and deleted.
 #[derive(Default)]
 pub(super) struct Topics(BTreeMap<TopicId, (Offset, Offset)>);
 
 impl Topics {
-    pub(super) fn committed(&mut self, batch: &FactBatch) {
-        for record in batch.facts.iter().filter_map(ottla_metadata::Fact::record) {
+    pub(super) fn committed(&mut self, batch: &MetadataBatch) {
+        for record in batch.metadata.iter().filter_map(ottla_metadata::MetadataEntry::record) {
             match record {
                 MetadataRecord::Topic(record) => {
                     self.0.insert(TopicId(record.topic_id), (batch.base, Offset::MAX));
@@ -37,7 +37,7 @@ impl Topics {
         if self.is_there(topic, position) {
             let what =
                 format!("node {node}, with metadata up to {position}, denies the existing topic {topic}");
-            return wrong("existing-topics-are-known", what);
+            return violation("existing-topics-are-known", what);
         }
         Ok(())
     }
@@ -47,7 +47,7 @@ impl Topics {
         if !self.is_there(topic, position) {
             let what =
                 format!("node {node}, with metadata up to {position}, serves the deleted topic {topic}");
-            return wrong("deleted-topics-are-not-served", what);
+            return violation("deleted-topics-are-not-served", what);
         }
         Ok(())
     }
@@ -57,11 +57,11 @@ impl Topics {
 pub(super) fn check_origin(node: Addr, tp: TopicPartitionId, log: &Log) -> Result<(), Violation> {
     match log.foreign(tp) {
         Some(batch) => {
-            let content = batch.content;
-            let at = batch.facts.base_offset;
+            let content = batch.content_id;
+            let at = batch.info.base_offset;
             let what =
                 format!("node {node} has in {tp:?} at {at} batch {content}, written for {:?}", batch.tp);
-            wrong("records-stay-in-their-topic", what)
+            violation("records-stay-in-their-topic", what)
         }
         None => Ok(()),
     }

@@ -14,18 +14,18 @@ use std::{
 };
 
 use ottla_groups::Record;
-use ottla_storage_core::Marker;
+use ottla_storage_core::TransactionOutcome;
 use ottla_transactions::Record as StateRecord;
 use ottla_types::{Offset, ProducerEpoch, ProducerId, TopicPartitionId};
 
-use super::{Violation, groups::Key, unless, wrong};
+use super::{Violation, fail_if_some, groups::Key, violation};
 use crate::{
     env::Addr,
     log::{Batch, Payload},
 };
 
 /// What a client declared when it began a transaction.
-struct Begun {
+struct TransactionInfo {
     producer: (ProducerId, ProducerEpoch),
     partition: i32,
     originals: Range<Offset>,
@@ -33,7 +33,7 @@ struct Begun {
 
 /// The outcome of a transactional record, according to the committed markers in its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum RecordOutcome {
     Open,
     Committed,
     Aborted,
@@ -43,7 +43,7 @@ pub(super) enum Fate {
 
 /// A transaction's records in one partition.
 #[derive(Default)]
-struct Part {
+struct PartitionWrites {
     /// The number of the transaction, as its client chose it.
     transaction: u64,
     /// Offset of each copy, with partition and offset of the original.
@@ -55,7 +55,7 @@ struct Part {
 #[derive(Default)]
 pub(crate) struct Transactions {
     /// The records of open transactions, by partition and producer.
-    open: BTreeMap<(TopicPartitionId, ProducerId), Part>,
+    open: BTreeMap<(TopicPartitionId, ProducerId), PartitionWrites>,
     /// The outcome of each transaction: true for commit, false for abort.
     outcomes: BTreeMap<u64, bool>,
     /// Offsets of committed copies.
@@ -66,7 +66,7 @@ pub(crate) struct Transactions {
     positions: BTreeMap<i32, Offset>,
     /// The highest position of the reader with `read_committed`.
     read: BTreeMap<TopicPartitionId, Offset>,
-    begun: BTreeMap<u64, Begun>,
+    begun: BTreeMap<u64, TransactionInfo>,
     /// The first client that has used each producer epoch.
     clients: BTreeMap<(ProducerId, ProducerEpoch), Addr>,
     /// The transaction that has written each copy.
@@ -100,18 +100,18 @@ impl Transactions {
             self.forgotten.insert(producer);
             self.broken.insert(producer);
         }
-        self.begun.insert(transaction, Begun { producer, partition, originals: originals.clone() });
+        self.begun.insert(transaction, TransactionInfo { producer, partition, originals: originals.clone() });
     }
 
     /// Records the allowed loss of a batch.
     pub(super) fn lost(&mut self, batch: &Batch) {
-        let facts = &batch.facts;
-        if facts.transactional {
-            if facts.control {
-                self.abandon(facts.producer_id, facts.epoch);
+        let metadata = &batch.info;
+        if metadata.transactional {
+            if metadata.control {
+                self.abandon(metadata.producer_id, metadata.epoch);
             }
-            self.broken.insert((facts.producer_id, facts.epoch));
-            self.lost.extend((facts.base_offset..=facts.last_offset).map(|offset| (batch.tp, offset)));
+            self.broken.insert((metadata.producer_id, metadata.epoch));
+            self.lost.extend((metadata.base_offset..=metadata.last_offset).map(|offset| (batch.tp, offset)));
         }
     }
 
@@ -131,11 +131,11 @@ impl Transactions {
 
     /// Records the allowed loss of a batch of `__consumer_offsets` after a compaction.
     pub(super) fn lost_positions(&mut self, batch: &Batch) {
-        let facts = &batch.facts;
-        if facts.transactional {
+        let metadata = &batch.info;
+        if metadata.transactional {
             // A marker's epoch may be one higher than that of its transaction.
-            let epochs = facts.epoch - ProducerEpoch::from(facts.control)..=facts.epoch;
-            self.reverted.extend(epochs.map(|epoch| (facts.producer_id, epoch)));
+            let epochs = metadata.epoch - ProducerEpoch::from(metadata.control)..=metadata.epoch;
+            self.reverted.extend(epochs.map(|epoch| (metadata.producer_id, epoch)));
         }
     }
 
@@ -173,17 +173,17 @@ impl Transactions {
     }
 
     /// Returns the outcome of the record at this offset, if a transaction has written it.
-    pub(super) fn fate(&self, tp: TopicPartitionId, offset: Offset) -> Option<Fate> {
+    pub(super) fn fate(&self, tp: TopicPartitionId, offset: Offset) -> Option<RecordOutcome> {
         let transaction = self.writers.get(&(tp, offset))?;
         let open = self.open.get(&(tp, self.begun[transaction].producer.0));
         Some(if self.is_doubtful(tp, offset) {
-            Fate::Doubtful
+            RecordOutcome::Doubtful
         } else if self.visible.get(&tp).is_some_and(|offsets| offsets.contains(&offset)) {
-            Fate::Committed
+            RecordOutcome::Committed
         } else if open.is_some_and(|part| part.transaction == *transaction) {
-            Fate::Open
+            RecordOutcome::Open
         } else {
-            Fate::Aborted
+            RecordOutcome::Aborted
         })
     }
 
@@ -197,7 +197,7 @@ impl Transactions {
     /// True if this original has been copied, but a later committed position may have been lost. Because
     /// compaction has removed the earlier positions, the client then starts from the beginning again.
     fn is_reverted(&self, (partition, offset): (i32, Offset)) -> bool {
-        let is_later_and_lost = |(transaction, it): (&u64, &Begun)| {
+        let is_later_and_lost = |(transaction, it): (&u64, &TransactionInfo)| {
             (it.partition == partition && offset < it.originals.start)
                 && self.outcomes.get(transaction) == Some(&true)
                 && self.reverted.contains(&it.producer)
@@ -222,17 +222,17 @@ impl Transactions {
         tp: TopicPartitionId,
         batch: &Batch,
     ) -> Result<Vec<(Key, Offset)>, Violation> {
-        let key = (tp, batch.facts.producer_id);
+        let key = (tp, batch.info.producer_id);
         match &*batch.payload {
             Payload::End(end) => {
                 let Some(part) = self.open.remove(&key) else { return Ok(Vec::new()) };
-                return self.ended(tp, part, end.marker == Marker::Commit);
+                return self.ended(tp, part, end.marker == TransactionOutcome::Commit);
             }
             Payload::Copies { transaction, from } => {
-                let offsets = batch.facts.base_offset..=batch.facts.last_offset;
+                let offsets = batch.info.base_offset..=batch.info.last_offset;
                 self.writers.extend(offsets.map(|offset| ((tp, offset), *transaction)));
                 let part = self.part(key, *transaction)?;
-                part.copies.extend((batch.facts.base_offset..).zip(from.iter().copied()));
+                part.copies.extend((batch.info.base_offset..).zip(from.iter().copied()));
             }
             Payload::Records(records) => {
                 for (name, value) in records {
@@ -255,18 +255,21 @@ impl Transactions {
         &mut self,
         (tp, producer): (TopicPartitionId, ProducerId),
         transaction: u64,
-    ) -> Result<&mut Part, Violation> {
+    ) -> Result<&mut PartitionWrites, Violation> {
         let earlier = self.open.get(&(tp, producer)).map(|part| part.transaction);
         if earlier.is_some_and(|earlier| earlier != transaction && self.is_broken(earlier)) {
             self.open.remove(&(tp, producer));
         }
-        let part = self.open.entry((tp, producer)).or_insert_with(|| Part { transaction, ..Part::default() });
+        let part = self
+            .open
+            .entry((tp, producer))
+            .or_insert_with(|| PartitionWrites { transaction, ..PartitionWrites::default() });
         if part.transaction != transaction {
             let what = format!(
                 "{tp:?}: transaction {transaction} of producer {producer} begins before {} has ended",
                 part.transaction
             );
-            wrong("transactions-do-not-mix", what)?;
+            violation("transactions-do-not-mix", what)?;
         }
         Ok(part)
     }
@@ -274,7 +277,7 @@ impl Transactions {
     fn ended(
         &mut self,
         tp: TopicPartitionId,
-        part: Part,
+        part: PartitionWrites,
         commit: bool,
     ) -> Result<Vec<(Key, Offset)>, Violation> {
         self.decided(part.transaction, commit)?;
@@ -285,7 +288,7 @@ impl Transactions {
             self.visible.entry(tp).or_default().insert(offset);
             if !self.copied.insert(original) && !self.is_excused(original) && !self.is_reverted(original) {
                 let what = format!("{tp:?}: the copy of {original:?} at {offset} is not the first one");
-                wrong("copies-once", what)?;
+                violation("copies-once", what)?;
             }
         }
         for ((_, _, partition), position) in &part.positions {
@@ -299,7 +302,10 @@ impl Transactions {
     pub(super) fn decided(&mut self, transaction: u64, commit: bool) -> Result<(), Violation> {
         let first = *self.outcomes.entry(transaction).or_insert(commit);
         if first != commit && !self.is_broken(transaction) {
-            return wrong("one-outcome", format!("transaction {transaction} is both committed and aborted"));
+            return violation(
+                "one-outcome",
+                format!("transaction {transaction} is both committed and aborted"),
+            );
         }
         Ok(())
     }
@@ -320,7 +326,7 @@ impl Transactions {
         if committed != records {
             let what =
                 format!("{tp:?}: a consumer got {records:?} from {range:?}, committed are {committed:?}");
-            return wrong("reads-committed", what);
+            return violation("reads-committed", what);
         }
         Ok(())
     }
@@ -337,12 +343,18 @@ impl Transactions {
         deleted: &dyn Fn(TopicPartitionId) -> Offset,
     ) -> Result<(), Violation> {
         if let Some((key, part)) = self.open.iter().find(|(_, part)| !self.is_broken(part.transaction)) {
-            return wrong("transactions-end", format!("{key:?}: transaction {} is open", part.transaction));
+            return violation(
+                "transactions-end",
+                format!("{key:?}: transaction {} is open", part.transaction),
+            );
         }
         for (tp, offsets) in &self.visible {
             let read = self.read.get(tp).copied().unwrap_or(0).max(deleted(*tp));
             if offsets.range(read..).any(|offset| !self.is_doubtful(*tp, *offset)) {
-                return wrong("committed-are-read", format!("{tp:?}: a consumer has read only up to {read}"));
+                return violation(
+                    "committed-are-read",
+                    format!("{tp:?}: a consumer has read only up to {read}"),
+                );
             }
         }
         let expected =
@@ -351,7 +363,7 @@ impl Transactions {
         let differs = expected
             .symmetric_difference(&self.copied)
             .find(|it| !self.is_excused(**it) && !self.is_reverted(**it));
-        unless(
+        fail_if_some(
             "copies-match-positions",
             differs.map(|it| format!("{it:?} does not match the positions {:?}", self.positions)),
         )

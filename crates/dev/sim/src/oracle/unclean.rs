@@ -16,21 +16,21 @@ use std::{
 };
 
 use ottla_codec::persisted::metadata::MetadataRecord;
-use ottla_metadata::{Fact, Image, Partition, directory};
+use ottla_metadata::{Image, MetadataEntry, Partition, directory};
 use ottla_replica_core::election::LogReport;
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId, is_internal_topic};
 
 use super::{
     Disks, Oracle, Violation,
-    partition::History,
+    partition::PartitionHistory,
+    violation,
     waits::{differ, lacks_proof, members},
-    wrong,
 };
 use crate::{
     broker::UNCLEAN_ELECTION,
-    env::Risk,
-    log::{Batch, Entry, Log},
+    env::RiskyRequest,
+    log::{Batch, Log, RecordId},
 };
 
 /// The election of a leader that was neither in sync nor eligible.
@@ -40,7 +40,7 @@ struct Election {
     allowed: bool,
     /// The replicas that the election had to wait for. Unless `allowed` is set, the leader must have their
     /// records.
-    due: Vec<NodeId>,
+    required_replicas: Vec<NodeId>,
     /// The replicas that were last in sync or eligible.
     members: Vec<NodeId>,
     /// True if a replica was not waited for, either by this election or by an earlier one whose leader has
@@ -58,7 +58,7 @@ struct Election {
 
 /// The effects of unclean elections on one partition.
 #[derive(Default)]
-pub(super) struct Unclean {
+pub(super) struct UncleanElections {
     /// Elections whose leaders have not taken over yet, oldest first.
     awaited: Vec<Election>,
     /// The epochs of the elections that were unclean or lost records, and whose leaders have taken over.
@@ -67,9 +67,9 @@ pub(super) struct Unclean {
     last_loss: Option<LeaderEpoch>,
     /// The log end offset of the latest leader in `epochs` when it took over. Its log may have gaps before
     /// this offset.
-    pub(super) damaged_before: Offset,
+    pub(super) elected_log_end: Offset,
     /// The first record of that leader's log, with its offset.
-    pub(super) first: Option<(Offset, Entry)>,
+    pub(super) first: Option<(Offset, RecordId)>,
     /// True if an election did not have to compare the logs of all replicas.
     skipped_logs: bool,
     /// True once any election from outside the eligible replicas is committed.
@@ -84,7 +84,7 @@ pub(super) struct Unclean {
     lost: BTreeSet<(Offset, u64, Offset, LeaderEpoch)>,
 }
 
-impl Unclean {
+impl UncleanElections {
     /// True if `epoch` is before the last unclean election.
     pub(super) fn is_past(&self, epoch: LeaderEpoch) -> bool {
         self.epochs.last().is_some_and(|last| epoch < *last)
@@ -100,7 +100,7 @@ impl Unclean {
         !self.lost.is_empty()
     }
 
-    pub(super) fn note_lost(&mut self, offset: Offset, entry: Entry) {
+    pub(super) fn note_lost(&mut self, offset: Offset, entry: RecordId) {
         self.lost.insert((offset, entry.content, entry.index, entry.leader_epoch));
     }
 
@@ -110,7 +110,7 @@ impl Unclean {
     }
 }
 
-impl History {
+impl PartitionHistory {
     /// True if an unclean election is committed but its leader has not taken over. Until then, no replica is
     /// required to have the committed records.
     pub(super) fn awaits_unclean(&self) -> bool {
@@ -144,10 +144,10 @@ impl History {
             other.epochs().entries().iter().filter(|(_, first)| (from + 1..other.end()).contains(first));
         let has_records = election.empty_at.is_none() && winner.start() < winner.end();
         let is_visible = match other.loss {
-            Some(Loss::Closed { end, .. }) => is_member && end > winner.end(),
+            Some(LogLoss::Closed { end, .. }) => is_member && end > winner.end(),
             _ if !is_member && has_records && later_epochs.count() >= LogReport::MAX_EPOCHS => false,
             // Nothing shows whether the records in its lost files were committed.
-            Some(Loss::Start { .. }) if !is_member => false,
+            Some(LogLoss::Start { .. }) if !is_member => false,
             // If all records of the winner are deleted, no epoch shows that an older log continues it.
             _ => is_member || has_records || reported_start >= election.empty_at.unwrap_or(winner.end()),
         };
@@ -172,11 +172,11 @@ impl History {
             (self.deleted < log.start().min(self.end()) && other.start() < log.start())
                 || (self.deleted..self.end()).filter(|offset| is_in_own_gap(*offset)).any(fills_gap)
         };
-        let due = election.members.iter().filter(|other| election.due.contains(other));
+        let due = election.members.iter().filter(|other| election.required_replicas.contains(other));
         let mut intact = due.filter_map(|other| disks.log(*other, tp)).filter(|other| other.loss.is_none());
         let gives_up = self.deleted < log.start().min(self.end());
         if (gives_up && !election.members.contains(&node)) || intact.any(has_more) {
-            return wrong(
+            return violation(
                 "most-complete-leads",
                 format!("{tp:?}: node {node} leads without its oldest records"),
             );
@@ -184,7 +184,7 @@ impl History {
         // The records after a gap were restamped with the epoch in which the winner leads.
         let is_restamped = |offset: Offset| {
             let committed = self.committed[usize::try_from(offset).expect("offsets are not negative")].0;
-            log.entry(offset) == Some(Entry { leader_epoch: epoch, ..committed })
+            log.entry(offset) == Some(RecordId { leader_epoch: epoch, ..committed })
         };
         let others =
             (self.deleted..self.end()).filter(|offset| !is_in_own_gap(*offset) && !is_restamped(*offset));
@@ -224,7 +224,7 @@ impl History {
             }
         };
         match offsets.find(|offset| !is_kept(*offset)) {
-            Some(offset) => wrong(
+            Some(offset) => violation(
                 "committed-survives",
                 format!("{tp:?}: the replaced leader {node} commits {offset}, which its successors lack"),
             ),
@@ -258,16 +258,16 @@ impl History {
 
     /// Splits the batches from `fork` on into the committed ones that `log` still has, which become
     /// `survivors`, and the lost ones, which are returned.
-    fn sort_out(&mut self, fork: Offset, log: Option<&Log>) -> Vec<Batch> {
-        let key = |batch: &Batch| (batch.facts.base_offset, batch.content);
+    fn split_survivors(&mut self, fork: Offset, log: Option<&Log>) -> Vec<Batch> {
+        let key = |batch: &Batch| (batch.info.base_offset, batch.content_id);
         let survives = |batch: &Batch| {
-            let base = batch.facts.base_offset;
+            let base = batch.info.base_offset;
             let committed = usize::try_from(base).ok().and_then(|at| self.committed.get(at));
             let counts =
                 committed.map(|it| it.0) == batch.entry(base) || self.unclean.survivors.contains(&key(batch));
             counts && log.is_some_and(|log| log.entry(base) == batch.entry(base))
         };
-        let later = self.batches.iter().filter(|batch| batch.facts.last_offset >= fork);
+        let later = self.batches.iter().filter(|batch| batch.info.last_offset >= fork);
         let (survivors, lost): (Vec<_>, _) = later.cloned().partition(survives);
         self.unclean.survivors = survivors.iter().map(key).collect();
         lost
@@ -276,7 +276,7 @@ impl History {
     /// Makes the log of the leader of epoch `elected` the new definition of what is committed.
     fn adopt(&mut self, elected: LeaderEpoch, log: &Log) {
         self.unclean.epochs.insert(elected);
-        self.unclean.damaged_before = log.end();
+        self.unclean.elected_log_end = log.end();
         self.unclean.first = log.entry(log.start()).map(|entry| (log.start(), entry));
         let fork = self.lacks(Some(log), 0, Offset::MAX).unwrap_or(self.end());
         let kept = usize::try_from(fork).expect("not negative");
@@ -295,8 +295,8 @@ impl History {
         let last_gap = gaps.into_iter().rfind(|offset| *offset < end);
         for batch in log.read(last_gap.unwrap_or(0), end, usize::MAX) {
             if self.has_checked_sequence(&batch) {
-                let next = (batch.facts.last_offset + 1, batch.facts.last_sequence + 1);
-                self.producers.insert(batch.facts.producer_id, next);
+                let next = (batch.info.last_offset + 1, batch.info.last_sequence + 1);
+                self.producers.insert(batch.info.producer_id, next);
             }
         }
     }
@@ -304,9 +304,9 @@ impl History {
     /// Commits the next offset as a gap and returns true, if the gap comes from a corrupt log that was
     /// elected as the best one, in this cluster or in the source of a mirror.
     pub(super) fn commit_gap(&mut self, epoch: LeaderEpoch) -> bool {
-        let is_allowed = self.end() < self.unclean.damaged_before || self.copies.gaps.contains(&self.end());
+        let is_allowed = self.end() < self.unclean.elected_log_end || self.copies.gaps.contains(&self.end());
         if is_allowed {
-            self.committed.push((Entry::GAP, epoch));
+            self.committed.push((RecordId::GAP, epoch));
             self.producers.clear();
         }
         is_allowed
@@ -316,7 +316,7 @@ impl History {
     /// that the new leader still has. The leader's high watermark may already be past them.
     fn recommit(&mut self, from: Offset, elected: LeaderEpoch, log: &Log) {
         for offset in from..log.end() {
-            let entry = log.entry(offset).unwrap_or(Entry::GAP);
+            let entry = log.entry(offset).unwrap_or(RecordId::GAP);
             // A producer may have sent one batch to two leaders, which have stored it at the same offset.
             if !self.unclean.lost.remove(&(offset, entry.content, entry.index, entry.leader_epoch)) {
                 break;
@@ -351,7 +351,7 @@ impl Oracle {
                 history.deleted = history.deleted.max(log.start().min(history.end()));
                 if history.durability.is_hit(node, log.start() - 1) {
                     deleted.extend(
-                        history.batches.iter().filter(|it| it.facts.last_offset < log.start()).cloned(),
+                        history.batches.iter().filter(|it| it.info.last_offset < log.start()).cloned(),
                     );
                 }
             }
@@ -362,10 +362,10 @@ impl Oracle {
                 let beats = |other: &&NodeId| {
                     disks.log(**other, tp).is_some_and(|it| history.beats((**other, it), log, &election))
                 };
-                if let Some(other) = election.due.iter().find(beats) {
+                if let Some(other) = election.required_replicas.iter().find(beats) {
                     let what =
                         format!("{tp:?}: node {node} leads without the record at {kept}, which {other} has");
-                    return wrong("most-complete-leads", what);
+                    return violation("most-complete-leads", what);
                 }
                 history.check_excuses(tp, log, kept..history.end())?;
                 history.check_vanished(tp, kept, self.variant.always_syncs, disks)?;
@@ -377,7 +377,7 @@ impl Oracle {
             let has_gap = (history.end()..log.end()).any(|offset| log.entry(offset).is_none());
             // The new leader may have been absent during an earlier election, and still have the records that
             // were lost then.
-            let is_lost = |it: Entry| {
+            let is_lost = |it: RecordId| {
                 history.unclean.lost.contains(&(history.end(), it.content, it.index, it.leader_epoch))
             };
             let revives = log.entry(history.end()).is_some_and(is_lost);
@@ -386,7 +386,7 @@ impl Oracle {
             // The group checks forget all offsets after a loss, so they need to see the surviving commits
             // again.
             let is_offsets = self.image.topic(OFFSETS_TOPIC).is_some_and(|topic| topic.id == tp.topic);
-            let lost = is_affected.then(|| history.sort_out(fork, (!is_offsets).then_some(log)));
+            let lost = is_affected.then(|| history.split_survivors(fork, (!is_offsets).then_some(log)));
             let is_lossy = election.allowed || has_remote_gap || loses || has_gap || revives;
             if is_lossy || election.has_skipped {
                 if is_lossy || election.has_consent {
@@ -433,7 +433,7 @@ impl Oracle {
             Some(entry) => {
                 history.unclean.lost.contains(&(offset, entry.content, entry.index, entry.leader_epoch))
             }
-            None => offset < history.unclean.damaged_before,
+            None => offset < history.unclean.elected_log_end,
         };
         let end = history.end();
         if end < high_watermark && (end..high_watermark).all(was_committed) {
@@ -452,7 +452,7 @@ impl Oracle {
             ) else {
                 continue;
             };
-            let is_unfinished = |node: &NodeId| !(old.is_in_sync(*node) && old.awaits_sync());
+            let is_unfinished = |node: &NodeId| !(old.is_in_sync(*node) && old.reassignment_awaits_fsync());
             for node in
                 old.adding_replicas.iter().filter(|node| !after.is_replica(**node) && is_unfinished(node))
             {
@@ -471,14 +471,14 @@ impl Oracle {
             let history = self.partitions.entry(*tp).or_default();
             // An election that only ends the wait for a dead broker must not hide a bug in a reassignment.
             let allowed = is_enabled
-                || is_asked(Risk::UncleanElection)
-                || (is_asked(Risk::EndOfWait) && history.durability.lacks_files());
+                || is_asked(RiskyRequest::UncleanElection)
+                || (is_asked(RiskyRequest::EndOfWait) && history.durability.lacks_files());
             let is_away = |node: &NodeId| {
                 let dir = old.directory_of(*node).unwrap_or(directory::UNASSIGNED);
                 // A hung disk, stale metadata or lost messages can keep a broker from reporting its log.
                 let has_reported =
                     |broker_epoch| self.reports.has_arrived(broker_epoch, (*tp, old.leader_epoch));
-                dir == directory::WITHDRAWN
+                dir == directory::INELIGIBLE
                     || !before
                         .broker(*node)
                         .is_some_and(|it| it.is_active() && it.has_online_dir(dir) && has_reported(it.epoch))
@@ -487,7 +487,7 @@ impl Oracle {
             let has_timed_out = self.variant.ends_recovery_wait
                 && self.reports.has_timed_out(self.now, (*tp, old.leader_epoch));
             // If two logs conflict, their reports cannot show which of them has the committed records.
-            let is_chosen = is_asked(Risk::EndOfWait) && lacks_proof(*tp, old, disks);
+            let is_chosen = is_asked(RiskyRequest::EndOfWait) && lacks_proof(*tp, old, disks);
             let is_contested = |node: &NodeId| {
                 let mut others = old.replicas.iter().filter_map(|other| disks.log(*other, *tp));
                 disks.log(*node, *tp).is_some_and(|log| others.any(|other| differ(log, other)))
@@ -495,7 +495,7 @@ impl Oracle {
             let members = members(old);
             let is_due = |node: &NodeId| {
                 !((is_chosen && !members.contains(node) && is_contested(node))
-                    || (has_timed_out || is_asked(Risk::EndOfWait)) && is_away(node))
+                    || (has_timed_out || is_asked(RiskyRequest::EndOfWait)) && is_away(node))
             };
             let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
             let unclean = &mut history.unclean;
@@ -504,15 +504,15 @@ impl Oracle {
                 due.len() < after.replicas.len() || unclean.awaited.last().is_some_and(|it| it.has_skipped);
             unclean.has_election = true;
             unclean.skipped_logs |= allowed || has_skipped;
-            let has_consent =
-                is_asked(Risk::EndOfWait) || unclean.awaited.iter().any(|earlier| earlier.has_consent);
+            let has_consent = is_asked(RiskyRequest::EndOfWait)
+                || unclean.awaited.iter().any(|earlier| earlier.has_consent);
             let epoch = after.leader_epoch;
             let winner = disks.log(after.leader, *tp).filter(|log| log.loss.is_none());
             let empty_at = winner.filter(|log| log.start() == log.end()).map(Log::end);
             unclean.awaited.push(Election {
                 epoch,
                 allowed,
-                due,
+                required_replicas: due,
                 members,
                 has_skipped,
                 has_consent,
@@ -529,10 +529,10 @@ impl Oracle {
 ///
 /// An old in-sync or eligible replica may be removed only if its broker registers after an unclean shutdown,
 /// or leaves the cluster.
-pub(super) fn abandons(old: &Partition, after: &Partition, facts: &[Fact]) -> bool {
+pub(super) fn abandons(old: &Partition, after: &Partition, metadata: &[MetadataEntry]) -> bool {
     let eligible = |it: &Partition| it.isr.iter().chain(&it.elr).copied().collect::<BTreeSet<_>>();
     let came_or_went = |node: &NodeId| {
-        facts.iter().any(|fact| match fact.record() {
+        metadata.iter().any(|entry| match entry.record() {
             Some(MetadataRecord::RegisterBroker(record)) => record.broker_id == *node,
             Some(MetadataRecord::UnregisterBroker(record)) => record.broker_id == *node,
             _ => false,
@@ -556,7 +556,7 @@ pub(super) fn is_reverted_uncleanly(old: &Partition, after: &Partition) -> bool 
 /// A replica that has marked itself ineligible can begin a resync while it is still listed among the eligible
 /// leader replicas, so only a recovery may elect it.
 fn is_clean(old: &Partition, after: &Partition) -> bool {
-    let is_withdrawn = after.directory_of(after.leader) == Some(directory::WITHDRAWN);
-    let is_eligible = old.elr.contains(&after.leader) && !is_withdrawn;
+    let is_ineligible = after.directory_of(after.leader) == Some(directory::INELIGIBLE);
+    let is_eligible = old.elr.contains(&after.leader) && !is_ineligible;
     is_eligible || after.isr.iter().any(|member| old.is_in_sync(*member))
 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use ottla_metadata::Partition;
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{NodeId, TopicPartitionId};
 
 use super::{Disks, Oracle};
@@ -42,10 +42,10 @@ pub(super) fn members(partition: &Partition) -> Vec<NodeId> {
 /// True if the disks do not show which log has all committed records.
 pub(super) fn lacks_proof(tp: TopicPartitionId, partition: &Partition, disks: &Disks<'_>) -> bool {
     let logs = |nodes: &[NodeId]| nodes.iter().filter_map(|node| disks.log(*node, tp)).collect::<Vec<_>>();
-    let is_intact = |log: &&Log| matches!(log.loss, None | Some(Loss::Start { .. }));
+    let is_intact = |log: &&Log| matches!(log.loss, None | Some(LogLoss::Start { .. }));
     let (intact, broken): (Vec<_>, Vec<_>) = logs(&members(partition)).into_iter().partition(is_intact);
     let Some(shortest) = intact.iter().map(|log| log.end()).min() else { return true };
-    let reaches_further = |log: &&Log| log.loss != Some(Loss::End) && log.files().end() > shortest;
+    let reaches_further = |log: &&Log| log.loss != Some(LogLoss::End) && log.files().end() > shortest;
     let lacks_start = |log: &&Log| {
         log.loss.is_some() && intact.iter().any(|it| it.loss.is_none() && it.start() < log.local_start())
     };

@@ -16,24 +16,24 @@ use ottla_types::{LeaderEpoch, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
 
 use crate::{
     client::INPUT,
-    env::Note,
-    log::{Batch, Entry, Log},
+    env::Observation,
+    log::{Batch, Log, RecordId},
     mirroring::{MirrorCounts, MirrorEvent, TOPICS},
-    oracle::{Oracle, Violation, unless, wrong},
+    oracle::{Oracle, Violation, fail_if_some, violation},
     world::World,
 };
 
 /// The content id, base offset and leader epoch of a batch. Content ids are unique across both clusters.
-type Identity = (u64, Offset, LeaderEpoch);
+type BatchIdentity = (u64, Offset, LeaderEpoch);
 /// Topic and index of a partition.
-type Name = (&'static str, i32);
+type PartitionName = (&'static str, i32);
 
-fn identity(batch: &Batch) -> Identity {
-    (batch.content, batch.facts.base_offset, batch.leader_epoch)
+fn identity(batch: &Batch) -> BatchIdentity {
+    (batch.content_id, batch.info.base_offset, batch.leader_epoch)
 }
 
 /// Returns the last record before `offset`.
-fn predecessor(log: &Log, offset: Offset) -> Option<Entry> {
+fn predecessor(log: &Log, offset: Offset) -> Option<RecordId> {
     (0..offset).rev().find_map(|at| log.entry(at))
 }
 
@@ -41,30 +41,30 @@ fn gaps(log: &Log) -> impl Iterator<Item = Offset> {
     (0..log.end()).filter(|at| log.entry(*at).is_none())
 }
 
-fn partitions() -> impl Iterator<Item = Name> {
+fn partitions() -> impl Iterator<Item = PartitionName> {
     TOPICS.into_iter().flat_map(|(topic, count)| (0..count).map(move |index| (topic, index)))
 }
 
-fn committed(oracle: &Oracle, (topic, index): Name) -> BTreeSet<Identity> {
+fn committed(oracle: &Oracle, (topic, index): PartitionName) -> BTreeSet<BatchIdentity> {
     oracle.committed_batches(topic, index).into_iter().map(identity).collect()
 }
 
-fn losses(oracle: &Oracle) -> BTreeMap<Name, usize> {
+fn losses(oracle: &Oracle) -> BTreeMap<PartitionName, usize> {
     partitions().chain([(OFFSETS_TOPIC, 0)]).map(|it| (it, oracle.synced_losses(it.0, it.1))).collect()
 }
 
 /// What a planned cutover must preserve: the state before the last round of the drain.
-pub(super) struct Promise {
+pub(super) struct CutoverBaseline {
     /// The committed batches of the source.
-    batches: BTreeMap<Name, BTreeSet<Identity>>,
+    batches: BTreeMap<PartitionName, BTreeSet<BatchIdentity>>,
     /// The source's last offset commit for each partition of the input topic.
     commits: Vec<Option<(u64, Offset)>>,
-    losses: BTreeMap<Name, usize>,
+    losses: BTreeMap<PartitionName, usize>,
     /// False if the operator was told that the group keeps its own offsets.
     pub(super) has_offsets: bool,
 }
 
-impl Promise {
+impl CutoverBaseline {
     pub(super) fn of(worlds: &[World], standby: usize) -> Self {
         let source = &worlds[1 - standby].oracle;
         let disks = worlds[1 - standby].disks();
@@ -83,23 +83,23 @@ impl Promise {
 #[derive(Default)]
 pub(super) struct Checks {
     /// The batches that were below a leader's high watermark in each cluster, each with its predecessor.
-    served: [BTreeMap<Identity, (BatchInfo, Option<Entry>)>; 2],
+    served: [BTreeMap<BatchIdentity, (BatchInfo, Option<RecordId>)>; 2],
     /// The offsets that a leader has lacked while its cluster owned the partition. A mirrored partition must
     /// have no other gaps.
-    gaps: BTreeSet<(Name, Offset)>,
+    gaps: BTreeSet<(PartitionName, Offset)>,
     /// The partitions whose cutover has begun but has not been checked yet, each with the index of its
     /// cluster.
-    switching: Vec<(usize, Name)>,
+    cutting_over: Vec<(usize, PartitionName)>,
     /// The number of allowed losses of synced records before that cutover. A further loss exempts its
     /// partition from the checks.
-    losses: BTreeMap<Name, usize>,
-    promise: Option<Promise>,
+    losses: BTreeMap<PartitionName, usize>,
+    promise: Option<CutoverBaseline>,
     pub(super) counts: MirrorCounts,
 }
 
 impl Checks {
-    pub(super) fn begin_switch(&mut self, worlds: &[World], side: usize, promise: Option<Promise>) {
-        self.switching = partitions().map(|name| (side, name)).collect();
+    pub(super) fn begin_cutover(&mut self, worlds: &[World], side: usize, promise: Option<CutoverBaseline>) {
+        self.cutting_over = partitions().map(|name| (side, name)).collect();
         self.losses = promise.as_ref().map_or_else(|| losses(&worlds[side].oracle), |it| it.losses.clone());
         self.counts.planned += usize::from(promise.is_some());
         self.counts.emergencies += usize::from(promise.is_none());
@@ -112,45 +112,50 @@ impl Checks {
         worlds: &[World],
         side: usize,
         node: NodeId,
-        note: &Note,
+        note: &Observation,
     ) -> Result<(), Violation> {
         let log = |tp: &TopicPartitionId| worlds[side].nodes.get(&node)?.disk.logs.get(tp);
         match note {
-            Note::Led { tp, epoch, high_watermark, .. } => {
+            Observation::BecameLeader { tp, epoch, high_watermark, .. } => {
                 self.serves(side, log(tp), 0, *high_watermark);
                 if let Some(log) = log(tp) {
                     let gap = self.new_gap(&worlds[side].oracle, *tp, *epoch, log);
-                    unless(
+                    fail_if_some(
                         "copy-is-prefix",
                         gap.map(|at| format!("{tp:?}: node {node} leads without {at}")),
                     )?;
                 }
             }
-            Note::HighWatermark { tp, leads: true, from, to, .. } => self.serves(side, log(tp), *from, *to),
-            Note::Mirrors { tp, event: MirrorEvent::Copied(offset), .. } => {
+            Observation::HighWatermark { tp, leads: true, from, to, .. } => {
+                self.serves(side, log(tp), *from, *to)
+            }
+            Observation::Mirrors { tp, event: MirrorEvent::Copied(offset), .. } => {
                 self.counts.batches += 1;
                 let Some((log, batch)) =
                     log(tp).and_then(|log| Some((log, log.read(*offset, Offset::MAX, 1).pop()?)))
                 else {
-                    return wrong("copy-is-prefix", format!("{tp:?}: node {node} has not stored {offset}"));
+                    return violation(
+                        "copy-is-prefix",
+                        format!("{tp:?}: node {node} has not stored {offset}"),
+                    );
                 };
-                let ours = (batch.facts, predecessor(log, *offset));
+                let ours = (batch.info, predecessor(log, *offset));
                 let theirs = self.served[1 - side].get(&identity(&batch));
                 if theirs != Some(&ours) {
-                    wrong(
+                    violation(
                         "copy-is-prefix",
                         format!("{tp:?}: node {node} has {ours:?}, the source {theirs:?}"),
                     )?;
                 }
             }
-            Note::Mirrors { event: MirrorEvent::Cuts(removed), .. } => {
-                self.counts.cuts += removed.len().min(1)
+            Observation::Mirrors { event: MirrorEvent::Truncated(removed), .. } => {
+                self.counts.truncations += removed.len().min(1)
             }
-            Note::Facts { .. } => {
+            Observation::MetadataCommitted { .. } => {
                 let ended =
-                    self.switching.extract_if(.., |(side, name)| worlds[*side].oracle.is_writable(name.0));
+                    self.cutting_over.extract_if(.., |(side, name)| worlds[*side].oracle.is_writable(name.0));
                 for (side, name) in ended.collect::<Vec<_>>() {
-                    self.switched(&worlds[1 - side].oracle, &worlds[side].oracle, name)?;
+                    self.check_cutover(&worlds[1 - side].oracle, &worlds[side].oracle, name)?;
                 }
             }
             _ => {}
@@ -179,22 +184,30 @@ impl Checks {
         let Some(log) = log else { return };
         for batch in log.read(from, to, usize::MAX) {
             self.served[side]
-                .insert(identity(&batch), (batch.facts, predecessor(log, batch.facts.base_offset)));
+                .insert(identity(&batch), (batch.info, predecessor(log, batch.info.base_offset)));
         }
     }
 
     /// Checks a partition at the moment at which it becomes writable.
-    fn switched(&mut self, source: &Oracle, copy: &Oracle, name: Name) -> Result<(), Violation> {
-        let is_intact = |name: Name| self.losses[&name] == copy.synced_losses(name.0, name.1);
+    fn check_cutover(
+        &mut self,
+        source: &Oracle,
+        copy: &Oracle,
+        name: PartitionName,
+    ) -> Result<(), Violation> {
+        let is_intact = |name: PartitionName| self.losses[&name] == copy.synced_losses(name.0, name.1);
         if !is_intact(name) {
             return Ok(());
         }
-        unless("switch-ends-transactions", open_transaction(copy, name))?;
+        fail_if_some("switch-ends-transactions", open_transaction(copy, name))?;
         if let Some(promise) = &self.promise {
             // A power failure in the source cluster may have destroyed records since then.
             let due = &promise.batches[&name] & &committed(source, name);
             let missing = (&due - &committed(copy, name)).pop_first();
-            unless("planned-switch-is-exact", missing.map(|it| format!("{name:?} lacks the batch {it:?}")))?;
+            fail_if_some(
+                "planned-switch-is-exact",
+                missing.map(|it| format!("{name:?} lacks the batch {it:?}")),
+            )?;
         }
         if name.0 == INPUT && is_intact((OFFSETS_TOPIC, 0)) {
             self.check_group(source, copy, name.1)?;
@@ -204,10 +217,13 @@ impl Checks {
 
     fn check_group(&mut self, source: &Oracle, copy: &Oracle, index: i32) -> Result<(), Violation> {
         let batches = copy.committed_batches(INPUT, index);
-        let end = batches.last().map_or(0, |last| last.facts.last_offset + 1);
+        let end = batches.last().map_or(0, |last| last.info.last_offset + 1);
         let offset = copy.commits(index).pop().map_or(0, |(_, offset)| offset);
         if offset > end {
-            wrong("groups-skip-nothing", format!("{INPUT}-{index} ends at {end}, the group is at {offset}"))?;
+            violation(
+                "groups-skip-nothing",
+                format!("{INPUT}-{index} ends at {end}, the group is at {offset}"),
+            )?;
         }
         let promised =
             self.promise.as_ref().filter(|it| it.has_offsets).and_then(|it| it.commits[index as usize]);
@@ -215,28 +231,28 @@ impl Checks {
         // the last data record, because a consumer need not read the markers after it.
         let allowed: Vec<_> =
             source.commits(index).into_iter().skip_while(|it| Some(*it) != promised).collect();
-        let data_end = batches.iter().rfind(|it| !it.facts.control).map_or(0, |it| it.facts.last_offset + 1);
+        let data_end = batches.iter().rfind(|it| !it.info.control).map_or(0, |it| it.info.last_offset + 1);
         self.counts.offsets += allowed.len().min(1);
         if !allowed.is_empty()
             && allowed.iter().all(|(_, theirs)| data_end.min(*theirs) != data_end.min(offset))
         {
             let what =
                 format!("{INPUT}-{index}: the group is at {offset}, the source has the commits {allowed:?}");
-            wrong("planned-switch-keeps-offsets", what)?;
+            violation("planned-switch-keeps-offsets", what)?;
         }
         Ok(())
     }
 }
 
 /// Returns the last batch of each open transaction.
-fn open_batches(oracle: &Oracle, name: Name) -> Vec<BatchInfo> {
-    let batches = oracle.committed_batches(name.0, name.1).into_iter().filter(|it| it.facts.transactional);
-    let last: BTreeMap<_, _> = batches.map(|it| (it.facts.producer_id, it.facts)).collect();
-    last.into_values().filter(|facts| !facts.control).collect()
+fn open_batches(oracle: &Oracle, name: PartitionName) -> Vec<BatchInfo> {
+    let batches = oracle.committed_batches(name.0, name.1).into_iter().filter(|it| it.info.transactional);
+    let last: BTreeMap<_, _> = batches.map(|it| (it.info.producer_id, it.info)).collect();
+    last.into_values().filter(|metadata| !metadata.control).collect()
 }
 
-fn open_transaction(oracle: &Oracle, name: Name) -> Option<String> {
-    open_batches(oracle, name).first().map(|facts| format!("{name:?} has no marker for {facts:?}"))
+fn open_transaction(oracle: &Oracle, name: PartitionName) -> Option<String> {
+    open_batches(oracle, name).first().map(|metadata| format!("{name:?} has no marker for {metadata:?}"))
 }
 
 /// Checks that both clusters have the same batches, and no open transaction.
@@ -245,10 +261,10 @@ pub(super) fn check_equal(worlds: &[World], standby: usize) -> Result<(), Violat
     partitions().try_for_each(|name| {
         let differs = &committed(source, name) ^ &committed(&worlds[standby].oracle, name);
         let differs = differs.first();
-        unless(
+        fail_if_some(
             "copy-catches-up",
             differs.map(|it| format!("{name:?}: only one cluster has the batch {it:?}")),
         )?;
-        unless("transactions-end", open_transaction(&worlds[0].oracle, name))
+        fail_if_some("transactions-end", open_transaction(&worlds[0].oracle, name))
     })
 }

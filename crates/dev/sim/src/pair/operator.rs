@@ -1,16 +1,16 @@
 //! The operator's script for a run with two clusters: mirror, cut over, fail back, and repeat, as described
 //! in `docs/mirrors.md`.
 
-use ottla_mirror_state::{Change, stored::Mirror};
+use ottla_mirror_state::{MirrorChange, stored::Mirror};
 
 use super::{Pair, tool::names};
 use crate::{
     client::{Client, Copier, Producer},
     env::Addr,
-    is_founded,
+    is_set_up,
     mirroring::TOPICS,
-    oracle::{Violation, wrong},
-    population,
+    oracle::{Violation, violation},
+    setup,
     world::World,
 };
 
@@ -47,12 +47,12 @@ fn kill_applications(world: &mut World) {
 }
 
 impl Pair<'_> {
-    pub(super) fn operate(&mut self, switches: u64) -> Result<(), Violation> {
-        self.found()?;
-        for _ in 0..switches {
+    pub(super) fn operate(&mut self, cutovers: u64) -> Result<(), Violation> {
+        self.bootstrap()?;
+        for _ in 0..cutovers {
             self.start_mirror()?;
             self.work(2_000_000)?;
-            self.switch()?;
+            self.cut_over()?;
             self.work(1_000_000)?;
             self.standby = 1 - self.standby;
         }
@@ -65,13 +65,13 @@ impl Pair<'_> {
         self.run_for(us)
     }
 
-    fn found(&mut self) -> Result<(), Violation> {
+    fn bootstrap(&mut self) -> Result<(), Violation> {
         for (side, world) in self.worlds.iter_mut().enumerate() {
-            population::populate_site(world, side == self.standby);
-            world.network.calm();
+            setup::populate_site(world, side == self.standby);
+            world.network.heal_all();
         }
         self.until("cluster-starts", |pair| {
-            Ok(pair.worlds.iter().all(is_founded).then_some(()).ok_or("topics are missing".to_owned()))
+            Ok(pair.worlds.iter().all(is_set_up).then_some(()).ok_or("topics are missing".to_owned()))
         })?;
         start_producer(self.source());
         // Let the producer take the first ids, as the standby's producer will too.
@@ -94,42 +94,42 @@ impl Pair<'_> {
                 self.source().known.brokers.iter().map(|id| format!("simulated:{id}")).collect();
             let values = [("bootstrap.servers".to_owned(), servers.join(","))];
             self.until("mirror-starts", |pair| {
-                pair.alter(Change::Create(values.clone().into(), "other".into()))
+                pair.alter(MirrorChange::Create(values.clone().into(), "other".into()))
             })?;
         }
         if self.standby().oracle.is_writable(TOPICS[0].0) {
-            self.until("mirror-starts", |pair| pair.alter(Change::Start(names())))?;
+            self.until("mirror-starts", |pair| pair.alter(MirrorChange::Start(names())))?;
         }
         self.until("mirror-starts", Self::watch)?;
         start_producer(self.standby());
         Ok(())
     }
 
-    fn switch(&mut self) -> Result<(), Violation> {
+    fn cut_over(&mut self) -> Result<(), Violation> {
         if self.rng.permille(500) {
-            self.switch_as_planned()?;
+            self.cut_over_as_planned()?;
         } else {
             // The applications keep running in the source cluster, so the logs diverge.
             if self.rng.permille(700) {
                 self.cut_link(DISASTER_US);
                 self.work(500_000)?;
             }
-            self.switch_in_emergency()?;
+            self.cut_over_in_emergency()?;
         }
         start_copiers(self.standby());
         Ok(())
     }
 
-    fn switch_in_emergency(&mut self) -> Result<(), Violation> {
-        self.checks.begin_switch(self.worlds, self.standby, None);
-        while !self.stop(&|| Change::Stop(names()))? {}
+    fn cut_over_in_emergency(&mut self) -> Result<(), Violation> {
+        self.checks.begin_cutover(self.worlds, self.standby, None);
+        while !self.stop(&|| MirrorChange::Stop(names()))? {}
         Ok(())
     }
 
-    fn switch_as_planned(&mut self) -> Result<(), Violation> {
+    fn cut_over_as_planned(&mut self) -> Result<(), Violation> {
         kill_applications(self.source());
         let (promise, mut logs) = self.drain()?;
-        self.checks.begin_switch(self.worlds, self.standby, Some(promise));
+        self.checks.begin_cutover(self.worlds, self.standby, Some(promise));
         // Data loss during a cutover is rare. An end offset that is too high looks the same to the brokers,
         // and makes them cancel the cutover more often.
         let first = logs.topics.values_mut().find_map(|topic| topic.partitions.first_mut()?.as_mut());
@@ -144,12 +144,12 @@ impl Pair<'_> {
             }
             (_, logs) = self.drain()?;
         }
-        wrong("switch-ends", "the brokers cancel each planned switch".to_owned())
+        violation("switch-ends", "the brokers cancel each planned switch".to_owned())
     }
 
     /// Begins a cutover and waits until it has ended. Returns false if the brokers have canceled it for a
     /// topic.
-    fn stop(&mut self, change: &dyn Fn() -> Change) -> Result<bool, Violation> {
+    fn stop(&mut self, change: &dyn Fn() -> MirrorChange) -> Result<bool, Violation> {
         self.until("switch-ends", |pair| pair.alter(change()))?;
         self.until("switch-ends", |pair| {
             let copies = pair.copies();

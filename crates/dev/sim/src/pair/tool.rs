@@ -1,14 +1,14 @@
 //! Simulates `kafka-cluster-mirrors`, using the real [`Drain`] logic. All requests go to the standby cluster.
 
-use ottla_controller_core::Answer;
+use ottla_controller_core::CommandResponse;
 use ottla_mirror_core::{
-    Action, GroupState, Problem, Status, TopicStatus,
-    drain::{Drain, Round},
+    Action, GroupState, MirrorProblem, Status, TopicStatus,
+    drain::{Drain, DrainRound},
 };
-use ottla_mirror_state::{Change, Consent, stored::MirroredTopic, to_json};
+use ottla_mirror_state::{Consent, MirrorChange, stored::MirroredTopic, to_json};
 use ottla_types::NodeId;
 
-use super::{Attempt, Pair, checks::Promise};
+use super::{Attempt, Pair, checks::CutoverBaseline};
 use crate::{
     PlantedFault,
     message::Message,
@@ -26,7 +26,7 @@ pub(super) fn names() -> Vec<String> {
 
 /// Checks that `status` shows these topics as mirror topics.
 fn check_copies(status: &Status, names: &[String]) -> Result<(), String> {
-    let is_copy = |name: &str| status.topics.get(name).is_some_and(|topic| topic.state().is_copy());
+    let is_copy = |name: &str| status.topics.get(name).is_some_and(|topic| topic.state().follows_source());
     names.iter().find(|name| !is_copy(name)).map_or(Ok(()), |name| Err(format!("{name} is no copy")))
 }
 
@@ -54,7 +54,7 @@ impl Pair<'_> {
     }
 
     /// Sends a change to the controller that was active last.
-    pub(super) fn alter(&mut self, change: Change) -> Attempt {
+    pub(super) fn alter(&mut self, change: MirrorChange) -> Attempt {
         self.say(&String::from_utf8_lossy(&to_json(&change)));
         let command = alteration(change);
         let controller = self.standby().oracle.last_controller();
@@ -64,7 +64,7 @@ impl Pair<'_> {
             return Ok(Err("the controller has not answered".to_owned()));
         };
         Ok(match *answer {
-            Answer::AlterMirror(response) if response.error_code == 0 => Ok(()),
+            CommandResponse::AlterMirror(response) if response.error_code == 0 => Ok(()),
             refusal => Err(format!("{refusal:?}")),
         })
     }
@@ -72,7 +72,7 @@ impl Pair<'_> {
     /// Returns the topics that are mirror topics according to the committed metadata.
     pub(super) fn copies(&mut self) -> Vec<String> {
         let topics = MirroredTopic::all(&self.standby().oracle.image, MIRROR);
-        topics.iter().filter(|it| it.state.is_copy()).map(|it| it.topic.name.to_string()).collect()
+        topics.iter().filter(|it| it.state.follows_source()).map(|it| it.topic.name.to_string()).collect()
     }
 
     /// Succeeds if all partitions are being mirrored without a problem.
@@ -90,7 +90,7 @@ impl Pair<'_> {
         let mut consents = Vec::new();
         for (topic, _, index, partition) in status.partitions() {
             let problem = partition.and_then(|it| it.problem.as_ref());
-            let consent = problem.and_then(Problem::consent_to_truncate);
+            let consent = problem.and_then(MirrorProblem::consent_to_truncate);
             if let Some(consent @ Consent::Truncate { offset, epoch }) = consent {
                 ends.push((topic.to_owned(), index, offset));
                 consents.push((topic.to_owned(), index, consent));
@@ -102,7 +102,7 @@ impl Pair<'_> {
             let lowered = self.ask(&Action::LowerOffsets(ends))?;
             if !lowered.topics.is_empty() && lowered.covers_all_groups() {
                 // If this fails, the next status asks for the truncation again.
-                let _ = self.alter(Change::Recover(consents))?;
+                let _ = self.alter(MirrorChange::Recover(consents))?;
             }
         }
         Ok(())
@@ -110,25 +110,25 @@ impl Pair<'_> {
 
     /// Repeats the rounds of `--stop --drain` until they allow the cutover. Returns what the cutover must
     /// preserve, and the last status of the logs.
-    pub(super) fn drain(&mut self) -> Result<(Promise, Status), Violation> {
+    pub(super) fn drain(&mut self) -> Result<(CutoverBaseline, Status), Violation> {
         let mut logs = Status::default();
         let mut drain = Drain::default();
-        let mut promise = Promise::of(self.worlds, self.standby);
+        let mut promise = CutoverBaseline::of(self.worlds, self.standby);
         if self.fault == Some(PlantedFault::SkipDrain) {
             logs.topics.extend(names().into_iter().map(|name| (name, TopicStatus::default())));
             return Ok((promise, logs));
         }
         self.until("drain-ends", |pair| {
-            promise = Promise::of(pair.worlds, pair.standby);
+            promise = CutoverBaseline::of(pair.worlds, pair.standby);
             let began = Skew::TRUE.local(pair.now());
-            let round = Round {
+            let round = DrainRound {
                 topics: pair.ask(&Action::CopyTopics)?,
                 offsets: pair.ask(&Action::CopyOffsets)?,
                 logs: pair.ask(&Action::Measure)?,
             };
             // The tool warns the operator that a group that is active in the standby keeps its own offsets.
             promise.has_offsets = round.offsets.groups.iter().all(|it| it.state != GroupState::Local);
-            let verdict = drain.judge(&round, began, Skew::TRUE.local(pair.now()));
+            let verdict = drain.evaluate(&round, began, Skew::TRUE.local(pair.now()));
             pair.recover(&round.logs)?;
             logs = round.logs;
             // A delayed request from a canceled cutover may have stopped the mirroring of a topic again.

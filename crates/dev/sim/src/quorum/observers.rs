@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// A fetch of the log that waits for new records.
-pub(super) struct Waiting {
+pub(super) struct PendingFetch {
     to: Addr,
     id: u64,
     request: Box<FetchRequest>,
@@ -31,7 +31,7 @@ impl Controller {
         let deadline = env.now.plus(request.max_wait_ms.into());
         self.core.observer_asked(to);
         self.waiting.retain(|waiting| waiting.to != to);
-        self.waiting.push(Waiting { to, id, request, deadline });
+        self.waiting.push(PendingFetch { to, id, request, deadline });
     }
 
     /// Responds to the waiting fetches that have new records or an error, or whose maximum wait has passed.

@@ -5,12 +5,12 @@ use ottla_replica_core::Effects;
 use ottla_state_machine::Marker;
 use ottla_types::{ErrorCode, Offset, ProducerId};
 
-use super::{Replica, Ticket, place};
+use super::{PendingAck, Replica, assign_offsets};
 use crate::{
     PlantedFault,
     broker::marker_batch,
-    env::{Env, Note},
-    log::{Batch, Entry, Log},
+    env::{Env, Observation},
+    log::{Batch, Log, RecordId},
     mirroring::MirrorEvent,
 };
 
@@ -19,7 +19,7 @@ const ABORT: Marker = Marker { commit: false, coordinator_epoch: 0, transaction_
 impl Replica {
     pub(super) fn note_change(&self, env: &mut Env<'_>, event: MirrorEvent) {
         if env.variant.mirrors {
-            env.note(Note::Mirrors { tp: self.tp, epoch: self.partition.leader_epoch(), event });
+            env.note(Observation::Mirrors { tp: self.tp, epoch: self.partition.leader_epoch(), event });
         }
     }
 
@@ -33,10 +33,10 @@ impl Replica {
         batches: Vec<Batch>,
     ) {
         if start.is_some() {
-            self.cut_copy(env, log, Effects { start_over_at: start, ..Effects::default() });
+            self.truncate_mirrored_log(env, log, Effects { truncate_fully_at: start, ..Effects::default() });
         }
         for batch in batches {
-            self.note_change(env, MirrorEvent::Copied(batch.facts.base_offset));
+            self.note_change(env, MirrorEvent::Copied(batch.info.base_offset));
             self.write_copied(env, log, Batch { tp: self.tp, ..batch });
         }
     }
@@ -45,13 +45,13 @@ impl Replica {
     /// stopping or stopped.
     pub(crate) fn end_copy(&mut self, env: &mut Env<'_>, log: &mut Log, old_ids: ProducerId) -> Option<()> {
         loop {
-            let producers = self.partition.stop_markers(old_ids, 2)?;
-            if producers.is_empty() || env.has(PlantedFault::SkipStopMarkers) {
+            let producers = self.partition.next_cutover_markers(old_ids, 2)?;
+            if producers.is_empty() || env.has_bug(PlantedFault::SkipStopMarkers) {
                 return Some(());
             }
             for producer in producers {
                 let (_, mut batch) = marker_batch(env, self.tp, producer, ABORT);
-                place(&mut batch, log.end(), self.partition.leader_epoch());
+                assign_offsets(&mut batch, log.end(), self.partition.leader_epoch());
                 self.write_copied(env, log, batch);
             }
         }
@@ -59,9 +59,9 @@ impl Replica {
 
     fn write_copied(&mut self, env: &mut Env<'_>, log: &mut Log, batch: Batch) {
         let mut effects = Effects::default();
-        self.partition.copied(
+        self.partition.appended_mirrored(
             (env.now, env.wall),
-            &batch.facts,
+            &batch.info,
             batch.leader_epoch,
             batch.end(),
             &mut effects,
@@ -71,28 +71,29 @@ impl Replica {
     }
 
     pub(crate) fn truncate_copy(&mut self, env: &mut Env<'_>, log: &mut Log, offset: Offset) {
-        let syncs = self.syncs.drain(..).map(|sync| (self.tp, sync.ticket, ErrorCode::KAFKA_STORAGE_ERROR));
+        let syncs =
+            self.syncs.drain(..).map(|sync| (self.tp, sync.pending_ack, ErrorCode::KAFKA_STORAGE_ERROR));
         self.done.extend(syncs);
-        self.cut_copy(env, log, Effects { truncate_to: Some(offset), ..Effects::default() });
+        self.truncate_mirrored_log(env, log, Effects { truncate_to: Some(offset), ..Effects::default() });
     }
 
-    fn cut_copy(&mut self, env: &mut Env<'_>, log: &mut Log, mut effects: Effects) {
+    fn truncate_mirrored_log(&mut self, env: &mut Env<'_>, log: &mut Log, mut effects: Effects) {
         let offsets = effects.truncate_to.unwrap_or(log.start())..log.end();
-        let removed = offsets.map(|offset| (offset, log.entry(offset).unwrap_or(Entry::GAP)));
-        self.note_change(env, MirrorEvent::Cuts(removed.collect()));
+        let removed = offsets.map(|offset| (offset, log.entry(offset).unwrap_or(RecordId::GAP)));
+        self.note_change(env, MirrorEvent::Truncated(removed.collect()));
         self.perform(env, log, &mut effects);
         self.publish(env, log, &effects);
     }
 
-    /// Completes `ticket` once all in-sync replicas have this leader's entire log.
-    pub(crate) fn secure_copy(&mut self, env: &mut Env<'_>, log: &Log, ticket: Ticket) {
+    /// Completes `pending_ack` once all in-sync replicas have this leader's entire log.
+    pub(crate) fn secure_copy(&mut self, env: &mut Env<'_>, log: &Log, pending_ack: PendingAck) {
         let end = self.partition.log_end();
         if env.hangs || self.partition.is_unconfirmed(end) {
-            self.done.push_back((self.tp, ticket, ErrorCode::NOT_ENOUGH_REPLICAS));
+            self.done.push_back((self.tp, pending_ack, ErrorCode::NOT_ENOUGH_REPLICAS));
         } else if self.partition.high_watermark() < end {
-            self.waiting.add(end, ticket);
+            self.waiting.add(end, pending_ack);
         } else {
-            self.sync_or_acknowledge(env, log, end, ticket);
+            self.sync_or_acknowledge(env, log, end, pending_ack);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Simulates jumps of one machine's wall clock by days, and checks that the real [`Keeper`] on each node is
+//! Simulates jumps of one machine's wall clock by days, and checks that the real [`ClockCorrector`] on each node is
 //! not misled by them.
 //!
 //! A round in which a node queries the clocks of the others takes no virtual time here. It reaches all
@@ -6,14 +6,14 @@
 
 use std::collections::BTreeMap;
 
-use ottla_clock::{Company, Keeper, Origin, Reading, Round};
+use ottla_clock::{ClockCorrector, ClockOffset, ClockReading, ClockRound, Connectivity};
 use ottla_types::{Millis, NodeId};
 
 use super::World;
 use crate::{
     PlantedFault,
     env::Addr,
-    oracle::{Violation, wrong},
+    oracle::{Violation, violation},
     rng::Rng,
     skew::Skew,
 };
@@ -38,7 +38,7 @@ pub(super) struct Clocks {
     /// Determines which machine has the faulty clock, and how it jumps. `None` in a run without jumps.
     seed: Option<u64>,
     /// Each node's keeper, with the time of its next round.
-    keepers: BTreeMap<NodeId, (Keeper, u64)>,
+    keepers: BTreeMap<NodeId, (ClockCorrector, u64)>,
 }
 
 impl Clocks {
@@ -69,10 +69,10 @@ impl World {
         let times = Times { wall: keeper.wall(now, machine), earliest: keeper.earliest(now, machine) };
         let truth = Skew::TRUE.wall(self.now);
         if times.earliest.since(truth) > MAX_ERROR_MS {
-            wrong("clock", format!("node {id} deletes {} ms too early", times.earliest.since(truth)))?;
+            violation("clock", format!("node {id} deletes {} ms too early", times.earliest.since(truth)))?;
         }
         if keeper.confirmed().is_some() && times.wall.since(truth).abs() > MAX_ERROR_MS {
-            wrong(
+            violation(
                 "clock",
                 format!("the confirmed time of node {id} is off by {} ms", times.wall.since(truth)),
             )?;
@@ -91,21 +91,21 @@ impl World {
         }
     }
 
-    fn clock_round(&self, id: NodeId, now: Millis) -> Round {
-        let mut round = Round::default();
-        if self.fault == Some(PlantedFault::BelieveMachine) {
-            return Round { company: Company::Alone, ..round };
+    fn clock_round(&self, id: NodeId, now: Millis) -> ClockRound {
+        let mut round = ClockRound::default();
+        if self.fault == Some(PlantedFault::TrustLocalClock) {
+            return ClockRound { connectivity: Connectivity::Alone, ..round };
         }
         for (&other, node) in self.nodes.iter().filter(|(other, _)| **other != id) {
-            if !node.up || self.paused(other).is_some() || !self.network.joins(id, other) {
+            if !node.up || self.paused(other).is_some() || !self.network.is_connected(id, other) {
                 round.silent += 1;
                 continue;
             }
             let confirmed = self.clocks.keepers.get(&other).and_then(|(keeper, _)| keeper.confirmed());
-            round.company = Company::Working;
-            round.readings.push(Reading {
-                machine: Origin::of(self.machine_time(other), now),
-                confirmed: confirmed.map(|theirs| Origin::of(theirs.at(node.skew.local(self.now)), now)),
+            round.connectivity = Connectivity::Connected;
+            round.readings.push(ClockReading {
+                machine: ClockOffset::of(self.machine_time(other), now),
+                confirmed: confirmed.map(|theirs| ClockOffset::of(theirs.at(node.skew.local(self.now)), now)),
             });
         }
         round

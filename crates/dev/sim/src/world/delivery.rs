@@ -1,12 +1,12 @@
 //! Delivers messages between nodes and clients, and reports broken connections to them.
 
-use ottla_controller_core::Answer;
+use ottla_controller_core::CommandResponse;
 use ottla_types::NodeId;
 
 use super::{Actor, Event, World};
 use crate::{
-    env::Addr, message::Message, mirroring::OUTSIDE, network::Passage, oracle::Violation,
-    population::MODERN_MEMBERS, replica::SYNC_MS,
+    env::Addr, message::Message, mirroring::OUTSIDE, network::SendOutcome, oracle::Violation,
+    replica::SYNC_MS, setup::MODERN_MEMBERS,
 };
 
 /// The maximum delay in microseconds of a request that could be applied to the wrong transaction if it
@@ -56,14 +56,14 @@ impl World {
         // The commands of the operator go to the controller's listener, which stays open.
         let is_client = (from >= OUTSIDE || self.clients.contains_key(&from))
             && !matches!(*message, Message::Command { .. });
-        let is_refused = (is_client || matches!(*message, Message::Replicate { .. }))
-            && broker.is_some_and(|broker| broker.is_aside());
+        let is_refused = (is_client || matches!(*message, Message::FollowerFetch { .. }))
+            && broker.is_some_and(|broker| broker.is_self_fenced());
         let down = is_refused || self.nodes.get(&to).is_some_and(|node| !node.up);
         if (down || self.incarnation(to) != incarnation) && !matches!(*message, Message::Disconnected) {
             // A response to a process that has ended is dropped. The sender of a request learns that the port
             // refuses connections.
-            if !message.is_answer()
-                && !message.is_loose()
+            if !message.is_response()
+                && !message.is_connectionless()
                 && let Some(at) = self.network.refuse(self.now, from, to)
             {
                 self.disconnect(from, to, if self.variant.mirrors { at + RECONNECT_US } else { at });
@@ -95,8 +95,10 @@ impl World {
         let incarnation = self.incarnation(to);
         let sent = self.now;
         self.membership_requests.extend(message.membership_request().map(|id| (from, id)));
-        let is_for_port =
-            matches!(message, Message::Replicate { .. } | Message::Locate { .. } | Message::Metadata { .. });
+        let is_for_port = matches!(
+            message,
+            Message::FollowerFetch { .. } | Message::ListOffsets { .. } | Message::Metadata { .. }
+        );
         if is_for_port && self.network.closed_ports.contains(&(from, to)) {
             return;
         }
@@ -110,7 +112,7 @@ impl World {
             return self
                 .after(us, Event::Deliver { from, to, incarnation, sent, message: Box::new(message) });
         }
-        if from == to || message.is_loose() {
+        if from == to || message.is_connectionless() {
             for us in self.network.deliveries(&mut self.rng, from, to) {
                 self.after(
                     us,
@@ -126,14 +128,14 @@ impl World {
                 Event::Deliver { from, to, incarnation, sent, message: Box::new(message.clone()) },
             );
         }
-        let answer = message.is_answer();
-        match self.network.pass(&mut self.rng, self.now, (from, to), answer) {
-            Passage::Arrives(at) => {
+        let answer = message.is_response();
+        match self.network.send(&mut self.rng, self.now, (from, to), answer) {
+            SendOutcome::Arrives(at) => {
                 let message = Box::new(message);
                 self.after(at - self.now, Event::Deliver { from, to, incarnation, sent, message });
             }
-            Passage::Lost => {}
-            Passage::Breaks(at) => {
+            SendOutcome::Lost => {}
+            SendOutcome::Breaks(at) => {
                 let (opened, other) = if answer { (to, from) } else { (from, to) };
                 self.disconnect(opened, other, at);
                 if self.variant.reports_gone_brokers && self.rng.permille(60) {
@@ -148,7 +150,7 @@ impl World {
     fn hides_decision(&mut self, message: &Message) -> bool {
         let Message::Answer { answer: Ok(answer), .. } = message else { return false };
         let is_on = self.variant.hides_decisions && !self.nemesis.is_over && self.known.has_random_faults;
-        is_on && matches!(**answer, Answer::AlterPartition(_)) && self.rng.permille(400)
+        is_on && matches!(**answer, CommandResponse::AlterPartition(_)) && self.rng.permille(400)
     }
 
     pub(super) fn disconnect(&mut self, who: Addr, from: Addr, at: u64) {

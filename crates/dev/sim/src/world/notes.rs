@@ -2,9 +2,9 @@
 
 use ottla_types::NodeId;
 
-use super::{End, World};
+use super::{ExitKind, World};
 use crate::{
-    env::{Addr, Note},
+    env::{Addr, Observation},
     oracle::{Disks, Violation},
     skew::Skew,
 };
@@ -15,9 +15,9 @@ impl World {
         use ottla_codec::persisted::metadata::MetadataRecord;
         let Some(node) = self.nodes.get(&node) else { return String::new() };
         let mut text = "committed:".to_owned();
-        for batch in &node.disk.quorum.facts[from..] {
+        for batch in &node.disk.quorum.metadata[from..] {
             text += &format!(" @{}", batch.base);
-            for record in batch.facts.iter().filter_map(ottla_metadata::Fact::record) {
+            for record in batch.metadata.iter().filter_map(ottla_metadata::MetadataEntry::record) {
                 text += &match record {
                     MetadataRecord::PartitionChange(it) => format!(
                         " [{} isr {:?} leader {} elr {:?} last {:?} replicas {:?}]",
@@ -56,14 +56,14 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn check_notes(&mut self, addr: Addr, notes: Vec<Note>) -> Result<(), Violation> {
+    pub(super) fn check_notes(&mut self, addr: Addr, notes: Vec<Observation>) -> Result<(), Violation> {
         let mut stopped = false;
         for note in notes {
-            if self.trace.is_on() && !matches!(note, Note::Copied { .. } | Note::Reports(_)) {
+            if self.trace.is_on() && !matches!(note, Observation::Copied { .. } | Observation::Reports(_)) {
                 let text = match &note {
-                    Note::Trace(text) => text.clone(),
-                    Note::Facts { from } => self.describe_records(addr, *from),
-                    Note::Balances(actions) => format!("{actions:?}"),
+                    Observation::Trace(text) => text.clone(),
+                    Observation::MetadataCommitted { from } => self.describe_records(addr, *from),
+                    Observation::Balances(actions) => format!("{actions:?}"),
                     note => {
                         let mut text = format!("{note:?}");
                         text.truncate(text.char_indices().nth(400).map_or(text.len(), |(at, _)| at));
@@ -72,15 +72,15 @@ impl World {
                 };
                 self.trace_line(addr, &text);
             }
-            stopped |= matches!(note, Note::Stopped);
+            stopped |= matches!(note, Observation::Stopped);
             self.oracle.on(Skew::TRUE.local(self.now), addr, &note, &Disks(&self.nodes))?;
             if self.variant.mirrors {
                 self.observed.push((addr, note));
             }
         }
         if stopped {
-            self.end(addr, End::Stopped);
-            crate::nemesis::damage_stopped(self, addr);
+            self.end(addr, ExitKind::Stopped);
+            crate::nemesis::corrupt_stopped_node(self, addr);
             let rest = self.rng.between(50_000, 1_500_000).unsigned_abs();
             self.restart_after(rest, addr);
         }

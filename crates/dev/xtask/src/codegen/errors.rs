@@ -10,7 +10,7 @@ use super::names::field as field_name;
 use super::schema::{Field, Message};
 
 /// Which error codes of a structure Kafka counts.
-enum Counted {
+enum CountingRule {
     /// All codes, including 0 for success, even in versions that do not have the field.
     All,
     /// Only the codes of versions that have the field.
@@ -20,7 +20,7 @@ enum Counted {
     None,
 }
 
-impl Counted {
+impl CountingRule {
     /// Returns the rule for one structure of a message. For the top level, `structure` is the name of the
     /// message.
     fn of(message: &str, structure: &str) -> Self {
@@ -72,11 +72,11 @@ fn codes(out: &mut String, message: &Message, name: &str, fields: &[Field], from
     for field in fields {
         let place = format!("{from}.{}", field_name(&field.name));
         if matches!(field.name.as_str(), "ErrorCode" | "PartitionErrorCode") {
-            let condition = match Counted::of(&message.name, name) {
-                Counted::All => None,
-                Counted::InItsVersions => field.versions.condition(message.versions),
-                Counted::Failures => Some(format!("{place} != 0")),
-                Counted::None => continue,
+            let condition = match CountingRule::of(&message.name, name) {
+                CountingRule::All => None,
+                CountingRule::InItsVersions => field.versions.condition(message.versions),
+                CountingRule::Failures => Some(format!("{place} != 0")),
+                CountingRule::None => continue,
             };
             match condition {
                 None => writeln!(out, "each({place});")?,

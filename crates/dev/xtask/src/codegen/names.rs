@@ -67,7 +67,7 @@ impl Versions {
     }
 
     /// Returns the versions that are in both ranges.
-    pub(crate) fn and(self, other: Self) -> Self {
+    pub(crate) fn intersect(self, other: Self) -> Self {
         let both = Self { from: self.from.max(other.from), to: self.to.min(other.to) };
         if both.is_empty() { Self::NONE } else { both }
     }
@@ -80,7 +80,7 @@ impl Versions {
     /// Returns a Rust condition on `version` that is true for the versions in `self`. Only versions of `all`
     /// can occur. Returns `None` if the condition is always true, and `Some("false")` if it never is.
     pub(crate) fn condition(self, all: Self) -> Option<String> {
-        let own = self.and(all);
+        let own = self.intersect(all);
         if own.is_empty() {
             return Some("false".to_owned());
         }
@@ -94,8 +94,8 @@ impl Versions {
     }
 
     /// Returns a Rust condition on `version` that is true for the versions of `all` outside `self`.
-    pub(crate) fn unless(self, all: Self) -> String {
-        let own = self.and(all);
+    pub(crate) fn negated_condition(self, all: Self) -> String {
+        let own = self.intersect(all);
         match (own.from > all.from, own.to < all.to) {
             (true, false) => format!("version < {}", own.from),
             (false, true) => format!("version > {}", own.to),

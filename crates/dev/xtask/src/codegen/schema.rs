@@ -216,7 +216,7 @@ fn parse(text: &str) -> Result<Message> {
     let versions = Versions::parse(&raw.valid_versions)?;
     let mut structs = Vec::new();
     for common in raw.common_structs {
-        let own = Versions::parse(&common.versions)?.and(versions);
+        let own = Versions::parse(&common.versions)?.intersect(versions);
         let fields = fields(common.fields, own, &mut structs)?;
         structs.push(Struct { name: common.name, versions: own, fields });
     }
@@ -228,7 +228,7 @@ fn parse(text: &str) -> Result<Message> {
         listeners: raw.listeners,
         latest_unstable: raw.latest_version_unstable,
         versions,
-        flexible: Versions::parse(raw.flexible_versions.as_deref().unwrap_or("none"))?.and(versions),
+        flexible: Versions::parse(raw.flexible_versions.as_deref().unwrap_or("none"))?.intersect(versions),
         fields,
         structs,
     })
@@ -265,7 +265,7 @@ fn field(raw: RawField, within: Versions, structs: &mut Vec<Struct>) -> Result<F
         (None, Some(tagged)) => tagged,
         (None, None) => bail!("field {name} has no versions"),
     };
-    let versions = versions.and(within);
+    let versions = versions.intersect(within);
     let ty = Type::parse(&raw.ty);
     if let Some(nested) = raw.fields {
         let struct_name = ty
@@ -280,7 +280,7 @@ fn field(raw: RawField, within: Versions, structs: &mut Vec<Struct>) -> Result<F
                 tagged.to == i16::MAX,
                 "field {name} has a tag only until some version, which is not supported"
             );
-            Some((tag, tagged.and(within)))
+            Some((tag, tagged.intersect(within)))
         }
         (None, None) => None,
         _ => bail!("field {name} has a tag without versions, or versions without a tag"),
@@ -289,7 +289,7 @@ fn field(raw: RawField, within: Versions, structs: &mut Vec<Struct>) -> Result<F
         ensure!(flexible == "none", "field {name} has its own flexible versions, which are not supported");
     }
     Ok(Field {
-        nullable: optional(&raw.nullable_versions)?.unwrap_or(Versions::NONE).and(versions),
+        nullable: optional(&raw.nullable_versions)?.unwrap_or(Versions::NONE).intersect(versions),
         name,
         ty,
         versions,

@@ -64,7 +64,7 @@ pub(crate) fn apis(
 /// Records need no validation by the guard, because their generated decoders do not trust any length.
 pub(crate) fn records(messages: &[&Message], out: &mut Output) -> Result<()> {
     let mut body = String::from(
-        "use crate::guard::FieldType::*;\nuse crate::guard::Shape;\nuse crate::persisted::json::Meaning::*;\n\
+        "use crate::guard::FieldType::*;\nuse crate::guard::Shape;\nuse crate::persisted::json::ScalarType::*;\n\
          use crate::persisted::json::{Label, MessageShape, named};\n\n",
     );
     let mut rows = String::new();
@@ -153,7 +153,7 @@ fn lower_first(name: &str) -> String {
     chars.next().map(|first| first.to_lowercase().chain(chars).collect()).unwrap_or_default()
 }
 
-/// Returns the `Meaning` variant that says how to interpret a field's bytes, or the elements of an array.
+/// Returns the `ScalarType` variant that says how to interpret a field's bytes, or the elements of an array.
 fn meaning(ty: &Type) -> &'static str {
     match ty {
         Type::Scalar("bool", _) => "Bool",

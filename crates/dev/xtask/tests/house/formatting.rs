@@ -2,7 +2,7 @@
 //! constructs that pack several things into one line, such as `let (a, b) = (1, 2);`.
 
 use super::sources;
-use crate::verdict;
+use crate::assert_no_violations;
 
 /// The maximum number of characters in a line of Rust comments. rustfmt has the same limit for code.
 const MAX_COMMENT: usize = 110;
@@ -30,7 +30,7 @@ fn comments_are_not_wider_than_code() {
             }
         }
     }
-    verdict(&format!("A line of comments has at most {MAX_COMMENT} characters:"), &wrong);
+    assert_no_violations(&format!("A line of comments has at most {MAX_COMMENT} characters:"), &wrong);
 }
 
 /// Returns the text after a leading tuple, or `None` if `text` begins with no tuple.
@@ -91,5 +91,5 @@ fn lines_are_not_packed() {
             );
         }
     }
-    verdict("Do not pack several things into one line:", &wrong);
+    assert_no_violations("Do not pack several things into one line:", &wrong);
 }

@@ -1,6 +1,6 @@
 //! Lists the workspace's crates and sources for the tests.
 
-mod circles;
+mod cycles;
 mod formatting;
 mod pages;
 mod subjects;

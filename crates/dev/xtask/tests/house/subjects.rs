@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{crate_name, entries, files, root};
-use crate::verdict;
+use crate::assert_no_violations;
 
 /// The maximum number of entries in `crates/`. A longer list hides the main parts.
 const MAX_SUBJECTS: usize = 21;
@@ -24,7 +24,7 @@ fn every_subject_has_a_readme() {
             wrong.push(readme);
         }
     }
-    verdict("Write the subject's README, and link to it from ARCHITECTURE.md:", &wrong);
+    assert_no_violations("Write the subject's README, and link to it from ARCHITECTURE.md:", &wrong);
 }
 
 #[test]
@@ -45,5 +45,8 @@ fn packages_are_named_after_their_directories() {
             wrong.push(format!("{path}: call the package ottla-{expected}"));
         }
     }
-    verdict("A package has the name of its directory, with the subject before core and manager:", &wrong);
+    assert_no_violations(
+        "A package has the name of its directory, with the subject before core and manager:",
+        &wrong,
+    );
 }

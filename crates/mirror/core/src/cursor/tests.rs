@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-const TERMS: Terms = Terms {
+const TERMS: CursorParams = CursorParams {
     leader_epoch: 1000,
     start_epoch: None,
     tombstone_ms: None,
@@ -58,9 +58,13 @@ impl Log {
     }
 
     /// Aligns with the source at the time 1000, and applies one response.
-    fn copy(&mut self, source: &Self, terms: Terms) -> Result<(), Problem> {
-        let local =
-            CopiedLog { start: self.start, end: self.end(), epochs: self.epochs(), ..CopiedLog::default() };
+    fn copy(&mut self, source: &Self, terms: CursorParams) -> Result<(), MirrorProblem> {
+        let local = MirroredLog {
+            start: self.start,
+            end: self.end(),
+            epochs: self.epochs(),
+            ..MirroredLog::default()
+        };
         let answer = |epoch| source.epochs().end_of(epoch, source.end());
         let questions =
             successors(Some(local.last_epoch()), |it| next_epoch_to_ask(&local, *it, answer(*it)));
@@ -92,48 +96,48 @@ fn begins_at_the_sources_start_when_the_log_is_blank() {
 fn keeps_the_copy_when_the_source_has_expired_ahead() {
     let source = Log { start: 4, ..Log::of(&[0, 0, 0]) };
     let problem = Log::of(&[0]).copy(&source, TERMS).expect_err("a gap");
-    assert_eq!(problem, Problem::Expired { end: 2, start: 4 });
+    assert_eq!(problem, MirrorProblem::Expired { end: 2, start: 4 });
     for (follows_deletions, start) in [(true, 4), (false, 0)] {
-        let terms = Terms { follows_deletions, consent: problem.consent_to_skip(), ..TERMS };
+        let terms = CursorParams { follows_deletions, consent: problem.consent_to_skip(), ..TERMS };
         let mut copy = Log::of(&[0]);
         assert_eq!((copy.copy(&source, terms), copy.start, copy.end()), (Ok(()), start, 6));
         let later = Log { start: 8, ..Log::of(&[0; 5]) };
-        assert_eq!(copy.copy(&later, terms), Err(Problem::Expired { end: 6, start: 8 }));
+        assert_eq!(copy.copy(&later, terms), Err(MirrorProblem::Expired { end: 6, start: 8 }));
     }
 }
 
 #[test]
 fn offers_a_truncation_only_when_the_logs_are_related() {
     let problem = Log::of(&[0, 0, 1]).copy(&Log::of(&[0, 5]), TERMS).expect_err("a fork");
-    assert_eq!(problem, Problem::Diverged { fork: 2, end: 6, epoch: 1 });
+    assert_eq!(problem, MirrorProblem::Diverged { fork: 2, end: 6, epoch: 1 });
     assert_eq!(problem.truncation(problem.consent_to_truncate()), Some(2));
     assert_eq!(
-        Problem::Diverged { fork: 2, end: 6, epoch: 5 }.truncation(problem.consent_to_truncate()),
+        MirrorProblem::Diverged { fork: 2, end: 6, epoch: 5 }.truncation(problem.consent_to_truncate()),
         None
     );
     let mut unrelated = Log::default();
     unrelated.write(0, 7);
-    assert_eq!(Log::of(&[0, 0]).copy(&unrelated, TERMS), Err(Problem::Differs(2)));
+    assert_eq!(Log::of(&[0, 0]).copy(&unrelated, TERMS), Err(MirrorProblem::Differs(2)));
 }
 
 #[test]
 fn finds_the_fork_when_each_log_has_epochs_of_its_own() {
     let problem = Log::of(&[0, 1, 3, 5]).copy(&Log::of(&[0, 2, 2, 4, 9]), TERMS);
-    assert_eq!(problem, Err(Problem::Diverged { fork: 2, end: 8, epoch: 5 }));
+    assert_eq!(problem, Err(MirrorProblem::Diverged { fork: 2, end: 8, epoch: 5 }));
 }
 
 #[test]
 fn refuses_a_gap_only_when_tombstones_may_be_gone() {
     let mut source = Log::of(&[0, 0, 0]);
     source.batches.drain(..2);
-    let late = Terms { tombstone_ms: Some(999), complete_at: Some(Millis(0)), ..TERMS };
-    let problem = Problem::Compacted { offset: 2, source_end: 6 };
+    let late = CursorParams { tombstone_ms: Some(999), complete_at: Some(Millis(0)), ..TERMS };
+    let problem = MirrorProblem::Compacted { offset: 2, source_end: 6 };
     assert_eq!(Log::of(&[0]).copy(&source, late), Err(problem.clone()));
     assert_eq!(Log::default().copy(&source, late), Ok(()));
     for terms in [
-        Terms { tombstone_ms: Some(1000), ..late },
-        Terms { complete_at: Some(Millis(1)), ..late },
-        Terms { consent: problem.consent_to_skip(), ..late },
+        CursorParams { tombstone_ms: Some(1000), ..late },
+        CursorParams { complete_at: Some(Millis(1)), ..late },
+        CursorParams { consent: problem.consent_to_skip(), ..late },
     ] {
         assert_eq!(Log::of(&[0]).copy(&source, terms), Ok(()));
     }
@@ -142,7 +146,10 @@ fn refuses_a_gap_only_when_tombstones_may_be_gone() {
 #[test]
 fn waits_for_an_epoch_when_the_source_reaches_ours() {
     let mut copy = Log::default();
-    assert_eq!((copy.copy(&Log::of(&[999, 1000]), TERMS), copy.end()), (Err(Problem::NeedsEpoch(1000)), 2));
+    assert_eq!(
+        (copy.copy(&Log::of(&[999, 1000]), TERMS), copy.end()),
+        (Err(MirrorProblem::NeedsEpoch(1000)), 2)
+    );
 }
 
 #[test]
@@ -176,7 +183,7 @@ proptest! {
                     let result = copy.copy(&source, TERMS);
                     prop_assert_eq!(result.is_ok(), source.bytes(0).starts_with(&before));
                     prop_assert_eq!(copy.bytes(0), if result.is_ok() { source.bytes(0) } else { before });
-                    if let Err(Problem::Diverged { fork, .. }) = result {
+                    if let Err(MirrorProblem::Diverged { fork, .. }) = result {
                         copy.batches.retain(|batch| batch.header.base_offset < fork);
                         prop_assert!(source.bytes(0).starts_with(&copy.bytes(0)));
                     }

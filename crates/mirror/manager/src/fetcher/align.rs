@@ -3,15 +3,15 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use ottla_client::{Error, Spec, To, topic_name};
+use ottla_client::{Destination, Error, OffsetSpec, topic_name};
 use ottla_codec::messages::{
     OffsetForLeaderEpochRequest,
     offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic},
 };
-use ottla_mirror_core::{Cursor, Problem, SourceLog, next_epoch_to_ask};
-use ottla_mirror_state::Change;
-use ottla_replica_core::CopiedLog;
-use ottla_replica_manager::{CopyError, LogEnd};
+use ottla_mirror_core::{Cursor, MirrorProblem, SourceLog, next_epoch_to_ask};
+use ottla_mirror_state::MirrorChange;
+use ottla_replica_core::MirroredLog;
+use ottla_replica_manager::{LogEnd, MirrorWriteError};
 use ottla_service::block_in_place;
 use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, TopicPartition, TopicPartitionId};
@@ -25,7 +25,7 @@ const EARLY_MS: i64 = 40;
 
 type EpochEnds = BTreeMap<TopicPartition, Result<EpochEnd, ErrorCode>>;
 /// A partition with its local log, and the epoch whose end offset is requested from the source.
-type Question<'a> = (&'a Job, &'a CopiedLog, LeaderEpoch);
+type EpochQuery<'a> = (&'a Job, &'a MirroredLog, LeaderEpoch);
 
 impl Fetcher {
     /// Compares the logs of the partitions whose backoff has expired. Returns true if there were any.
@@ -38,7 +38,7 @@ impl Fetcher {
             let Some(entry) = self.entries.get(&key) else { continue };
             match entry.job.led.replica.copied_log() {
                 Some(local) => due.push((entry.job.clone(), local)),
-                None => self.fail(key, Problem::Waiting(CopyError::Disk.to_string())),
+                None => self.fail(key, MirrorProblem::Waiting(MirrorWriteError::Disk.to_string())),
             }
         }
         if due.is_empty() {
@@ -55,45 +55,45 @@ impl Fetcher {
         true
     }
 
-    fn align(&mut self, job: &Job, local: &CopiedLog, source: &SourceLog) -> Result<(), Problem> {
+    fn align(&mut self, job: &Job, local: &MirroredLog, source: &SourceLog) -> Result<(), MirrorProblem> {
         let replica = &job.led.replica;
-        job.led.progress.lock().saw(source.end, self.link.parts.clock.wall());
+        job.led.progress.lock().record_source_end(source.end, self.link.parts.clock.wall());
         let batch_at = |offset| {
             if offset < replica.view().local_start {
                 Ok(None)
             } else {
                 let batch = replica.batches(offset).next().transpose();
                 let unreadable =
-                    |error| Problem::Waiting(format!("cannot read a batch of the local log: {error}"));
+                    |error| MirrorProblem::Waiting(format!("cannot read a batch of the local log: {error}"));
                 Ok(batch.map_err(unreadable)?.map(|batch| batch.header))
             }
         };
-        let entry = self.entries.get_mut(&replica.id()).ok_or(Problem::Unchecked)?;
+        let entry = self.entries.get_mut(&replica.id()).ok_or(MirrorProblem::Unchecked)?;
         let cursor = entry.cursor.insert(Cursor::align(job.terms, local, source, &batch_at)?);
         self.core.assign(replica.id(), job.source_epoch, position(cursor));
         Ok(())
     }
 
     /// Returns the source's log for each of these partitions, which are sorted by topic.
-    async fn source_logs(&self, due: &[(Job, CopiedLog)]) -> Vec<Result<SourceLog, Problem>> {
+    async fn source_logs(&self, due: &[(Job, MirroredLog)]) -> Vec<Result<SourceLog, MirrorProblem>> {
         let epoch_ends = match self.epoch_ends(due).await {
             Ok(ends) => ends,
             Err(Error::Unsupported { .. }) => EpochEnds::new(),
-            Err(error) => return vec![Err(Problem::Waiting(error.to_string())); due.len()],
+            Err(error) => return vec![Err(MirrorProblem::Waiting(error.to_string())); due.len()],
         };
         let asked: Vec<_> =
             due.iter().map(|(job, _)| (job.led.replica.name().clone(), self.leader)).collect();
-        let starts = self.source.client.offsets_at(asked.clone(), Spec::EARLIEST).await;
-        let ends = self.source.client.offsets_at(asked.clone(), Spec::LATEST).await;
+        let starts = self.source.client.offsets_at(asked.clone(), OffsetSpec::EARLIEST).await;
+        let ends = self.source.client.offsets_at(asked.clone(), OffsetSpec::LATEST).await;
         let log = |at: &TopicPartition| {
             let epoch_end = epoch_ends.get(at).copied().unwrap_or(Ok(EpochEnd::UNKNOWN))?;
             Ok(SourceLog { start: starts[at]?, end: ends[at]?, epoch_end })
         };
-        asked.iter().map(|(at, _)| log(at).map_err(Problem::of_code)).collect()
+        asked.iter().map(|(at, _)| log(at).map_err(MirrorProblem::of_code)).collect()
     }
 
     /// Returns the end of the last common epoch of each partition.
-    async fn epoch_ends<'a>(&self, due: &'a [(Job, CopiedLog)]) -> Result<EpochEnds, Error> {
+    async fn epoch_ends<'a>(&self, due: &'a [(Job, MirroredLog)]) -> Result<EpochEnds, Error> {
         // After a cutover and another `--start`, the local log can end with epochs that the source never had.
         let known = |job: &Job| if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
         let mut open: Vec<_> =
@@ -101,7 +101,7 @@ impl Fetcher {
         let mut ends = EpochEnds::new();
         while !open.is_empty() {
             let answers = self.ask_for_epochs(&open).await?;
-            let next = |(job, local, asked): Question<'a>| {
+            let next = |(job, local, asked): EpochQuery<'a>| {
                 let answer = answers.get(job.led.replica.name())?.ok()?;
                 Some((job, local, next_epoch_to_ask(local, asked, answer)?))
             };
@@ -111,9 +111,10 @@ impl Fetcher {
         Ok(ends)
     }
 
-    async fn ask_for_epochs(&self, questions: &[Question<'_>]) -> Result<EpochEnds, Error> {
+    async fn ask_for_epochs(&self, questions: &[EpochQuery<'_>]) -> Result<EpochEnds, Error> {
         let request = epochs_request(questions);
-        let (_, response) = self.source.client.once_in(2..=4, To::Node(self.leader), |_| request).await?;
+        let (_, response) =
+            self.source.client.once_in_versions(2..=4, Destination::Node(self.leader), |_| request).await?;
         let mut ends = EpochEnds::new();
         for topic in response.topics {
             for one in topic.partitions {
@@ -130,7 +131,7 @@ impl Fetcher {
     }
 
     /// Drops the cursor of a partition, and schedules the next comparison of its logs.
-    pub(super) fn fail(&mut self, key: TopicPartitionId, problem: Problem) {
+    pub(super) fn fail(&mut self, key: TopicPartitionId, problem: MirrorProblem) {
         let now = self.now();
         let Some(entry) = self.entries.get_mut(&key) else { return };
         entry.cursor = None;
@@ -139,10 +140,10 @@ impl Fetcher {
         self.unaligned.insert(key, now.plus(entry.backoff.next_wait().as_millis() as i64));
         let problem = truncate_if_allowed(&entry.job, problem);
         match problem {
-            Problem::NeedsEpoch(used) => {
+            MirrorProblem::NeedsEpoch(used) => {
                 self.low_epochs.push((entry.job.led.replica.name().topic.to_string(), key.partition, used));
             }
-            Problem::Waiting(_) => self.link.doubt.notify_one(),
+            MirrorProblem::Waiting(_) => self.link.refresh_requested.notify_one(),
             _ => {}
         }
         entry.job.led.report(problem);
@@ -151,14 +152,14 @@ impl Fetcher {
     /// Asks the controller for higher leader epochs. If that fails, the next comparison triggers a retry.
     pub(super) async fn raise_epochs(&mut self) {
         for partitions in std::mem::take(&mut self.low_epochs).chunks(MAX_PARTITIONS) {
-            if let Err(error) = self.link.alter(Change::RaiseEpochs(partitions.to_vec())).await {
+            if let Err(error) = self.link.alter(MirrorChange::RaiseEpochs(partitions.to_vec())).await {
                 warn!("The mirror {} cannot raise leader epochs: {error}", self.link.name);
             }
         }
     }
 }
 
-fn epochs_request(questions: &[Question<'_>]) -> OffsetForLeaderEpochRequest {
+fn epochs_request(questions: &[EpochQuery<'_>]) -> OffsetForLeaderEpochRequest {
     let topics =
         questions.chunk_by(|a, b| a.0.led.replica.id().topic == b.0.led.replica.id().topic).map(|of_topic| {
             let partitions = of_topic.iter().map(|(job, _, epoch)| {
@@ -174,15 +175,15 @@ fn epochs_request(questions: &[Question<'_>]) -> OffsetForLeaderEpochRequest {
 }
 
 /// Truncates the records that the source lacks, if the operator has consented. Returns the remaining problem.
-fn truncate_if_allowed(job: &Job, problem: Problem) -> Problem {
-    let Some(Range { start: fork, end }) = problem.cut() else { return problem };
+fn truncate_if_allowed(job: &Job, problem: MirrorProblem) -> MirrorProblem {
+    let Some(Range { start: fork, end }) = problem.truncatable_range() else { return problem };
     let replica = &job.led.replica;
-    if replica.is_settled(fork) {
-        return problem.settled();
+    if replica.is_unsafe_to_truncate(fork) {
+        return problem.into_untruncatable();
     }
     let Some(offset) = problem.truncation(job.terms.consent) else { return problem };
     let seen = LogEnd { leader_epoch: job.terms.leader_epoch, offset: end };
-    match block_in_place(|| replica.truncate_copy(seen, offset)) {
+    match block_in_place(|| replica.truncate_mirrored(seen, offset)) {
         Ok(path) => {
             warn!(
                 "The mirror has removed the offsets {offset} to {} of {}. {} keeps them. Read the files with \
@@ -191,8 +192,8 @@ fn truncate_if_allowed(job: &Job, problem: Problem) -> Problem {
                 replica.name(),
                 path.display()
             );
-            Problem::NeedsEpoch(seen.leader_epoch)
+            MirrorProblem::NeedsEpoch(seen.leader_epoch)
         }
-        Err(error) => Problem::Waiting(error.to_string()),
+        Err(error) => MirrorProblem::Waiting(error.to_string()),
     }
 }

@@ -21,14 +21,14 @@ const TOPIC_IDS: i16 = 13;
 
 /// Maps the topics of a fetcher between their local ids and their names and ids at the source.
 #[derive(Default)]
-pub(super) struct Names {
+pub(super) struct TopicIdMap {
     /// Name and id at the source, by local id.
     at_source: HashMap<TopicId, (TopicName, TopicId)>,
     by_name: HashMap<Arc<str>, TopicId>,
     by_source_id: HashMap<TopicId, TopicId>,
 }
 
-impl Names {
+impl TopicIdMap {
     pub(super) fn of(jobs: &[Job]) -> Self {
         let mut names = Self::default();
         for Job { led, source_id, .. } in jobs {

@@ -10,7 +10,7 @@ use ottla_codec::messages::{
 };
 
 use super::text;
-use crate::{Client, Error, To};
+use crate::{Client, Destination, Error};
 
 /// Kafka's code for a filter that matches any value.
 const ANY: i8 = 1;
@@ -32,7 +32,7 @@ impl Client {
                 .with_operation(ANY)
                 .with_permission_type(ANY)
         };
-        self.call("describeAcls", To::Controller, request, |_, answer| {
+        self.call("describeAcls", Destination::Controller, request, |_, answer| {
             Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.resources)
         })
         .await
@@ -44,7 +44,7 @@ impl Client {
     /// The cluster's first error.
     pub async fn create_acls(&self, acls: Vec<AclCreation>) -> Result<(), Error> {
         let request = |_| CreateAclsRequest::default().with_creations(acls.clone());
-        self.call("createAcls", To::Controller, request, |_, answer| {
+        self.call("createAcls", Destination::Controller, request, |_, answer| {
             answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
@@ -56,7 +56,7 @@ impl Client {
     /// The cluster's first error.
     pub async fn delete_acls(&self, filters: Vec<DeleteAclsFilter>) -> Result<usize, Error> {
         let request = |_| DeleteAclsRequest::default().with_filters(filters.clone());
-        self.call("deleteAcls", To::Controller, request, |_, answer| {
+        self.call("deleteAcls", Destination::Controller, request, |_, answer| {
             for result in &answer.filter_results {
                 Error::check(result.error_code, result.error_message.as_deref())?;
                 for acl in &result.matching_acls {
@@ -77,7 +77,7 @@ impl Client {
             let users = names.iter().map(|name| UserName::default().with_name(text(name)));
             DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()))
         };
-        self.call("describeUserScramCredentials", To::Any, request, |_, answer| {
+        self.call("describeUserScramCredentials", Destination::Any, request, |_, answer| {
             Error::check(answer.error_code, answer.error_message.as_deref()).map(|()| answer.results)
         })
         .await
@@ -89,7 +89,7 @@ impl Client {
     /// The cluster's first error.
     pub async fn alter_users(&self, changes: AlterUserScramCredentialsRequest) -> Result<(), Error> {
         let request = |_| changes.clone();
-        self.call("alterUserScramCredentials", To::Controller, request, |_, answer| {
+        self.call("alterUserScramCredentials", Destination::Controller, request, |_, answer| {
             answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
@@ -109,7 +109,7 @@ impl Client {
                 .with_components(filter.clone().unwrap_or_default())
                 .with_strict(filter.is_some())
         };
-        self.call("describeClientQuotas", To::Any, request, |_, answer| {
+        self.call("describeClientQuotas", Destination::Any, request, |_, answer| {
             Error::check(answer.error_code, answer.error_message.as_deref())?;
             Ok(answer.entries.unwrap_or_default())
         })
@@ -122,7 +122,7 @@ impl Client {
     /// The cluster's error.
     pub async fn alter_quotas(&self, entry: alter_client_quotas_request::EntryData) -> Result<(), Error> {
         let request = |_| AlterClientQuotasRequest::default().with_entries(vec![entry.clone()]);
-        self.call("alterClientQuotas", To::Controller, request, |_, answer| {
+        self.call("alterClientQuotas", Destination::Controller, request, |_, answer| {
             answer.entries.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await

@@ -13,12 +13,12 @@ use ottla_codec::messages::{
 use ottla_types::ErrorCode;
 
 use super::text;
-use crate::{Client, Error, Failure as _, To};
+use crate::{CallError as _, Client, Destination, Error};
 
 /// Maximum number of topics in one IncrementalAlterConfigs request. Larger changes are split.
 const MAX_TOPICS: usize = 200;
 /// Maximum number of concurrent requests for one change.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// A resource with new values for its keys. `None` removes a value.
 pub type ConfigChange = (Resource, Vec<(String, Option<String>)>);
@@ -54,10 +54,10 @@ impl Resource {
     }
 
     /// Returns the node to send the request to. Only a broker itself knows its static configuration.
-    fn node(&self) -> To<'_> {
+    fn node(&self) -> Destination<'_> {
         match (self.kind, self.name.parse()) {
-            (ConfigScope::Broker | ConfigScope::BrokerLogger, Ok(id)) => To::Broker(id),
-            _ => To::Controller,
+            (ConfigScope::Broker | ConfigScope::BrokerLogger, Ok(id)) => Destination::Broker(id),
+            _ => Destination::Controller,
         }
     }
 }
@@ -71,7 +71,7 @@ const DEFAULT: i8 = 5;
 
 impl Config {
     /// Returns the entries that were set explicitly.
-    pub fn set(&self) -> impl Iterator<Item = &DescribeConfigsResourceResult> {
+    pub fn explicit_entries(&self) -> impl Iterator<Item = &DescribeConfigsResourceResult> {
         self.0.iter().filter(|entry| entry.config_source != DEFAULT)
     }
 
@@ -149,7 +149,7 @@ impl Client {
     ) -> BoxFuture<'a, Vec<Result<(), Error>>> {
         Box::pin(async move {
             let requests: Vec<_> = batches(changes).map(|batch| self.alter_batch(batch)).collect();
-            stream::iter(requests).buffered(AT_ONCE).concat().await
+            stream::iter(requests).buffered(MAX_CONCURRENT_REQUESTS).concat().await
         })
     }
 
@@ -172,7 +172,7 @@ impl Client {
             0 => ListConfigResourcesRequest::default(),
             _ => ListConfigResourcesRequest::default().with_resource_types(vec![kind as i8]),
         };
-        self.call("listConfigResources", To::Any, request, |version, answer| {
+        self.call("listConfigResources", Destination::Any, request, |version, answer| {
             Error::check(answer.error_code, None)?;
             if version == 0 && kind != ConfigScope::ClientMetrics {
                 return Err(Error::from_code(ErrorCode::UNSUPPORTED_VERSION, None));

@@ -17,7 +17,7 @@ use ottla_codec::{
 use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 
 use super::{by_topic, text, topic_name};
-use crate::{Action, Client, Error, Node, To};
+use crate::{Action, Client, Destination, Error, Node};
 
 /// A group as returned by ListGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub struct Member {
 
 /// A committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// The next offset to read.
     pub offset: i64,
     /// Leader epoch of the last record that was read, if the consumer has committed it.
@@ -80,9 +80,9 @@ pub struct Committed {
 }
 
 /// Committed offsets with their metadata. A partition without one has the offset -1.
-type Noted = BTreeMap<TopicPartition, (Committed, String)>;
+type OffsetsWithMetadata = BTreeMap<TopicPartition, (CommittedOffset, String)>;
 
-fn without_notes(offsets: Noted) -> BTreeMap<TopicPartition, Option<Committed>> {
+fn without_metadata(offsets: OffsetsWithMetadata) -> BTreeMap<TopicPartition, Option<CommittedOffset>> {
     offsets.into_iter().map(|(at, (one, _))| (at, (one.offset >= 0).then_some(one))).collect()
 }
 
@@ -99,7 +99,7 @@ impl Client {
     pub(super) async fn find_coordinator(&self, kind: i8, key: &str) -> Result<Node, Error> {
         let request =
             |_| FindCoordinatorRequest::default().with_key_type(kind).with_coordinator_keys(vec![text(key)]);
-        self.call("findCoordinator", To::Any, request, |_, answer| {
+        self.call("findCoordinator", Destination::Any, request, |_, answer| {
             let Some(found) = answer.coordinators.first() else {
                 return Err(Error::from_code(ErrorCode::COORDINATOR_NOT_AVAILABLE, None));
             };
@@ -139,7 +139,7 @@ impl Client {
                 let request = if version >= 4 { request.with_states_filter(texts(states)) } else { request };
                 if version >= 5 { request.with_types_filter(texts(kinds)) } else { request }
             };
-            let found = self.call("listGroups", To::Node(node.id), request, |_, answer| {
+            let found = self.call("listGroups", Destination::Node(node.id), request, |_, answer| {
                 Error::check(answer.error_code, None)?;
                 let listed = answer.groups.into_iter().map(|group| GroupListing {
                     id: group.group_id.to_string(),
@@ -162,12 +162,16 @@ impl Client {
         Box::pin(async move {
             let coordinator = self.coordinator(id).await?;
             let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-            let found =
-                self.call::<_, _, Error>("describeConsumerGroups", To::Group(id), request, |_, answer| {
+            let found = self.call::<_, _, Error>(
+                "describeConsumerGroups",
+                Destination::Group(id),
+                request,
+                |_, answer| {
                     let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
                     Error::check(group.error_code, group.error_message.as_deref())?;
                     Ok(modern_group(group, coordinator.clone()))
-                });
+                },
+            );
             let refusal = match found.await {
                 Err(error)
                     if [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::UNSUPPORTED_VERSION]
@@ -178,7 +182,7 @@ impl Client {
                 found => return found,
             };
             let request = |_| DescribeGroupsRequest::default().with_groups(vec![text(id).into()]);
-            let found = self.call("describeConsumerGroups", To::Group(id), request, |_, answer| {
+            let found = self.call("describeConsumerGroups", Destination::Group(id), request, |_, answer| {
                 let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
                 Error::check(group.error_code, group.error_message.as_deref())?;
                 if !["", "consumer"].contains(&group.protocol_type.as_str()) {
@@ -199,12 +203,12 @@ impl Client {
     pub fn committed<'a>(
         &'a self,
         group: &'a str,
-    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<Committed>>, Error>> {
-        Box::pin(async move { self.fetch_offsets(group, None).await.map(without_notes) })
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<CommittedOffset>>, Error>> {
+        Box::pin(async move { self.fetch_offsets(group, None).await.map(without_metadata) })
     }
 
     /// Same as [`committed`](Self::committed), with the metadata of each offset.
-    pub(crate) async fn committed_with_notes(&self, group: &str) -> Result<Noted, Error> {
+    pub(crate) async fn committed_with_metadata(&self, group: &str) -> Result<OffsetsWithMetadata, Error> {
         self.fetch_offsets(group, None).await
     }
 
@@ -217,32 +221,32 @@ impl Client {
         &'a self,
         group: &'a str,
         partitions: &[TopicPartition],
-    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<Committed>>, Error>> {
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, Option<CommittedOffset>>, Error>> {
         let topics = by_topic(partitions).into_iter().map(|(topic, indexes)| {
             OffsetFetchRequestTopics::default().with_name(topic_name(topic)).with_partition_indexes(indexes)
         });
         let fetched = self.fetch_offsets(group, Some(topics.collect()));
-        Box::pin(async move { fetched.await.map(without_notes) })
+        Box::pin(async move { fetched.await.map(without_metadata) })
     }
 
     fn fetch_offsets<'a>(
         &'a self,
         group: &'a str,
         topics: Option<Vec<OffsetFetchRequestTopics>>,
-    ) -> BoxFuture<'a, Result<Noted, Error>> {
+    ) -> BoxFuture<'a, Result<OffsetsWithMetadata, Error>> {
         Box::pin(async move {
             let request = |_| {
                 let wanted = OffsetFetchRequestGroup::default().with_group_id(text(group).into());
                 OffsetFetchRequest::default().with_groups(vec![wanted.with_topics(topics.clone())])
             };
-            self.call("offsetFetch", To::Group(group), request, |_, answer| {
+            self.call("offsetFetch", Destination::Group(group), request, |_, answer| {
                 let mut offsets = BTreeMap::new();
                 for group in answer.groups {
                     Error::check(group.error_code, None)?;
                     for topic in group.topics {
                         for partition in topic.partitions.iter().filter(|partition| partition.error_code == 0)
                         {
-                            let committed = Committed {
+                            let committed = CommittedOffset {
                                 offset: partition.committed_offset,
                                 leader_epoch: Some(partition.committed_leader_epoch)
                                     .filter(|epoch| *epoch >= 0),
@@ -288,7 +292,7 @@ impl Client {
                     .with_generation_id_or_member_epoch(generation)
                     .with_topics(topics.collect())
             };
-            self.call("offsetCommit", To::Group(group), request, |_, answer| {
+            self.call("offsetCommit", Destination::Group(group), request, |_, answer| {
                 let results = answer.topics.iter().flat_map(|topic| {
                     let partitions = topic.partitions.iter().filter(|partition| partition.error_code != 0);
                     partitions.map(|partition| {
@@ -312,7 +316,7 @@ impl Client {
     /// The coordinator's error.
     pub async fn delete_group(&self, group: &str) -> Result<(), Error> {
         let request = |_| DeleteGroupsRequest::default().with_groups_names(vec![text(group).into()]);
-        self.call("deleteGroups", To::Group(group), request, |_, answer| {
+        self.call("deleteGroups", Destination::Group(group), request, |_, answer| {
             answer.results.iter().try_for_each(|result| Error::check(result.error_code, None))
         })
         .await
@@ -335,7 +339,7 @@ impl Client {
             });
             OffsetDeleteRequest::default().with_group_id(text(group).into()).with_topics(topics.collect())
         };
-        self.call("offsetDelete", To::Group(group), request, |_, answer| {
+        self.call("offsetDelete", Destination::Group(group), request, |_, answer| {
             Error::check(answer.error_code, None)?;
             let results = answer.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| {

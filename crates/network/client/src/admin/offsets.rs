@@ -11,17 +11,17 @@ use ottla_codec::messages::{
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, TopicPartition};
 
 use super::{by_topic, topic_name};
-use crate::{Client, Error, To};
+use crate::{Client, Destination, Error};
 
 /// The offset of each partition with its leader epoch, or the partition's error.
-type WithEpochs = BTreeMap<TopicPartition, Result<(i64, i32), ErrorCode>>;
+type OffsetsWithEpochs = BTreeMap<TopicPartition, Result<(i64, i32), ErrorCode>>;
 
 /// The offset to look up: one of the constants, or a timestamp in milliseconds to find the first record at or
 /// after that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Spec(pub i64);
+pub struct OffsetSpec(pub i64);
 
-impl Spec {
+impl OffsetSpec {
     /// The offset after the last record that consumers can read.
     pub const LATEST: Self = Self(-1);
     /// The first offset of the log.
@@ -40,7 +40,7 @@ impl Client {
     pub fn offsets<'a>(
         &'a self,
         partitions: &'a [TopicPartition],
-        spec: Spec,
+        spec: OffsetSpec,
     ) -> LocalBoxFuture<'a, Result<BTreeMap<TopicPartition, i64>, Error>> {
         Box::pin(self.retry(async move |left| {
             let mut offsets = BTreeMap::new();
@@ -62,7 +62,11 @@ impl Client {
     /// Queries the given leaders for offsets, in parallel and without retries. Returns an entry for each
     /// partition: `LEADER_NOT_AVAILABLE` if its leader is -1, and `NETWORK_EXCEPTION` if there is no response
     /// for it.
-    pub fn offsets_at(&self, leaders: Vec<(TopicPartition, NodeId)>, spec: Spec) -> BoxFuture<'_, Offsets> {
+    pub fn offsets_at(
+        &self,
+        leaders: Vec<(TopicPartition, NodeId)>,
+        spec: OffsetSpec,
+    ) -> BoxFuture<'_, Offsets> {
         let found = self.offsets_with_epochs(leaders, spec);
         Box::pin(async { found.await.into_iter().map(|(at, it)| (at, it.map(|it| it.0))).collect_tree() })
     }
@@ -71,9 +75,9 @@ impl Client {
     pub(crate) fn offsets_with_epochs(
         &self,
         leaders: Vec<(TopicPartition, NodeId)>,
-        spec: Spec,
-    ) -> BoxFuture<'_, WithEpochs> {
-        let mut offsets = WithEpochs::new();
+        spec: OffsetSpec,
+    ) -> BoxFuture<'_, OffsetsWithEpochs> {
+        let mut offsets = OffsetsWithEpochs::new();
         let mut by_leader: BTreeMap<NodeId, Vec<TopicPartition>> = BTreeMap::new();
         for (at, leader) in leaders {
             if leader < 0 {
@@ -96,10 +100,13 @@ impl Client {
         &self,
         leader: NodeId,
         partitions: &[TopicPartition],
-        spec: Spec,
+        spec: OffsetSpec,
         left: Duration,
     ) -> Result<ListOffsetsResponse, Error> {
-        Ok(self.once("listOffsets", To::Node(leader), left, |_| request(partitions, spec, left)).await?.1)
+        Ok(self
+            .once("listOffsets", Destination::Node(leader), left, |_| request(partitions, spec, left))
+            .await?
+            .1)
     }
 
     /// Deletes the records before an offset, or all records if it is -1. Returns the new log start offsets.
@@ -116,13 +123,14 @@ impl Client {
         Box::pin(self.retry(async move |left| {
             // A retry with -1 would also delete records produced in the meantime, so resolve the offsets
             // once.
-            if before == Spec::LATEST.0 && ends.is_empty() {
-                ends = self.offsets(&partitions, Spec::LATEST).await?;
+            if before == OffsetSpec::LATEST.0 && ends.is_empty() {
+                ends = self.offsets(&partitions, OffsetSpec::LATEST).await?;
             }
             partitions.retain(|at| !starts.contains_key(at));
             for (leader, led) in self.leaders(&partitions).await? {
                 let request = |_| deletion(&led, &ends, before, left);
-                let (_, answer) = self.once("deleteRecords", To::Node(leader), left, request).await?;
+                let (_, answer) =
+                    self.once("deleteRecords", Destination::Node(leader), left, request).await?;
                 let mut result = Ok(());
                 for topic in answer.topics {
                     for one in topic.partitions {
@@ -165,7 +173,7 @@ impl Client {
 }
 
 /// Builds the request as a consumer, because a replica would get log end offsets instead of high watermarks.
-fn request(partitions: &[TopicPartition], spec: Spec, timeout: Duration) -> ListOffsetsRequest {
+fn request(partitions: &[TopicPartition], spec: OffsetSpec, timeout: Duration) -> ListOffsetsRequest {
     let topics = by_topic(partitions).into_iter().map(|(topic, partitions)| {
         let wanted =
             |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(spec.0);
@@ -177,8 +185,8 @@ fn request(partitions: &[TopicPartition], spec: Spec, timeout: Duration) -> List
 }
 
 /// Returns an entry for each requested partition, and for no other.
-fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> WithEpochs {
-    let mut offsets: WithEpochs =
+fn answers(asked: &[TopicPartition], response: ListOffsetsResponse) -> OffsetsWithEpochs {
+    let mut offsets: OffsetsWithEpochs =
         asked.iter().map(|at| (at.clone(), Err(ErrorCode::NETWORK_EXCEPTION))).collect_tree();
     for topic in response.topics {
         for one in topic.partitions {
@@ -230,7 +238,7 @@ mod tests {
     #[test]
     fn keeps_the_error_when_a_leader_omits_a_partition() {
         let asked = [0, 1, 2].map(|index| TopicPartition::new("t", index));
-        let sent = request(&asked, Spec::LATEST, Duration::ZERO);
+        let sent = request(&asked, OffsetSpec::LATEST, Duration::ZERO);
         assert_eq!((sent.replica_id.0, sent.topics[0].partitions.len()), (-1, 3));
         let answer = |index, code| {
             let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
@@ -251,7 +259,7 @@ mod tests {
         let unknown = Box::new(|id| Err(Error::NoListener { id, listener: "A".into() }));
         let client = Client::with_addresses(crate::PeerOptions::default(), unknown);
         let leaders = vec![(TopicPartition::new("t", 0), -1), (TopicPartition::new("t", 1), 2)];
-        let ends = client.offsets_at(leaders, Spec::LATEST).await;
+        let ends = client.offsets_at(leaders, OffsetSpec::LATEST).await;
         assert_eq!(
             Vec::from_iter(ends.into_values()),
             [Err(ErrorCode::LEADER_NOT_AVAILABLE), Err(ErrorCode::NETWORK_EXCEPTION)]

@@ -14,7 +14,7 @@ use ottla_codec::messages::{
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::{by_topic, ids, text, topic_name};
-use crate::{Client, Error, Failure as _, To};
+use crate::{CallError as _, Client, Destination, Error};
 
 /// Milliseconds that the controller may take for a request about reassignments.
 const REASSIGN_TIMEOUT: i32 = 30_000;
@@ -42,12 +42,12 @@ pub enum Election {
 }
 
 /// The result for each partition of a request, in the order of the response.
-pub type Outcomes = Vec<(TopicPartition, Result<(), Error>)>;
+pub type PartitionResults = Vec<(TopicPartition, Result<(), Error>)>;
 
 /// Which changes the controller should refuse in a reassignment request. Each variant includes the previous
 /// ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refuse {
+pub enum ReassignmentCheck {
     /// Only invalid changes.
     Invalid,
     /// Also a target that changes the replication factor (KIP-860).
@@ -66,7 +66,7 @@ impl Client {
         let request = |_| {
             ListPartitionReassignmentsRequest::default().with_timeout_ms(REASSIGN_TIMEOUT).with_topics(None)
         };
-        self.call("listPartitionReassignments", To::Controller, request, |_, answer| {
+        self.call("listPartitionReassignments", Destination::Controller, request, |_, answer| {
             Error::check(answer.error_code, answer.error_message.as_deref())?;
             let mut running = BTreeMap::new();
             for topic in &answer.topics {
@@ -85,13 +85,13 @@ impl Client {
     /// Starts reassignments. An empty list of replicas cancels one.
     ///
     /// # Errors
-    /// The cluster's error for the whole request. Brokers before Kafka 4.1 only support [`Refuse::Invalid`].
+    /// The cluster's error for the whole request. Brokers before Kafka 4.1 only support [`ReassignmentCheck::Invalid`].
     pub async fn reassign(
         &self,
         wanted: &BTreeMap<TopicPartition, Vec<NodeId>>,
-        refuse: Refuse,
-    ) -> Result<Outcomes, Error> {
-        let same_factor = refuse != Refuse::Invalid;
+        refuse: ReassignmentCheck,
+    ) -> Result<PartitionResults, Error> {
+        let same_factor = refuse != ReassignmentCheck::Invalid;
         let topics = by_topic(wanted.keys()).into_iter().map(|(topic, indexes)| {
             let partitions = indexes.into_iter().map(|index| {
                 let replicas = wanted.get(&TopicPartition::new(topic, index)).filter(|ids| !ids.is_empty());
@@ -109,19 +109,19 @@ impl Client {
             if is_too_old(version) {
                 return request;
             }
-            if refuse == Refuse::UnsafeCancel {
+            if refuse == ReassignmentCheck::UnsafeCancel {
                 request.unknown_tagged_fields.insert(ottla_codec::SAFE_CANCEL_TAG, Default::default());
             }
             request.with_allow_replication_factor_change(!same_factor).with_topics(topics.clone())
         };
-        self.call("alterPartitionReassignments", To::Controller, request, |version, answer| {
+        self.call("alterPartitionReassignments", Destination::Controller, request, |version, answer| {
             if is_too_old(version) {
                 let text =
                     "The broker cannot disallow a change of the replication factor. Update the broker.";
                 return Err(Error::from_code(ErrorCode::UNSUPPORTED_VERSION, Some(text)));
             }
             Error::check(answer.error_code, answer.error_message.as_deref())?;
-            let mut outcomes = Outcomes::new();
+            let mut outcomes = PartitionResults::new();
             for topic in &answer.responses {
                 for one in &topic.partitions {
                     let at = TopicPartition::new(topic.name.as_str(), one.partition_index);
@@ -155,7 +155,7 @@ impl Client {
             DescribeLogDirsRequest::default().with_topics(topics)
         };
         let name = if wanted.is_some() { "describeReplicaLogDirs" } else { "describeLogDirs" };
-        self.call(name, To::Node(broker), request, |_, answer| {
+        self.call(name, Destination::Node(broker), request, |_, answer| {
             Error::check(answer.error_code, None).map(|()| answer.results)
         })
         .await
@@ -171,7 +171,7 @@ impl Client {
         &self,
         broker: NodeId,
         wanted: &[(&TopicPartition, &str)],
-    ) -> Result<Outcomes, Error> {
+    ) -> Result<PartitionResults, Error> {
         let mut dirs: BTreeMap<&str, Vec<&TopicPartition>> = BTreeMap::new();
         for (at, dir) in wanted {
             dirs.entry(dir).or_default().push(at);
@@ -185,8 +185,8 @@ impl Client {
             });
             AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect())
         };
-        self.call("alterReplicaLogDirs", To::Node(broker), request, |_, answer| {
-            let mut outcomes = Outcomes::new();
+        self.call("alterReplicaLogDirs", Destination::Node(broker), request, |_, answer| {
+            let mut outcomes = PartitionResults::new();
             for topic in &answer.results {
                 for one in &topic.partitions {
                     let at = TopicPartition::new(topic.topic_name.as_str(), one.partition_index);
@@ -206,7 +206,7 @@ impl Client {
         &self,
         kind: Election,
         partitions: Option<&[TopicPartition]>,
-    ) -> Result<Outcomes, Error> {
+    ) -> Result<PartitionResults, Error> {
         let request = |_| {
             let topics = partitions.map(|partitions| {
                 let topics = by_topic(partitions).into_iter().map(|(topic, indexes)| {
@@ -217,9 +217,9 @@ impl Client {
             let request = ElectLeadersRequest::default().with_election_type(kind as i8);
             request.with_timeout_ms(ELECT_TIMEOUT).with_topic_partitions(topics)
         };
-        self.call("electLeaders", To::Controller, request, |_, answer| {
+        self.call("electLeaders", Destination::Controller, request, |_, answer| {
             Error::check(answer.error_code, None)?;
-            let mut outcomes = Outcomes::new();
+            let mut outcomes = PartitionResults::new();
             for topic in &answer.replica_election_results {
                 for one in &topic.partition_result {
                     let at = TopicPartition::new(topic.topic.as_str(), one.partition_id);

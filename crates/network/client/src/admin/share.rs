@@ -15,14 +15,14 @@ use ottla_codec::messages::{
 use ottla_types::{CollectTree as _, ErrorCode, TopicPartition};
 
 use super::{by_topic, groups::missing, text, topic_name};
-use crate::{Action, Client, Error, To};
+use crate::{Action, Client, Destination, Error};
 
 /// A share group with its members.
 pub type ShareGroup = DescribedGroup;
 
 /// The progress of a share group in a partition. All fields are `None` before the first fetch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct SharePartitionProgress {
     /// All records before this offset are finished.
     pub start_offset: Option<i64>,
     /// Leader epoch of the partition when its state was written.
@@ -38,7 +38,7 @@ impl Client {
     /// The group does not exist or has another type, or the cluster's error.
     pub async fn share_group(&self, id: &str) -> Result<ShareGroup, Error> {
         let request = |_| ShareGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-        self.call("describeShareGroups", To::Group(id), request, |_, answer| {
+        self.call("describeShareGroups", Destination::Group(id), request, |_, answer| {
             let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
             Error::check(group.error_code, group.error_message.as_deref())?;
             Ok(group)
@@ -50,7 +50,10 @@ impl Client {
     ///
     /// # Errors
     /// The coordinator's error for the whole group.
-    pub async fn share_progress(&self, id: &str) -> Result<BTreeMap<TopicPartition, Progress>, Error> {
+    pub async fn share_progress(
+        &self,
+        id: &str,
+    ) -> Result<BTreeMap<TopicPartition, SharePartitionProgress>, Error> {
         let all = self.share_partitions(id).await?;
         Ok(all.into_iter().filter_map(|(at, progress)| Some((at, progress?))).collect_tree())
     }
@@ -59,18 +62,18 @@ impl Client {
     pub(crate) async fn share_partitions(
         &self,
         id: &str,
-    ) -> Result<BTreeMap<TopicPartition, Option<Progress>>, Error> {
+    ) -> Result<BTreeMap<TopicPartition, Option<SharePartitionProgress>>, Error> {
         let request = |_| {
             let wanted = DescribeShareGroupOffsetsRequestGroup::default().with_group_id(text(id).into());
             DescribeShareGroupOffsetsRequest::default().with_groups(vec![wanted.with_topics(None)])
         };
-        self.call("describeShareGroupOffsets", To::Group(id), request, |_, answer| {
+        self.call("describeShareGroupOffsets", Destination::Group(id), request, |_, answer| {
             let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
             Error::check(group.error_code, group.error_message.as_deref())?;
             let mut found = BTreeMap::new();
             for topic in &group.topics {
                 for partition in &topic.partitions {
-                    let progress = (partition.start_offset >= 0).then(|| Progress {
+                    let progress = (partition.start_offset >= 0).then(|| SharePartitionProgress {
                         start_offset: Some(partition.start_offset),
                         leader_epoch: Some(partition.leader_epoch).filter(|epoch| *epoch >= 0),
                         lag: Some(partition.lag).filter(|lag| *lag >= 0),
@@ -107,7 +110,7 @@ impl Client {
                 .with_group_id(text(id).into())
                 .with_topics(topics.collect())
         };
-        self.call("alterShareGroupOffsets", To::Group(id), request, |_, answer| {
+        self.call("alterShareGroupOffsets", Destination::Group(id), request, |_, answer| {
             let mut codes: BTreeMap<TopicPartition, i16> =
                 offsets.keys().map(|at| (at.clone(), answer.error_code)).collect_tree();
             let topics = if answer.error_code == 0 { &answer.responses[..] } else { &[] };
@@ -143,7 +146,7 @@ impl Client {
                 .with_group_id(text(id).into())
                 .with_topics(topics.collect())
         };
-        self.call("deleteShareGroupOffsets", To::Group(id), request, |_, answer| {
+        self.call("deleteShareGroupOffsets", Destination::Group(id), request, |_, answer| {
             Error::check(answer.error_code, answer.error_message.as_deref())?;
             let failed = answer.responses.iter().filter_map(|topic| {
                 let error = Error::check(topic.error_code, topic.error_message.as_deref()).err()?;

@@ -6,7 +6,7 @@ use ottla_codec::messages::{
 };
 
 use super::{groups::missing, text};
-use crate::{Client, Error, To};
+use crate::{Client, Destination, Error};
 
 /// A Streams group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl Client {
     /// The group does not exist, has another type or no topology, or the cluster's error.
     pub async fn streams_group(&self, id: &str) -> Result<StreamsGroup, Error> {
         let request = |_| StreamsGroupDescribeRequest::default().with_group_ids(vec![text(id).into()]);
-        self.call("describeStreamsGroups", To::Group(id), request, |_, answer| {
+        self.call("describeStreamsGroups", Destination::Group(id), request, |_, answer| {
             let group = answer.groups.into_iter().next().ok_or_else(|| missing(id))?;
             Error::check(group.error_code, group.error_message.as_deref())?;
             let topology = group.topology.ok_or_else(|| Error::NoTopology { group: id.to_owned() })?;

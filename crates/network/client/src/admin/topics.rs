@@ -15,7 +15,7 @@ use ottla_codec::messages::{
 use ottla_types::{ErrorCode, NodeId, SharedSort as _, TopicId};
 
 use super::{ids, text, topic_name};
-use crate::{Action, Client, Error, Failure, To};
+use crate::{Action, CallError, Client, Destination, Error};
 
 /// Milliseconds that the controller may take to delete topics.
 const DELETE_TIMEOUT: i32 = 30_000;
@@ -74,7 +74,7 @@ impl Client {
             let request =
                 |_| MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
             let mut topics: Vec<Topic> = self
-                .call("listTopics", To::Any, request, |_, answer| {
+                .call("listTopics", Destination::Any, request, |_, answer| {
                     Ok::<_, Error>(from_metadata(answer).into_iter().map(|(_, topic)| topic).collect())
                 })
                 .await?;
@@ -96,7 +96,7 @@ impl Client {
                 .with_allow_auto_topic_creation(false)
         };
         let checked = |(code, topic)| Error::check(code, None).map(|()| topic);
-        self.call("metadata", To::Any, request, |_, answer| {
+        self.call("metadata", Destination::Any, request, |_, answer| {
             Ok(from_metadata(answer).into_iter().map(checked).collect())
         })
         .await
@@ -109,7 +109,7 @@ impl Client {
     /// The cluster's error, if retries do not succeed in time.
     pub async fn leaders_for_writing(&self, name: &str) -> Result<Vec<NodeId>, Error> {
         self.retry(async |left| {
-            let topic = self.topic_or_new(name, left).await?;
+            let topic = self.topic_with_auto_create(name, left).await?;
             if topic.partitions.is_empty() || topic.partitions.iter().any(|partition| partition.leader < 0) {
                 return Err(Error::from_code(ErrorCode::LEADER_NOT_AVAILABLE, None).retriable_if_temporary());
             }
@@ -122,12 +122,12 @@ impl Client {
     ///
     /// # Errors
     /// The cluster's error. It is retriable if the topic does not exist.
-    pub async fn topic_or_new(&self, name: &str, left: Duration) -> Result<Topic, Error> {
+    pub async fn topic_with_auto_create(&self, name: &str, left: Duration) -> Result<Topic, Error> {
         let request = |_| {
             let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(name)));
             MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(true)
         };
-        let (_, answer) = self.once("metadata", To::Any, left, request).await?;
+        let (_, answer) = self.once("metadata", Destination::Any, left, request).await?;
         let code = match from_metadata(answer).pop() {
             Some((0, topic)) => return Ok(topic),
             Some((code, _)) => ErrorCode(code),
@@ -143,7 +143,7 @@ impl Client {
     pub async fn create_topic(&self, topic: CreatableTopic, timeout_ms: i32) -> Result<(), Error> {
         let request =
             |_| CreateTopicsRequest::default().with_topics(vec![topic.clone()]).with_timeout_ms(timeout_ms);
-        self.call("createTopics", To::Controller, request, |_, answer| {
+        self.call("createTopics", Destination::Controller, request, |_, answer| {
             answer.topics.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
@@ -160,7 +160,7 @@ impl Client {
     ) -> Result<(), Error> {
         let request =
             |_| CreatePartitionsRequest::default().with_topics(topics.clone()).with_timeout_ms(timeout_ms);
-        self.call("createPartitions", To::Controller, request, |_, answer| {
+        self.call("createPartitions", Destination::Controller, request, |_, answer| {
             answer.results.iter().try_for_each(|it| Error::check(it.error_code, it.error_message.as_deref()))
         })
         .await
@@ -176,7 +176,7 @@ impl Client {
                 names.iter().map(|name| DeleteTopicState::default().with_name(Some(topic_name(name))));
             DeleteTopicsRequest::default().with_topics(topics.collect()).with_timeout_ms(DELETE_TIMEOUT)
         };
-        self.call("deleteTopics", To::Controller, request, |_, answer| {
+        self.call("deleteTopics", Destination::Controller, request, |_, answer| {
             let mut failed = Vec::new();
             for topic in answer.responses {
                 match Error::check(topic.error_code, topic.error_message.as_deref()) {
@@ -199,7 +199,7 @@ impl Client {
             let wanted = MetadataRequestTopic::default().with_topic_id(id.0).with_name(None);
             MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false)
         };
-        let found = self.call("describeTopicsWithIds", To::Any, request, |_, answer| {
+        let found = self.call("describeTopicsWithIds", Destination::Any, request, |_, answer| {
             Ok::<_, Error>(from_metadata(answer))
         });
         match found.await?.pop() {
@@ -235,7 +235,7 @@ impl Client {
                         .with_cursor(cursor.clone())
                 };
                 let (part, next) = self
-                    .call("describeTopicPartitions", To::Any, request, |_, answer| described(answer))
+                    .call("describeTopicPartitions", Destination::Any, request, |_, answer| described(answer))
                     .await?;
                 for topic in part {
                     match topics.last_mut().filter(|last| last.name == topic.name) {

@@ -15,7 +15,7 @@ use ottla_codec::messages::{
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::{by_topic, text, topic_name};
-use crate::{Action, Client, Error, To};
+use crate::{Action, Client, Destination, Error};
 
 /// The FindCoordinator key type for transaction coordinators.
 const TRANSACTIONS: i8 = 1;
@@ -33,7 +33,7 @@ pub struct TransactionFilter {
 
 /// A transaction to abort on one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Abort {
+pub struct AbortTransactionSpec {
     /// The partition.
     pub at: TopicPartition,
     /// Id of the transaction's producer.
@@ -98,7 +98,7 @@ impl Client {
                 let request = request.with_duration_filter(filter.duration.unwrap_or(-1));
                 request.with_transactional_id_pattern(filter.pattern.as_deref().map(text))
             };
-            let answer = self.call("listTransactions", To::Node(node.id), request, |_, answer| {
+            let answer = self.call("listTransactions", Destination::Node(node.id), request, |_, answer| {
                 Action::ListTransactions(node.id).check(answer.error_code, &[])?;
                 Ok::<_, Error>(answer.transaction_states)
             });
@@ -119,7 +119,8 @@ impl Client {
             let coordinator = self.find_coordinator(TRANSACTIONS, id).await?.id;
             let request =
                 |_| DescribeTransactionsRequest::default().with_transactional_ids(vec![text(id).into()]);
-            let (_, answer) = self.once("describeTransactions", To::Node(coordinator), left, request).await?;
+            let (_, answer) =
+                self.once("describeTransactions", Destination::Node(coordinator), left, request).await?;
             let state = answer.transaction_states.into_iter().next();
             let state = state.ok_or_else(|| Error::from_code(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND, None))?;
             Action::DescribeTransaction(id.to_owned()).check(state.error_code, &[])?;
@@ -149,7 +150,8 @@ impl Client {
                 });
                 let topics: Vec<_> = topics.collect();
                 let request = |_| DescribeProducersRequest::default().with_topics(topics.clone());
-                let (_, answer) = self.once("describeProducers", To::Node(id), left, request).await?;
+                let (_, answer) =
+                    self.once("describeProducers", Destination::Node(id), left, request).await?;
                 for topic in answer.topics {
                     for partition in topic.partitions {
                         let at = TopicPartition::new(topic.name.as_str(), partition.partition_index);
@@ -166,7 +168,7 @@ impl Client {
     ///
     /// # Errors
     /// The leader's error.
-    pub fn abort<'a>(&'a self, abort: &'a Abort) -> LocalBoxFuture<'a, Result<(), Error>> {
+    pub fn abort<'a>(&'a self, abort: &'a AbortTransactionSpec) -> LocalBoxFuture<'a, Result<(), Error>> {
         Box::pin(self.retry(async move |left| {
             let leaders = self.leaders(std::slice::from_ref(&abort.at)).await?;
             let leader = leaders.into_keys().next().unwrap_or(-1);
@@ -179,7 +181,7 @@ impl Client {
                     .with_topics(vec![topic.with_partition_indexes(vec![abort.at.partition])]);
                 WriteTxnMarkersRequest::default().with_markers(vec![marker])
             };
-            let (_, answer) = self.once("abortTransaction", To::Node(leader), left, request).await?;
+            let (_, answer) = self.once("abortTransaction", Destination::Node(leader), left, request).await?;
             let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
             let code = topics.flat_map(|topic| &topic.partitions).next().map_or(-1, |one| one.error_code);
             let moved = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION];
@@ -199,7 +201,8 @@ impl Client {
                 let request = InitProducerIdRequest::default().with_transactional_id(Some(text(id).into()));
                 request.with_transaction_timeout_ms(timeout)
             };
-            let (_, answer) = self.once("fenceProducer", To::Node(coordinator), left, request).await?;
+            let (_, answer) =
+                self.once("fenceProducer", Destination::Node(coordinator), left, request).await?;
             Action::Fence(id.to_owned()).check(answer.error_code, &[ErrorCode::CONCURRENT_TRANSACTIONS])
         }))
     }

@@ -12,7 +12,7 @@ use ottla_codec::{
 };
 use ottla_types::ErrorCode;
 
-use crate::{Client, Error, To, text};
+use crate::{Client, Destination, Error, text};
 
 /// Protocol type and name of the member. It is not `consumer`, so that tools do not expect an assignment.
 const PROTOCOL: &str = "ottla-resend";
@@ -30,9 +30,10 @@ pub(super) struct Lock {
 impl Lock {
     /// Returns `None` if another run has the lock.
     pub(super) async fn take(client: &Client, group: &str) -> Result<Option<Self>, Error> {
-        let to = To::Group(group);
+        let to = Destination::Group(group);
         let describe = DescribeGroupsRequest::default().with_groups(vec![text(group).into()]);
-        if client.call_in(VERSION, to, describe).await?.groups.iter().any(|it| !it.members.is_empty()) {
+        if client.call_in_version(VERSION, to, describe).await?.groups.iter().any(|it| !it.members.is_empty())
+        {
             return Ok(None);
         }
         // Another run may also have passed the check above. It cannot replace the leader, because the leader
@@ -43,7 +44,7 @@ impl Lock {
             .with_rebalance_timeout_ms(i32::MAX)
             .with_protocol_type(text(PROTOCOL))
             .with_protocols(vec![JoinGroupRequestProtocol::default().with_name(text(PROTOCOL))]);
-        let joined = client.call_in(VERSION, to, join).await?;
+        let joined = client.call_in_version(VERSION, to, join).await?;
         let lock = Self { member: joined.member_id, generation: joined.generation_id };
         if joined.leader != lock.member {
             lock.release(client, group).await;
@@ -53,7 +54,7 @@ impl Lock {
             .with_group_id(text(group).into())
             .with_generation_id(lock.generation)
             .with_member_id(lock.member.clone());
-        match client.call_in(VERSION, to, sync).await {
+        match client.call_in_version(VERSION, to, sync).await {
             // A rebalance means that a competing run has joined and left. A member may still commit during
             // it.
             Err(error) if error.code() != ErrorCode::REBALANCE_IN_PROGRESS => Err(error),
@@ -65,6 +66,6 @@ impl Lock {
     pub(super) async fn release(self, client: &Client, group: &str) {
         let leave =
             LeaveGroupRequest::default().with_group_id(text(group).into()).with_member_id(self.member);
-        _ = client.call_in(VERSION, To::Group(group), leave).await;
+        _ = client.call_in_version(VERSION, Destination::Group(group), leave).await;
     }
 }

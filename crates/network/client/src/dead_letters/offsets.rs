@@ -6,7 +6,7 @@ use ottla_types::SharedSort as _;
 
 /// Maximum size in bytes of the ranges in an offset commit's metadata (the note). Together with the leader
 /// epoch, this fits the default `offset.metadata.max.bytes`. A set with more gaps is refused.
-const MAX_NOTE: usize = 4080;
+const MAX_METADATA_BYTES: usize = 4080;
 
 /// Offsets of a topic, written as `0:5,0:10-19,2:100-,3`. An empty selection means all offsets.
 #[derive(Clone, Debug, Default)]
@@ -52,9 +52,9 @@ impl Selection {
 
 /// The offsets of a partition that were resent or discarded, as sorted ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Handled(Vec<Range<i64>>);
+pub(super) struct HandledOffsets(Vec<Range<i64>>);
 
-impl Handled {
+impl HandledOffsets {
     /// Decodes a committed offset and its metadata, for a partition whose log covers `span`.
     pub(super) fn decode(offset: i64, note: &str, span: &Range<i64>) -> Self {
         let later = note.split(',').filter_map(|entry| {
@@ -78,7 +78,7 @@ impl Handled {
     /// Returns the set with `offsets` added, or `None` if its metadata would be too long.
     pub(super) fn with(&self, offsets: Range<i64>) -> Option<Self> {
         let all = Self(merged(self.0.iter().cloned().chain([offsets]).collect()));
-        (all.encode().1.len() <= MAX_NOTE).then_some(all)
+        (all.encode().1.len() <= MAX_METADATA_BYTES).then_some(all)
     }
 
     /// Returns the parts of `wanted` that are not yet handled.
@@ -122,17 +122,18 @@ mod tests {
 
     #[test]
     fn keeps_the_gaps_when_the_progress_is_stored() {
-        let handled = Handled::decode(-1, "", &(3..30));
+        let handled = HandledOffsets::decode(-1, "", &(3..30));
         let handled = [10..12, 3..5, 20..21].into_iter().try_fold(handled, |all, one| all.with(one));
         let (offset, note) = handled.expect("short").encode();
         assert_eq!((offset, note.as_str()), (5, "5+2,15+1"));
-        assert_eq!(Handled::decode(offset, &note, &(3..30)).gaps(3..30), [5..10, 12..20, 21..30]);
-        assert_eq!(Handled::decode(offset, &note, &(11..30)).encode(), (12, "8+1".into()));
+        assert_eq!(HandledOffsets::decode(offset, &note, &(3..30)).gaps(3..30), [5..10, 12..20, 21..30]);
+        assert_eq!(HandledOffsets::decode(offset, &note, &(11..30)).encode(), (12, "8+1".into()));
     }
 
     #[test]
     fn refuses_a_range_when_the_note_gets_too_long() {
-        let scattered = |count| (0..count).try_fold(Handled(vec![]), |all, at| all.with(2 * at..2 * at + 1));
+        let scattered =
+            |count| (0..count).try_fold(HandledOffsets(vec![]), |all, at| all.with(2 * at..2 * at + 1));
         assert!(scattered(500).is_some() && scattered(1000).is_none());
     }
 }

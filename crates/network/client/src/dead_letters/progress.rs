@@ -15,8 +15,8 @@ use ottla_codec::messages::{
 use ottla_report::RESEND_PREFIX;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
-use super::{Handled, ResendError, cannot, lock::Lock, read};
-use crate::{Client, Error, Spec, To, text};
+use super::{HandledOffsets, ResendError, cannot, lock::Lock, read};
+use crate::{Client, Destination, Error, OffsetSpec, text};
 
 /// Retention of the committed offsets in milliseconds: a century. They are deleted together with their topic.
 const RETENTION_MS: i64 = 100 * 365 * 86_400_000;
@@ -24,11 +24,11 @@ const RETENTION_MS: i64 = 100 * 365 * 86_400_000;
 const COMMIT_VERSION: i16 = 4;
 
 /// A partition of the dead letter topic.
-pub(super) struct Part {
+pub(super) struct PartitionProgress {
     pub offsets: Range<i64>,
     /// The leader epoch at which these offsets were read. A later leader may reuse them for other records.
     epoch: i32,
-    pub handled: Handled,
+    pub handled: HandledOffsets,
 }
 
 /// The progress of one share group in one topic.
@@ -38,7 +38,7 @@ pub(super) struct Progress<'a> {
     group: String,
     /// The group's committed offsets and their metadata, as first read.
     stored: BTreeMap<TopicPartition, (i64, String)>,
-    pub parts: BTreeMap<TopicPartition, Part>,
+    pub partitions: BTreeMap<TopicPartition, PartitionProgress>,
     lock: Option<Lock>,
 }
 
@@ -50,8 +50,8 @@ impl<'a> Progress<'a> {
         // Read the end offsets after the progress, so that they cover everything that another run has just
         // resent.
         let stored = stored(client, &group).await?;
-        let starts = client.offsets_at(leaders.clone(), Spec::EARLIEST).await;
-        let ends = client.offsets_with_epochs(leaders.clone(), Spec::LATEST).await;
+        let starts = client.offsets_at(leaders.clone(), OffsetSpec::EARLIEST).await;
+        let ends = client.offsets_with_epochs(leaders.clone(), OffsetSpec::LATEST).await;
         let mut parts = BTreeMap::new();
         for (at, leader) in leaders {
             let span = starts[&at].and_then(|start| Ok((start, ends[&at]?)));
@@ -64,10 +64,10 @@ impl<'a> Progress<'a> {
                 _ => None,
             };
             let unchanged = start..known_end.unwrap_or(end).max(start).min(end);
-            let handled = Handled::decode(offset, note.split('@').next().unwrap_or(note), &unchanged);
-            parts.insert(at, Part { offsets: start..end, epoch, handled });
+            let handled = HandledOffsets::decode(offset, note.split('@').next().unwrap_or(note), &unchanged);
+            parts.insert(at, PartitionProgress { offsets: start..end, epoch, handled });
         }
-        Ok(Self { client, group, stored, parts, lock: None })
+        Ok(Self { client, group, stored, partitions: parts, lock: None })
     }
 
     /// Locks out other runs until [`unlock`](Self::unlock), which must be called even if this fails.
@@ -87,16 +87,20 @@ impl<'a> Progress<'a> {
     }
 
     /// Returns the progress of a partition with `offsets` added, or an error if that is too large to store.
-    pub(super) fn with(&self, at: &TopicPartition, offsets: Range<i64>) -> Result<Handled, ResendError> {
-        self.parts[at].handled.with(offsets).ok_or_else(|| ResendError::Scattered(at.clone()))
+    pub(super) fn with(
+        &self,
+        at: &TopicPartition,
+        offsets: Range<i64>,
+    ) -> Result<HandledOffsets, ResendError> {
+        self.partitions[at].handled.with(offsets).ok_or_else(|| ResendError::Scattered(at.clone()))
     }
 
-    pub(super) fn set(&mut self, at: &TopicPartition, handled: Handled) {
-        self.parts.get_mut(at).expect("a partition of the topic").handled = handled;
+    pub(super) fn set(&mut self, at: &TopicPartition, handled: HandledOffsets) {
+        self.partitions.get_mut(at).expect("a partition of the topic").handled = handled;
     }
 
     pub(super) async fn store_all(&self) -> Result<(), ResendError> {
-        for at in self.parts.keys() {
+        for at in self.partitions.keys() {
             self.store(at).await?;
         }
         Ok(())
@@ -114,11 +118,11 @@ impl<'a> Progress<'a> {
     }
 
     async fn commit(&self, at: &TopicPartition, lock: Option<&Lock>) -> Result<(), Error> {
-        let (offset, ranges) = self.parts[at].handled.encode();
+        let (offset, ranges) = self.partitions[at].handled.encode();
         let partition = OffsetCommitRequestPartition::default()
             .with_partition_index(at.partition)
             .with_committed_offset(offset)
-            .with_committed_metadata(Some(text(&format!("{ranges}@{}", self.parts[at].epoch))));
+            .with_committed_metadata(Some(text(&format!("{ranges}@{}", self.partitions[at].epoch))));
         let topic = OffsetCommitRequestTopic::default().with_name(text(&at.topic).into());
         let request = OffsetCommitRequest::default()
             .with_group_id(text(&self.group).into())
@@ -126,7 +130,7 @@ impl<'a> Progress<'a> {
             .with_generation_id_or_member_epoch(lock.map_or(-1, |lock| lock.generation))
             .with_retention_time_ms(RETENTION_MS)
             .with_topics(vec![topic.with_partitions(vec![partition])]);
-        self.client.call_in(COMMIT_VERSION, To::Group(&self.group), request).await.map(drop)
+        self.client.call_in_version(COMMIT_VERSION, Destination::Group(&self.group), request).await.map(drop)
     }
 
     fn unstored(&self) -> impl FnOnce(Error) -> ResendError {
@@ -138,7 +142,7 @@ async fn stored(
     client: &Client,
     group: &str,
 ) -> Result<BTreeMap<TopicPartition, (i64, String)>, ResendError> {
-    let stored = client.committed_with_notes(group).await;
+    let stored = client.committed_with_metadata(group).await;
     let stored = stored.map_err(cannot(format!("read the offsets of group {group}")))?;
     Ok(stored.into_iter().map(|(at, (committed, note))| (at, (committed.offset, note))).collect())
 }
@@ -155,7 +159,7 @@ async fn end_of(
     let request = OffsetForLeaderEpochRequest::default()
         .with_replica_id((-1).into())
         .with_topics(vec![topic.with_partitions(vec![partition])]);
-    let answer = client.call_in(4, To::Node(leader), request).await?;
+    let answer = client.call_in_version(4, Destination::Node(leader), request).await?;
     let mut ends = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|one| one.end_offset);
     Ok(ends.find(|end| *end >= 0))
 }

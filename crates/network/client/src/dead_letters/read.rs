@@ -7,7 +7,7 @@ use ottla_records::RecordView;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 
 use super::{ResendError, cannot};
-use crate::{Client, Error, FetchOptions, Found, Position, Spec, scan_records, scan_skipped};
+use crate::{Client, Error, FetchOptions, OffsetSpec, Position, ScanItem, scan_records, scan_skipped};
 
 /// Size of a fetch in bytes. A larger batch is still returned in full.
 const FETCH_BYTES: i32 = 256 << 10;
@@ -18,7 +18,7 @@ const RECORD_COST: usize = 128;
 
 /// The caller's connections and limits.
 #[derive(Clone, Copy)]
-pub struct Access<'a> {
+pub struct ReadContext<'a> {
     /// Sends all requests but fetches.
     pub client: &'a Client,
     /// Sends the fetches. It may limit the size of responses.
@@ -26,11 +26,11 @@ pub struct Access<'a> {
     /// Maximum size of a decompressed record in bytes. A larger record is not resent.
     pub record_limit: usize,
     /// Returns true if the work should stop as soon as possible.
-    pub stops: &'a dyn Fn() -> bool,
+    pub should_stop: &'a dyn Fn() -> bool,
 }
 
 /// A record that was read, or that was skipped because of its size.
-pub(super) struct Seen<'a> {
+pub(super) struct ScannedRecord<'a> {
     pub offset: i64,
     pub bytes: usize,
     /// `None` if the record is too large.
@@ -38,12 +38,12 @@ pub(super) struct Seen<'a> {
 }
 
 pub(super) struct Reader<'a> {
-    pub access: Access<'a>,
+    pub access: ReadContext<'a>,
     leaders: BTreeMap<TopicPartition, NodeId>,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(access: Access<'a>) -> Self {
+    pub(super) fn new(access: ReadContext<'a>) -> Self {
         Self { access, leaders: BTreeMap::new() }
     }
 
@@ -59,25 +59,25 @@ impl<'a> Reader<'a> {
     /// past the accepted records and past offsets that have no record. Returns false if the caller wants to
     /// stop, or if an open transaction blocks the read.
     ///
-    /// `is_committed` selects `read_committed`. It is used for the dead letter topic, where an offset beyond
+    /// `read_committed` selects `read_committed`. It is used for the dead letter topic, where an offset beyond
     /// the end of the partition is an error.
     pub(super) async fn step(
         &mut self,
         at: &TopicPartition,
         offsets: &mut Range<i64>,
         is_committed: bool,
-        each: &mut dyn FnMut(Seen<'_>) -> bool,
+        each: &mut dyn FnMut(ScannedRecord<'_>) -> bool,
     ) -> Result<bool, ResendError> {
-        let Access { client, record_limit, stops, .. } = self.access;
+        let ReadContext { client, record_limit, should_stop: stops, .. } = self.access;
         let failed = |error| cannot(format!("read {at}"))(error);
         let offset = offsets.start;
         let fetch =
             async |_| self.fetch(at, offset, is_committed).await.inspect_err(|_| self.leaders.clear());
-        let mut pass = |found: Found<'_>| match found {
+        let mut pass = |found: ScanItem<'_>| match found {
             _ if stops() => false,
-            Found::Earlier { .. } => true,
-            Found::TooLarge { offset, bytes, .. } => each(Seen { offset, bytes, record: None }),
-            Found::Record(one) => each(Seen {
+            ScanItem::Earlier { .. } => true,
+            ScanItem::TooLarge { offset, bytes, .. } => each(ScannedRecord { offset, bytes, record: None }),
+            ScanItem::Record(one) => each(ScannedRecord {
                 offset: one.record.offset,
                 bytes: one.record.size() + RECORD_COST,
                 record: Some(one.record),
@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
             Err(Error::TooLong { bytes, head }) => _ = scan_skipped(bytes, &head, offsets, &mut pass),
             Err(error) if error.code() == ErrorCode::OFFSET_OUT_OF_RANGE => {
                 let starts =
-                    client.offsets(std::slice::from_ref(at), Spec::EARLIEST).await.map_err(failed)?;
+                    client.offsets(std::slice::from_ref(at), OffsetSpec::EARLIEST).await.map_err(failed)?;
                 offsets.start = match starts.into_values().find(|start| *start > offset) {
                     Some(start) => start,
                     None if is_committed => return Err(failed(error)),
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
             wait_ms: WAIT_MS,
             max_bytes: FETCH_BYTES,
             partition_bytes: FETCH_BYTES,
-            is_committed,
+            read_committed: is_committed,
         };
         let from = vec![Position::new(at.clone(), offset)];
         let found = self.access.fetcher.fetch(leader, from, options).await?.pop();
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
         // A new leader's high watermark can be below the end offset that the previous leader reported
         // (KIP-207).
         if offset >= data.high_watermark {
-            let ends = self.access.client.offsets_at(vec![(at.clone(), leader)], Spec::LATEST).await;
+            let ends = self.access.client.offsets_at(vec![(at.clone(), leader)], OffsetSpec::LATEST).await;
             if is_committed || !ends[at].is_ok_and(|end| end <= offset) {
                 return Err(temporary(ErrorCode::OFFSET_NOT_AVAILABLE));
             }

@@ -11,7 +11,7 @@ use std::{
 use ottla_records::{Batch, BatchBuilder, Codec, RecordView};
 use ottla_types::{Clock, ErrorCode, FirstFew, TopicPartition};
 
-use super::{DeadLetters, Origin, ResendError, Seen, Selection, cannot};
+use super::{DeadLetters, Origin, ResendError, ScannedRecord, Selection, cannot};
 use crate::{ProduceOptions, Producer};
 
 /// Size of a chunk in bytes of records. After a crash, one chunk may be sent twice.
@@ -29,9 +29,9 @@ const REFUSALS: [ErrorCode; 3] =
 /// Reason why a dead letter cannot be resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[expect(missing_docs, reason = "the message of each variant shows its meaning")]
-pub enum Obstacle {
+pub enum SkipReason {
     #[error("the headers name a partition that the group does not read, or that ACLs hide from you")]
-    Foreign,
+    TargetNotAllowed,
     #[error(
         "the dead letter has no complete copy of its record. Use --trust-offsets to read the record from \
          its original offset, unless that topic was recreated or has lost records"
@@ -52,13 +52,13 @@ pub enum Obstacle {
 
 /// The result of a run.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct ResendOutcome {
     /// Number of records that were written.
     pub sent: usize,
     /// Number of dead letters that cannot be sent.
     pub left: usize,
     /// The first few of those dead letters for each reason, as `partition:offset`.
-    pub obstacles: BTreeMap<Obstacle, FirstFew>,
+    pub obstacles: BTreeMap<SkipReason, FirstFew>,
     /// The offsets that the run did not reach, if it ended early. After a run with `again`, they cannot be
     /// derived from the stored progress.
     pub rest: Option<Selection>,
@@ -77,10 +77,10 @@ struct Letter {
 
 enum Content {
     /// The dead letter has no copy, so the record must be fetched from this partition and offset.
-    Wanted(TopicPartition, i64),
+    NeedsFetch(TopicPartition, i64),
     /// A batch with only the record.
     Ready(TopicPartition, Batch),
-    Left(Obstacle),
+    Skipped(SkipReason),
 }
 
 impl Letter {
@@ -93,24 +93,24 @@ struct Run<'a, 'r> {
     letters: DeadLetters<'a>,
     clock: &'r dyn Clock,
     producers: BTreeMap<TopicPartition, Producer<'a>>,
-    outcome: Outcome,
+    outcome: ResendOutcome,
     /// The partition and offset after the last dead letter that the run has resent or skipped.
     next: (i32, i64),
 }
 
 impl DeadLetters<'_> {
     /// Sends the records in the order of their dead letters. `progress` is called after each chunk.
-    pub async fn send(self, clock: &dyn Clock, progress: &mut dyn FnMut(&Outcome)) -> Outcome {
+    pub async fn send(self, clock: &dyn Clock, progress: &mut dyn FnMut(&ResendOutcome)) -> ResendOutcome {
         let mut run = Run {
             letters: self,
             clock,
             producers: BTreeMap::new(),
-            outcome: Outcome::default(),
+            outcome: ResendOutcome::default(),
             next: (0, 0),
         };
         let error = Box::pin(run.send_all(progress)).await.err();
         run.letters.progress.unlock().await;
-        Outcome { rest: run.rest(), error, ..run.outcome }
+        ResendOutcome { rest: run.rest(), error, ..run.outcome }
     }
 }
 
@@ -124,7 +124,7 @@ impl Run<'_, '_> {
         Some(Selection(open.collect())).filter(|rest| !rest.0.is_empty())
     }
 
-    async fn send_all(&mut self, progress: &mut dyn FnMut(&Outcome)) -> Result<(), ResendError> {
+    async fn send_all(&mut self, progress: &mut dyn FnMut(&ResendOutcome)) -> Result<(), ResendError> {
         self.letters.progress.lock().await?;
         // If the progress cannot be stored, fail before any record is resent.
         self.letters.progress.store_all().await?;
@@ -152,18 +152,18 @@ impl Run<'_, '_> {
         let DeadLetters { reader, group, targets, trusts_offsets, .. } = &mut self.letters;
         let mut chunk = Vec::new();
         let mut bytes = 0;
-        let mut add = |seen: Seen<'_>| {
+        let mut add = |seen: ScannedRecord<'_>| {
             let content = match seen.record.as_ref().map(Origin::of) {
                 // A large record gets a chunk of its own.
                 _ if bytes > 0 && bytes + seen.bytes > CHUNK_BYTES => return false,
-                None => Content::Left(Obstacle::TooLarge),
+                None => Content::Skipped(SkipReason::TooLarge),
                 Some(Some(origin)) if origin.group == group => {
                     let to =
                         targets.get(origin.topic).map(|to| TopicPartition::new(to.clone(), origin.partition));
                     match (to, origin.copy) {
-                        (None, _) => Content::Left(Obstacle::Foreign),
-                        (Some(to), None) if *trusts_offsets => Content::Wanted(to, origin.offset),
-                        (Some(_), None) => Content::Left(Obstacle::NoCopy),
+                        (None, _) => Content::Skipped(SkipReason::TargetNotAllowed),
+                        (Some(to), None) if *trusts_offsets => Content::NeedsFetch(to, origin.offset),
+                        (Some(_), None) => Content::Skipped(SkipReason::NoCopy),
                         (Some(to), Some(copy)) => Content::Ready(to, owned(&copy)),
                     }
                 }
@@ -177,7 +177,7 @@ impl Run<'_, '_> {
         if !reader.step(at, offsets, true, &mut add).await? || !self.complete(&mut chunk).await? {
             return Ok(None);
         }
-        if let Some(first) = chunk.iter().position(|one| matches!(one.content, Content::Wanted(..))) {
+        if let Some(first) = chunk.iter().position(|one| matches!(one.content, Content::NeedsFetch(..))) {
             offsets.start = chunk[first].offset;
             chunk.truncate(first);
         }
@@ -188,10 +188,10 @@ impl Run<'_, '_> {
     /// Returns false if the run must end.
     async fn complete(&mut self, chunk: &mut [Letter]) -> Result<bool, ResendError> {
         for letter in &mut *chunk {
-            if let Content::Wanted(to, _) | Content::Ready(to, _) = &letter.content
+            if let Content::NeedsFetch(to, _) | Content::Ready(to, _) = &letter.content
                 && self.letters.reader.leader(to).await.map_err(cannot(format!("find {to}")))?.is_none()
             {
-                letter.content = Content::Left(Obstacle::Foreign);
+                letter.content = Content::Skipped(SkipReason::TargetNotAllowed);
             }
         }
         let mut bytes = 0;
@@ -210,11 +210,11 @@ impl Run<'_, '_> {
         letters: &mut [Letter],
         bytes: &mut usize,
     ) -> Result<bool, ResendError> {
-        let Content::Wanted(at, first) = &letters[0].content else { return Ok(true) };
+        let Content::NeedsFetch(at, first) = &letters[0].content else { return Ok(true) };
         let at = at.clone();
         let mut wanted = BTreeMap::new();
         for (index, letter) in letters.iter().enumerate() {
-            if let Content::Wanted(to, offset) = &letter.content
+            if let Content::NeedsFetch(to, offset) = &letter.content
                 && *to == at
                 && offset >= first
             {
@@ -222,15 +222,15 @@ impl Run<'_, '_> {
             }
         }
         let mut offsets = *first..wanted.keys().next_back().unwrap_or(first) + 1;
-        let mut fill = |seen: Seen<'_>| {
+        let mut fill = |seen: ScannedRecord<'_>| {
             let has_room = *bytes < CHUNK_BYTES;
             if has_room && let Some(index) = wanted.remove(&seen.offset) {
                 *bytes += seen.bytes;
                 let latest = letters[index].timestamp.saturating_add(CLOCK_SKEW_MS);
                 letters[index].content = match seen.record {
-                    Some(record) if record.timestamp > latest => Content::Left(Obstacle::Newer),
+                    Some(record) if record.timestamp > latest => Content::Skipped(SkipReason::Newer),
                     Some(record) => Content::Ready(at.clone(), owned(&record)),
-                    None => Content::Left(Obstacle::TooLarge),
+                    None => Content::Skipped(SkipReason::TooLarge),
                 };
             }
             has_room
@@ -238,7 +238,7 @@ impl Run<'_, '_> {
         // By default, a share group also receives the records of open and aborted transactions.
         let goes_on = self.letters.reader.step(&at, &mut offsets, false, &mut fill).await?;
         for (_, index) in wanted.range(..offsets.start) {
-            letters[*index].content = Content::Left(Obstacle::Gone);
+            letters[*index].content = Content::Skipped(SkipReason::Gone);
         }
         Ok(goes_on)
     }
@@ -254,13 +254,13 @@ impl Run<'_, '_> {
         let same_target = |a: &Letter, b: &Letter| a.target().is_some() && a.target() == b.target();
         let mut batches: Vec<_> = chunk.chunk_by(same_target).rev().collect();
         while let Some(letters) = batches.pop() {
-            if (self.letters.reader.access.stops)() {
+            if (self.letters.reader.access.should_stop)() {
                 return Ok(false);
             }
             let end = letters[letters.len() - 1].offset + 1;
             match &letters[0].content {
-                Content::Left(why) => self.leave(at, &letters[0], *why),
-                Content::Wanted(..) => unreachable!("a chunk ends before the first missing record"),
+                Content::Skipped(why) => self.skip(at, &letters[0], *why),
+                Content::NeedsFetch(..) => unreachable!("a chunk ends before the first missing record"),
                 Content::Ready(to, first) => {
                     let is_plain = first.bytes.len() <= PLAIN_BYTES;
                     let handled = self.letters.progress.with(at, offsets.start..end)?;
@@ -272,7 +272,7 @@ impl Run<'_, '_> {
                         self.outcome.sent += letters.len();
                         self.letters.progress.set(at, handled);
                     } else if letters.len() == 1 {
-                        self.leave(at, &letters[0], Obstacle::Refused);
+                        self.skip(at, &letters[0], SkipReason::Refused);
                     } else {
                         batches.extend(letters.chunks(letters.len().div_ceil(2)).rev());
                         continue;
@@ -287,7 +287,7 @@ impl Run<'_, '_> {
         Ok(true)
     }
 
-    fn leave(&mut self, at: &TopicPartition, letter: &Letter, why: Obstacle) {
+    fn skip(&mut self, at: &TopicPartition, letter: &Letter, why: SkipReason) {
         self.outcome.left += 1;
         self.outcome.obstacles.entry(why).or_default().push(format!("{}:{}", at.partition, letter.offset));
     }

@@ -1,6 +1,6 @@
 //! Tests of the authentication rule, for each kind of listener.
 
-use ottla_config::{FileText, Inputs, load};
+use ottla_config::{ConfigSources, FileText, load};
 
 use super::*;
 
@@ -24,21 +24,21 @@ pub(crate) fn broker(clients: &str, inner: &str, more: &str) -> BrokerConfig {
          {more}"
     );
     let file = FileText { path: "server.properties", text: &text };
-    load(&Inputs { file: Some(file), ..Inputs::default() }).expect("valid settings").broker
+    load(&ConfigSources { file: Some(file), ..ConfigSources::default() }).expect("valid settings").broker
 }
 
-fn entrances(config: &BrokerConfig, named: Option<&str>) -> Result<Vec<Entrance>, String> {
+fn entrances(config: &BrokerConfig, named: Option<&str>) -> Result<Vec<AuthMethod>, String> {
     let login_listener = named.map(str::to_owned);
     Site { name: "web", has_tls: true, login_listener, ..Site::default() }.entrances(config, &Image::new())
 }
 
-fn password(listener: &str, needs_certificate: bool) -> Result<Vec<Entrance>, String> {
-    Ok(vec![Entrance::Password { listener: listener.into(), needs_certificate }])
+fn password(listener: &str, needs_certificate: bool) -> Result<Vec<AuthMethod>, String> {
+    Ok(vec![AuthMethod::Password { listener: listener.into(), needs_certificate }])
 }
 
 #[test]
-fn is_open_only_when_there_are_neither_logins_nor_acls() {
-    assert_eq!(entrances(&broker("PLAINTEXT", "SSL", ""), None), Ok(vec![Entrance::Open]));
+fn is_open_only_when_there_is_neither_authentication_nor_an_acl() {
+    assert_eq!(entrances(&broker("PLAINTEXT", "SSL", ""), None), Ok(vec![AuthMethod::Open]));
     let acls = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     for (inner, more) in [("PLAINTEXT", acls), ("SSL", CERTIFICATES), ("SASL_SSL", "")] {
         let why = entrances(&broker("PLAINTEXT", inner, more), None).expect_err("closed");
@@ -55,13 +55,13 @@ fn is_open_only_when_there_are_neither_logins_nor_acls() {
 #[test]
 fn ignores_the_inner_listener_when_there_is_another() {
     assert_eq!(entrances(&broker("SASL_SSL", "SSL", CERTIFICATES), None), password("CLIENTS", false));
-    assert_eq!(entrances(&broker("SSL", "SASL_SSL", CERTIFICATES), None), Ok(vec![Entrance::Certificate]));
+    assert_eq!(entrances(&broker("SSL", "SASL_SSL", CERTIFICATES), None), Ok(vec![AuthMethod::Certificate]));
 }
 
 #[test]
 fn uses_only_one_listener_when_the_key_names_it() {
     assert_eq!(entrances(&broker("SASL_SSL", "SASL_SSL", ""), Some("inner")), password("INNER", false));
-    assert_eq!(entrances(&broker("PLAINTEXT", "SASL_SSL", ""), Some("CLIENTS")), Ok(vec![Entrance::Open]));
+    assert_eq!(entrances(&broker("PLAINTEXT", "SASL_SSL", ""), Some("CLIENTS")), Ok(vec![AuthMethod::Open]));
     let why = entrances(&broker("PLAINTEXT", "PLAINTEXT", ""), Some("TYPO")).expect_err("closed");
     assert!(why.starts_with("This node has no listener TYPO."), "{why}");
 }
@@ -69,7 +69,7 @@ fn uses_only_one_listener_when_the_key_names_it() {
 #[test]
 fn refuses_certificates_when_the_site_trusts_others() {
     let with = |key: &str| broker("SSL", "SSL", &format!("{CERTIFICATES}\nlistener.name.web.ssl.{key}"));
-    assert_eq!(entrances(&with("keystore.location=own"), None), Ok(vec![Entrance::Certificate]));
+    assert_eq!(entrances(&with("keystore.location=own"), None), Ok(vec![AuthMethod::Certificate]));
     for key in ["truststore.location=other", "principal.mapping.rules=RULE:.*/root/"] {
         assert!(entrances(&with(key), None).expect_err(key).contains("has other TLS settings"));
     }

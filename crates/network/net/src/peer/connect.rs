@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{Inner, Peer, PeerError, link::Link, lost_name, setup::Setup};
+use super::{Inner, Peer, PeerError, connection::PeerConnection, dns_warning, setup::Setup};
 
 /// Default maximum of the setup timeout, which grows after each failure. Same as in Kafka.
 const SETUP_TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ pub(super) struct Attempts {
 
 impl Peer {
     /// Returns an open connection, or the error of the next attempt to connect.
-    pub(super) async fn link(&self) -> Result<Arc<Link>, PeerError> {
+    pub(super) async fn link(&self) -> Result<Arc<PeerConnection>, PeerError> {
         let mut attempts = self.0.attempts.clone().lock_owned().await;
         // Another caller may have connected meanwhile.
         if let Some(link) = self.open_link() {
@@ -52,7 +52,7 @@ impl Peer {
 }
 
 impl Inner {
-    async fn connect(&self, attempts: &mut Attempts) -> Result<Arc<Link>, PeerError> {
+    async fn connect(&self, attempts: &mut Attempts) -> Result<Arc<PeerConnection>, PeerError> {
         let Self { target, options, pool, .. } = self;
         let most = options.setup_timeout_max.unwrap_or(SETUP_TIMEOUT_MAX.max(options.setup_timeout));
         let limit = options.setup_timeout.saturating_mul(1 << attempts.failed.min(16)).min(most);
@@ -62,8 +62,8 @@ impl Inner {
         options.security.succeeded();
         target.succeeded();
         // A shortcut bypasses DNS.
-        if options.shortcut.is_none() {
-            lost_name::check(&options.network, target);
+        if options.address_override.is_none() {
+            dns_warning::check(&options.network, target);
         }
         if let Some(before) = self.link.lock().replace(link.clone()) {
             link.replaces(before);
@@ -73,7 +73,7 @@ impl Inner {
 
     fn back_off(&self, attempts: &mut Attempts, error: &PeerError) {
         let Self { target, options, .. } = self;
-        if let PeerError::Refused(why) = error {
+        if let PeerError::AuthenticationFailed(why) = error {
             let (host, port) = &target.address;
             options.security.log(format!("Connection to {host}:{port} failed authentication due to: {why}"));
         }

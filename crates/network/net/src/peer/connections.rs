@@ -84,7 +84,7 @@ impl Connections<NodeId> {
 #[cfg(test)]
 mod tests {
     use ottla_codec::persisted::metadata::{RegisterBrokerRecord, register_broker_record::BrokerEndpoint};
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
 
     use super::*;
 
@@ -92,7 +92,7 @@ mod tests {
         let at = BrokerEndpoint::default().with_name("INTERNAL".into()).with_host("b".into()).with_port(port);
         let broker = RegisterBrokerRecord::default().with_broker_id(2).with_end_points(vec![at]);
         let mut image = Image::new();
-        image.apply(&Fact::at_level(broker, i16::MAX));
+        image.apply(&MetadataEntry::at_level(broker, i16::MAX));
         image
     }
 

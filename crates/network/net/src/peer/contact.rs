@@ -5,7 +5,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use futures::FutureExt;
 use tokio::time::sleep_until;
 
-use super::{PeerError, PeerId, PeerOptions, link::Link, setup::Setup, target::Target};
+use super::{PeerError, PeerId, PeerOptions, connection::PeerConnection, setup::Setup, target::Target};
 use crate::BufferPool;
 
 /// Longest response to a probe that is read, in bytes. Kafka 4.4 answers with less than 1 KiB.
@@ -24,7 +24,7 @@ pub async fn contact(
     port: u16,
     within: Duration,
     options: &PeerOptions,
-) -> io::Result<Contact> {
+) -> io::Result<LivenessConnection> {
     let is_optional = options.is_optional || id.is_none();
     let options =
         PeerOptions { max_response_bytes: MAX_ANSWER, setup_timeout: within, is_optional, ..options.clone() };
@@ -38,13 +38,13 @@ pub async fn contact(
         other => io::Error::other(other.to_string()),
     })?;
     let checks_identity = id.is_some() && options.network.cluster_id.is_some();
-    let needs_greeting = checks_identity || options.security.login.is_some();
-    Ok(Contact { link, target, options, needs_greeting })
+    let needs_greeting = checks_identity || options.security.auth.is_some();
+    Ok(LivenessConnection { link, target, options, needs_greeting })
 }
 
 /// An idle connection. It lasts as long as the other node's process.
-pub struct Contact {
-    link: Link,
+pub struct LivenessConnection {
+    link: PeerConnection,
     target: Arc<Target>,
     options: PeerOptions,
     /// True until the peer's identity is checked and this node has authenticated. Kafka answers only one
@@ -52,7 +52,7 @@ pub struct Contact {
     needs_greeting: bool,
 }
 
-impl Contact {
+impl LivenessConnection {
     /// Returns the address that was reached.
     pub fn socket(&self) -> SocketAddr {
         self.link.socket
@@ -66,7 +66,7 @@ impl Contact {
     /// True if the other machine has closed the connection in an orderly way. A firewall would reset it
     /// instead.
     pub fn was_closed_by_peer(&self) -> bool {
-        self.link.meter.has_read_the_end()
+        self.link.meter.was_closed_gracefully()
     }
 
     /// Completes when the connection should be replaced, because the other node limits its lifetime
@@ -84,7 +84,7 @@ impl Contact {
     /// the future must also drop the connection.
     ///
     /// # Errors
-    /// [`PeerError`] if there is no response. [`PeerError::Refused`] means that the other node is alive, but
+    /// [`PeerError`] if there is no response. [`PeerError::AuthenticationFailed`] means that the other node is alive, but
     /// rejects this node's credentials.
     pub async fn probe(&mut self) -> Result<(), PeerError> {
         self.ask().boxed().await.inspect_err(|_| self.target.failed(&self.options))?;
@@ -96,8 +96,8 @@ impl Contact {
         if !self.needs_greeting {
             return self.link.probe(&self.options.client_id).await;
         }
-        self.link.greet(&self.target, &self.options).await?;
-        self.link.log_in(&self.target, &self.options).await?;
+        self.link.negotiate_versions(&self.target, &self.options).await?;
+        self.link.authenticate(&self.target, &self.options).await?;
         self.needs_greeting = false;
         Ok(())
     }

@@ -7,11 +7,12 @@ use ottla_codec::Request;
 
 use super::{
     PeerError,
-    link::{Encoded, Link},
+    connection::{EncodedRequest, PeerConnection},
 };
 
 /// Encodes a request for a connection, with a version and a client id.
-type Encode<'a> = Box<dyn FnOnce(&Link, i16, &str) -> Result<Encoded, PeerError> + Send + 'a>;
+type Encode<'a> =
+    Box<dyn FnOnce(&PeerConnection, i16, &str) -> Result<EncodedRequest, PeerError> + Send + 'a>;
 
 /// A request of any API.
 pub struct AnyRequest<'a> {
@@ -30,7 +31,7 @@ impl<'a> AnyRequest<'a> {
 
 /// A response that is not decoded yet. See [`Peer::decode`](super::Peer::decode).
 pub struct AnyResponse {
-    pub(super) link: Arc<Link>,
+    pub(super) link: Arc<PeerConnection>,
     pub(super) version: i16,
     pub(super) body: Bytes,
 }

@@ -12,7 +12,7 @@ use ottla_codec::{
     messages::{ApiVersionsRequest, HeartbeatRequest, OttlaNetworkRequest},
     persisted::metadata::RegisterBrokerRecord,
 };
-use ottla_metadata::{Fact, Image, ImageCell};
+use ottla_metadata::{Image, ImageCell, MetadataEntry};
 use ottla_types::{ErrorCode, NodeId};
 use rustix::net::sockopt;
 use tokio::{
@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use super::{
-    names::Names,
+    dns::DnsCache,
     socket::Socket,
     tests::{answer, heartbeat, options, versions},
     *,
@@ -98,14 +98,14 @@ async fn start(nodes: Vec<Node>) -> u16 {
 fn named(port: u16, resolve: impl Fn(usize) -> Vec<SocketAddr> + Send + Sync + 'static) -> Peer {
     let lookups = AtomicUsize::new(0);
     let mut network = Network::new("cluster".into(), Arc::default());
-    network.names = Names::new(Arc::new(move |_| Ok(resolve(lookups.fetch_add(1, Ordering::SeqCst)))));
+    network.names = DnsCache::new(Arc::new(move |_| Ok(resolve(lookups.fetch_add(1, Ordering::SeqCst)))));
     let options = PeerOptions { network: Arc::new(network), setup_timeout: 2 * PATIENCE, ..options() };
     Connections::new(options, 0).to((), PeerId::Controller(WANTED), "name", port)
 }
 
 /// Repeats a request with a short timeout until it succeeds.
 async fn until_served(peer: &Peer) {
-    let ask = || peer.ask_within(Duration::from_millis(100), 0..=4, |_| HeartbeatRequest::default());
+    let ask = || peer.request_within(Duration::from_millis(100), 0..=4, |_| HeartbeatRequest::default());
     let served = async {
         while !ask().await.is_ok_and(|(_, answer)| answer.error_code == 0) {
             sleep(Duration::from_millis(20)).await;
@@ -138,7 +138,7 @@ async fn uses_the_last_address_when_dns_hangs() {
     let peer = named(start(vec![Node::wanted()]).await, resolve);
     until_served(&peer).await;
     peer.close();
-    sleep(names::LOOKUP_INTERVAL).await;
+    sleep(dns::LOOKUP_INTERVAL).await;
     until_served(&peer).await;
 }
 
@@ -171,9 +171,9 @@ async fn keeps_the_connection_when_a_private_api_is_missing() {
     let link = peer.link().await.expect("it connects");
     tokio::time::pause();
     for _ in 0..2 {
-        let answer = peer.ask(0..=0, |_| OttlaNetworkRequest::default()).await;
+        let answer = peer.request(0..=0, |_| OttlaNetworkRequest::default()).await;
         assert!(matches!(answer, Err(PeerError::Unsupported { .. })));
-        sleep(refusals::LASTING).await;
+        sleep(wrong_node::REPLACE_AFTER).await;
     }
     assert!(link.is_open());
 }
@@ -181,7 +181,7 @@ async fn keeps_the_connection_when_a_private_api_is_missing() {
 fn image(epoch: i64, fenced: bool) -> Arc<Image> {
     let broker = RegisterBrokerRecord::default().with_broker_id(WANTED).with_broker_epoch(epoch);
     let mut image = Image::new();
-    image.apply(&Fact::at_level(broker.with_fenced(fenced), i16::MAX));
+    image.apply(&MetadataEntry::at_level(broker.with_fenced(fenced), i16::MAX));
     Arc::new(image)
 }
 

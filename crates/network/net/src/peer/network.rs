@@ -8,15 +8,15 @@ use std::{
 };
 
 use ottla_metadata::{ControllerRegistration, Endpoint, Image, ImageCell};
-use ottla_metrics::{Labels, Source, Text};
+use ottla_metrics::{Labels, MetricsSource, MetricsWriter};
 use ottla_types::NodeId;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
     Address,
-    names::Names,
-    outage::{Listing, Outage},
+    dns::DnsCache,
+    outage::{MetadataStatus, Outage},
     target::{Target, host_and_port},
 };
 
@@ -73,7 +73,7 @@ type Targets = BTreeMap<(Option<PeerId>, Address), Arc<Target>>;
 /// The peers of one process. The default is for tools: it checks no identity and reports no outage.
 #[derive(Default)]
 pub struct Network {
-    pub(super) names: Names,
+    pub(super) names: DnsCache,
     /// The names that a `lost_name` task is currently watching.
     pub(super) watched_names: Mutex<BTreeSet<Arc<str>>>,
     /// `None` if this process is not a node.
@@ -132,13 +132,13 @@ impl Network {
         is_broker && self.epoch_of(id).is_none_or(|now| epoch.is_some_and(|epoch| epoch != now))
     }
 
-    pub(super) fn listing(&self, target: &Target) -> Listing {
+    pub(super) fn listing(&self, target: &Target) -> MetadataStatus {
         let image = self.image.get();
         let (host, port) = &target.address;
         let listens =
             |listeners: &[Endpoint]| listeners.iter().any(|at| at.host == *host && at.port == *port);
         if self.is_stopped_controller(&image, &target.address) {
-            return Listing::Gone;
+            return MetadataStatus::Gone;
         }
         // The recorded shutdown may be old, so it explains only a closed port.
         let has_stopped = |node: &ControllerRegistration| {
@@ -146,25 +146,25 @@ impl Network {
             node.incarnation_id.is_nil() && is_meant
         };
         if image.controllers.values().any(|node| has_stopped(node)) {
-            return Listing::Fenced;
+            return MetadataStatus::Fenced;
         }
         let Some(id) = target.id else {
             // Leave the report to the connections that know the node's id, so that there is only one warning.
             let is_broker = image.brokers.values().any(|broker| listens(&broker.listeners));
             let is_reported = is_broker || self.fails_with_id(&target.address);
-            return if is_reported { Listing::Gone } else { Listing::Unlisted };
+            return if is_reported { MetadataStatus::Gone } else { MetadataStatus::Unlisted };
         };
         // A shutdown from before this node reached the peer proves nothing: the peer may have restarted and
         // be unable to register.
         let has_answered = target.history.lock().answered.is_some();
         match (id, image.broker(id.node())) {
-            (_, Some(broker)) if broker.in_controlled_shutdown && has_answered => Listing::Gone,
-            (PeerId::Controller(_), _) => Listing::Unlisted,
+            (_, Some(broker)) if broker.in_controlled_shutdown && has_answered => MetadataStatus::Gone,
+            (PeerId::Controller(_), _) => MetadataStatus::Unlisted,
             (PeerId::Broker(_), Some(broker)) if listens(&broker.listeners) && broker.fenced => {
-                Listing::Fenced
+                MetadataStatus::Fenced
             }
-            (PeerId::Broker(_), Some(broker)) if listens(&broker.listeners) => Listing::Active,
-            (PeerId::Broker(_), _) => Listing::Gone,
+            (PeerId::Broker(_), Some(broker)) if listens(&broker.listeners) => MetadataStatus::Active,
+            (PeerId::Broker(_), _) => MetadataStatus::Gone,
         }
     }
 
@@ -186,8 +186,8 @@ impl Network {
     }
 }
 
-impl Source for Network {
-    fn write(&self, text: &mut Text) {
+impl MetricsSource for Network {
+    fn write(&self, text: &mut MetricsWriter) {
         let mut family = text.gauge("ottla_peer_unreachable", "1 while this node cannot reach another node");
         for PeerState { id, address, outage, .. } in self.peers() {
             let role = id.map_or("bootstrap", PeerId::role);

@@ -28,7 +28,7 @@ pub struct Outage {
 
 /// The state of a peer in the cluster's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Listing {
+pub(super) enum MetadataStatus {
     /// A broker that should be running.
     Active,
     /// A fenced broker, or a controller that announced its shutdown before this node reached it.
@@ -41,14 +41,14 @@ pub(super) enum Listing {
 
 /// Reason why a peer needs no more probes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum ProbeStopReason {
     Reached,
     Unneeded,
 }
 
 /// The responses and failures of all connections to one peer.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct PeerHistory {
     pub(super) answered: Option<Instant>,
     failure: Option<Failure>,
     is_watched: bool,
@@ -63,7 +63,7 @@ struct Failure {
     cause: Option<String>,
 }
 
-impl History {
+impl PeerHistory {
     pub(super) fn succeeded(&mut self, now: Instant) {
         self.answered = Some(now);
         self.failure = None;
@@ -85,29 +85,36 @@ impl History {
     }
 
     /// Counts a failed probe. Returns the outage if it deserves a warning.
-    pub(super) fn probed(&mut self, error: &PeerError, listing: Listing, now: Instant) -> Option<Outage> {
+    pub(super) fn probed(
+        &mut self,
+        error: &PeerError,
+        listing: MetadataStatus,
+        now: Instant,
+    ) -> Option<Outage> {
         let failure = self.failure.as_mut()?;
         let is_closed = matches!(error, PeerError::Connect(e) if e.kind() == ErrorKind::ConnectionRefused);
         // The controller has already reported that this broker is gone, and it may have been a clean
         // shutdown.
-        if listing == Listing::Fenced && is_closed && failure.cause.is_none() {
+        if listing == MetadataStatus::Fenced && is_closed && failure.cause.is_none() {
             self.failure = None;
             return None;
         }
-        if listing == Listing::Gone || now < failure.first + OUTAGE_AFTER {
+        if listing == MetadataStatus::Gone || now < failure.first + OUTAGE_AFTER {
             return None;
         }
         failure.cause = Some(error.to_string());
-        let may_restart = listing == Listing::Unlisted && is_closed;
+        let may_restart = listing == MetadataStatus::Unlisted && is_closed;
         self.outage(now).filter(|outage| !may_restart || outage.duration >= RESTART)
     }
 
     /// Stops probing if the peer has responded or is no longer needed, and returns the reason.
-    pub(super) fn end(&mut self, listing: Listing, now: Instant) -> Option<End> {
+    pub(super) fn end(&mut self, listing: MetadataStatus, now: Instant) -> Option<ProbeStopReason> {
         let end = match (&self.failure, listing) {
-            (None, _) => End::Reached,
-            (Some(_), Listing::Gone) => End::Unneeded,
-            (Some(failure), Listing::Unlisted) if now >= failure.last + NEEDED => End::Unneeded,
+            (None, _) => ProbeStopReason::Reached,
+            (Some(_), MetadataStatus::Gone) => ProbeStopReason::Unneeded,
+            (Some(failure), MetadataStatus::Unlisted) if now >= failure.last + NEEDED => {
+                ProbeStopReason::Unneeded
+            }
             (Some(_), _) => return None,
         };
         self.failure = None;
@@ -124,14 +131,14 @@ mod tests {
         if is_closed { PeerError::Connect(ErrorKind::ConnectionRefused.into()) } else { PeerError::TimedOut }
     }
 
-    fn failing(start: Instant) -> History {
-        let mut history = History::default();
+    fn failing(start: Instant) -> PeerHistory {
+        let mut history = PeerHistory::default();
         assert!(history.failed(start) && !history.failed(start), "probes begin once");
         history
     }
 
     /// Returns the second in which the warning is due, if all probes fail.
-    fn warning(listing: Listing, is_closed: bool) -> Option<u64> {
+    fn warning(listing: MetadataStatus, is_closed: bool) -> Option<u64> {
         let start = Instant::now();
         let mut history = failing(start);
         (1..99)
@@ -140,17 +147,17 @@ mod tests {
 
     #[test]
     fn warns_when_failures_last() {
-        for listing in [Listing::Active, Listing::Fenced, Listing::Unlisted] {
+        for listing in [MetadataStatus::Active, MetadataStatus::Fenced, MetadataStatus::Unlisted] {
             assert_eq!(warning(listing, false), Some(5));
         }
-        assert_eq!(warning(Listing::Active, true), Some(5));
+        assert_eq!(warning(MetadataStatus::Active, true), Some(5));
     }
 
     #[test]
     fn holds_the_warning_back_when_a_peer_has_stopped() {
-        assert_eq!(warning(Listing::Gone, false), None);
-        assert_eq!(warning(Listing::Fenced, true), None);
-        assert_eq!(warning(Listing::Unlisted, true), Some(30));
+        assert_eq!(warning(MetadataStatus::Gone, false), None);
+        assert_eq!(warning(MetadataStatus::Fenced, true), None);
+        assert_eq!(warning(MetadataStatus::Unlisted, true), Some(30));
     }
 
     #[test]
@@ -158,20 +165,23 @@ mod tests {
         let start = Instant::now();
         let now = start + OUTAGE_AFTER;
         let mut history = failing(start);
-        assert!(history.probed(&probe(true), Listing::Active, now).is_some());
-        assert!(history.probed(&probe(true), Listing::Fenced, now).is_some());
+        assert!(history.probed(&probe(true), MetadataStatus::Active, now).is_some());
+        assert!(history.probed(&probe(true), MetadataStatus::Fenced, now).is_some());
         history.succeeded(now);
-        assert_eq!(history.probed(&probe(false), Listing::Active, now), None);
-        assert_eq!(history.end(Listing::Active, now), Some(End::Reached));
+        assert_eq!(history.probed(&probe(false), MetadataStatus::Active, now), None);
+        assert_eq!(history.end(MetadataStatus::Active, now), Some(ProbeStopReason::Reached));
         assert!(history.failed(now));
     }
 
     #[test]
     fn ends_the_probes_when_a_peer_is_not_needed() {
         let start = Instant::now();
-        assert_eq!(failing(start).end(Listing::Gone, start), Some(End::Unneeded));
-        assert_eq!(failing(start).end(Listing::Unlisted, start), None);
-        assert_eq!(failing(start).end(Listing::Unlisted, start + NEEDED), Some(End::Unneeded));
-        assert_eq!(failing(start).end(Listing::Fenced, start + NEEDED), None);
+        assert_eq!(failing(start).end(MetadataStatus::Gone, start), Some(ProbeStopReason::Unneeded));
+        assert_eq!(failing(start).end(MetadataStatus::Unlisted, start), None);
+        assert_eq!(
+            failing(start).end(MetadataStatus::Unlisted, start + NEEDED),
+            Some(ProbeStopReason::Unneeded)
+        );
+        assert_eq!(failing(start).end(MetadataStatus::Fenced, start + NEEDED), None);
     }
 }

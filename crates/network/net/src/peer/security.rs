@@ -2,13 +2,13 @@
 
 use std::{io, sync::Arc};
 
-use ottla_config::SaslLogin;
+use ottla_config::SaslCredentials;
 use ottla_types::{WarnOnce, warn_once};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use super::{Login, socket::Socket};
+use super::{SaslAuthenticator, socket::Socket};
 use crate::Tls;
 
 /// Number of bytes that one system call can read. rustls alone reads only 4 KiB, which is slow for followers.
@@ -22,21 +22,21 @@ pub struct PeerSecurity {
     /// TLS settings. `None` for plaintext.
     tls: Option<Arc<Tls>>,
     /// This node's SASL credentials. `None` if the listener does not use SASL.
-    pub(super) login: Option<Login>,
+    pub(super) auth: Option<SaslAuthenticator>,
     /// Problems that were logged since the last success. They are not logged again.
     pub(super) logged: WarnOnce,
 }
 
 impl PeerSecurity {
     /// Creates the settings for a listener.
-    pub fn new(tls: Option<Arc<Tls>>, login: Option<Login>) -> Self {
-        Self { tls, login, logged: WarnOnce::default() }
+    pub fn new(tls: Option<Arc<Tls>>, auth: Option<SaslAuthenticator>) -> Self {
+        Self { tls, auth, logged: WarnOnce::default() }
     }
 
     /// Replaces the credentials for new connections. Has no effect if the listener does not use SASL.
-    pub fn log_in_with(&self, settings: &Arc<SaslLogin>) {
-        if let Some(login) = &self.login {
-            login.replace(settings);
+    pub fn authenticate_with(&self, settings: &Arc<SaslCredentials>) {
+        if let Some(auth) = &self.auth {
+            auth.replace(settings);
         }
     }
 
@@ -61,7 +61,7 @@ impl PeerSecurity {
 
     /// Forgets the logged problems, because a connection is ready for requests.
     pub(super) fn succeeded(&self) {
-        self.logged.ends();
+        self.logged.resolve();
     }
 
     /// Logs a problem once, until a connection succeeds.

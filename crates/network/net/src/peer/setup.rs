@@ -13,9 +13,9 @@ use tokio::{net::TcpStream, time::sleep};
 
 use super::{
     PeerError, PeerOptions,
-    link::Link,
-    names::Found,
-    patience::run_for,
+    connection::PeerConnection,
+    dns::DnsEntry,
+    progress_timeout::run_for,
     socket::{NETWORK_TIMEOUT, Socket, set_options},
     target::Target,
 };
@@ -48,24 +48,24 @@ impl<'a> Setup<'a> {
     }
 
     /// Connects, checks the peer's identity, negotiates versions, and authenticates.
-    pub(super) fn for_requests(self) -> BoxFuture<'a, Result<Link, PeerError>> {
+    pub(super) fn for_requests(self) -> BoxFuture<'a, Result<PeerConnection, PeerError>> {
         Box::pin(async move {
             let mut link = self.any_address().await?;
-            let login = within(self.limit, link.log_in(self.target, self.options)).await;
-            login.unwrap_or_else(|| Err(timed_out("authentication timed out".to_owned())))?;
+            let auth = within(self.limit, link.authenticate(self.target, self.options)).await;
+            auth.unwrap_or_else(|| Err(timed_out("authentication timed out".to_owned())))?;
             Ok(link)
         })
     }
 
     /// Connects without any request.
-    pub(super) fn bare(mut self) -> BoxFuture<'a, Result<Link, PeerError>> {
+    pub(super) fn bare(mut self) -> BoxFuture<'a, Result<PeerConnection, PeerError>> {
         self.is_bare = true;
         Box::pin(async move { self.any_address().await })
     }
 
-    async fn any_address(&self) -> Result<Link, PeerError> {
+    async fn any_address(&self) -> Result<PeerConnection, PeerError> {
         let (host, port) = &self.target.address;
-        match (self.options.shortcut.as_deref(), host.parse()) {
+        match (self.options.address_override.as_deref(), host.parse()) {
             (Some((own, socket)), _) if *own == self.target.address => self.attempt(*socket).await,
             (_, Ok(ip)) => self.attempt(SocketAddr::new(ip, *port)).await,
             (_, Err(_)) => self.race().await,
@@ -74,7 +74,7 @@ impl<'a> Setup<'a> {
 
     /// Returns the first connection that succeeds. Addresses that a lookup finds in the meantime are tried
     /// too.
-    async fn race(&self) -> Result<Link, PeerError> {
+    async fn race(&self) -> Result<PeerConnection, PeerError> {
         let names = &self.options.network.names;
         let host = &self.target.address.0;
         let found = names.find(host, self.limit).await.map_err(PeerError::Connect)?;
@@ -103,7 +103,7 @@ impl<'a> Setup<'a> {
     }
 
     /// Returns the addresses in the order in which they are tried.
-    fn candidates(&self, found: &Found) -> Vec<SocketAddr> {
+    fn candidates(&self, found: &DnsEntry) -> Vec<SocketAddr> {
         let mut sockets = found.addresses.clone();
         sockets.iter_mut().for_each(|socket| socket.set_port(self.target.address.1));
         let suspect = *self.target.suspect.lock();
@@ -114,12 +114,12 @@ impl<'a> Setup<'a> {
     }
 
     /// Connects to one address. Boxed, because the state of a handshake is large.
-    fn attempt(&self, socket: SocketAddr) -> BoxFuture<'_, Result<Link, PeerError>> {
+    fn attempt(&self, socket: SocketAddr) -> BoxFuture<'_, Result<PeerConnection, PeerError>> {
         let ended = move |made: Option<_>| made.unwrap_or_else(|| Err(silent(socket)));
         within(self.limit, self.shake_hands(socket)).map(ended).boxed()
     }
 
-    async fn shake_hands(&self, address: SocketAddr) -> Result<Link, PeerError> {
+    async fn shake_hands(&self, address: SocketAddr) -> Result<PeerConnection, PeerError> {
         let Self { target, options, .. } = self;
         // This timeout does not grow, because TCP retransmits at increasing intervals, and would be slow to
         // notice that the network has recovered.
@@ -132,9 +132,9 @@ impl<'a> Setup<'a> {
         let socket = Socket::new(stream);
         let meter = socket.meter();
         let stream = options.security.protect(socket, &target.address.0).await.map_err(PeerError::Connect)?;
-        let mut link = Link::start(target, address, stream, meter, options, self.pool.clone());
+        let mut link = PeerConnection::start(target, address, stream, meter, options, self.pool.clone());
         if !self.is_bare {
-            link.greet(target, options).await?;
+            link.negotiate_versions(target, options).await?;
         }
         Ok(link)
     }
@@ -160,7 +160,7 @@ fn silent(socket: SocketAddr) -> PeerError {
 
 /// Returns the most informative error. A refused connection suggests that the peer's process has exited, so
 /// it is reported only if no other address failed in a less conclusive way.
-fn explain(errors: Vec<PeerError>, found: &Found) -> PeerError {
+fn explain(errors: Vec<PeerError>, found: &DnsEntry) -> PeerError {
     let weight = |error: &PeerError| match error {
         PeerError::Connect(error) => match error.raw_os_error() {
             // This machine lacks IPv6 or IPv4.

@@ -44,9 +44,9 @@ pub(super) fn set_options(stream: &TcpStream, options: &PeerOptions) -> io::Resu
 }
 
 /// A socket that counts the bytes that it sends and receives.
-pub(super) struct Socket(Arc<Mutex<Counted>>);
+pub(super) struct Socket(Arc<Mutex<CountingStream>>);
 
-struct Counted {
+struct CountingStream {
     stream: TcpStream,
     bytes: Transferred,
 }
@@ -61,13 +61,13 @@ pub(super) struct Transferred {
 /// Reads the counters of a socket, without keeping the socket open.
 #[derive(Clone)]
 pub(super) struct Meter {
-    socket: Weak<Mutex<Counted>>,
+    socket: Weak<Mutex<CountingStream>>,
     has_ended: Arc<AtomicBool>,
 }
 
 impl Socket {
     pub(super) fn new(stream: TcpStream) -> Self {
-        Self(Arc::new(Mutex::new(Counted { stream, bytes: Transferred::default() })))
+        Self(Arc::new(Mutex::new(CountingStream { stream, bytes: Transferred::default() })))
     }
 
     pub(super) fn meter(&self) -> Meter {
@@ -82,7 +82,7 @@ impl Meter {
     }
 
     /// True if the peer has closed the connection gracefully, with a FIN or with TLS's close_notify.
-    pub(super) fn has_read_the_end(&self) -> bool {
+    pub(super) fn was_closed_gracefully(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
 

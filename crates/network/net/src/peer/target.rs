@@ -17,7 +17,7 @@ use tracing::{info, warn};
 
 use super::{
     Address, Outage, PeerId, PeerOptions,
-    outage::{End, History},
+    outage::{PeerHistory, ProbeStopReason},
     setup::Setup,
     socket::NETWORK_TIMEOUT,
 };
@@ -30,7 +30,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Target {
     pub(super) id: Option<PeerId>,
     pub(super) address: Address,
-    pub(super) history: Mutex<History>,
+    pub(super) history: Mutex<PeerHistory>,
     /// The resolved address that most recently seemed to belong to a different node. New connections try the
     /// next address first.
     pub(super) suspect: Mutex<Option<SocketAddr>>,
@@ -64,7 +64,7 @@ impl Target {
     }
 
     /// True if the host is a host name, rather than an IP address.
-    pub(super) fn has_name(&self) -> bool {
+    pub(super) fn has_host_name(&self) -> bool {
         self.address.0.parse::<IpAddr>().is_err()
     }
 
@@ -105,8 +105,10 @@ impl Target {
         };
         match end {
             _ if !has_warned => {}
-            End::Reached => info!("Reached {self} again after {} s", began.elapsed().as_secs()),
-            End::Unneeded => info!("Stopped probing {self}: this node no longer needs that connection"),
+            ProbeStopReason::Reached => info!("Reached {self} again after {} s", began.elapsed().as_secs()),
+            ProbeStopReason::Unneeded => {
+                info!("Stopped probing {self}: this node no longer needs that connection")
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use ottla_codec::{
         api_versions_response::ApiVersion,
     },
 };
-use ottla_config::{KerberosLogin, PasswordLogin, SaslLogin, SaslMechanism, TokenSource};
+use ottla_config::{KerberosLogin, PasswordCredentials, SaslCredentials, SaslMechanism, TokenSource};
 use ottla_security_core::sasl::SecurityContext;
 use ottla_types::Backoff;
 use rustix::net::sockopt;
@@ -100,16 +100,17 @@ fn ok() -> Play {
 }
 
 pub(super) async fn heartbeat(peer: &Peer) -> Result<(i16, HeartbeatResponse), PeerError> {
-    peer.ask(0..=4, |_| HeartbeatRequest::default()).await
+    peer.request(0..=4, |_| HeartbeatRequest::default()).await
 }
 
 #[tokio::test]
 async fn negotiates_private_api_when_the_peer_lists_it() {
     let (peer, _) = peer(options(), ok).await;
     let link = peer.link().await.expect("it connects");
-    assert_eq!(link.agree(OttlaRaftRequest::KEY, 0..=3).ok(), Some(2));
-    assert!(link.agree(OttlaReportRequest::KEY, 0..=3).is_err(), "the peer does not list it");
-    let error = peer.ask(0..=0, |_| OttlaRaftRequest::default()).await.expect_err("has no common version");
+    assert_eq!(link.common_version(OttlaRaftRequest::KEY, 0..=3).ok(), Some(2));
+    assert!(link.common_version(OttlaReportRequest::KEY, 0..=3).is_err(), "the peer does not list it");
+    let error =
+        peer.request(0..=0, |_| OttlaRaftRequest::default()).await.expect_err("has no common version");
     let text = "the peer supports versions 1 to 2 of OttlaRaft, and this node versions 0 to 0";
     assert_eq!(error.to_string(), text);
 }
@@ -119,9 +120,9 @@ async fn uses_the_highest_common_version() {
     let (peer, count) = peer(options(), ok).await;
     let (version, answer) = heartbeat(&peer).await.expect("answered");
     assert_eq!((version, answer.error_code), (2, 27));
-    let unknown = peer.ask(3..=4, |_| HeartbeatRequest::default()).await;
+    let unknown = peer.request(3..=4, |_| HeartbeatRequest::default()).await;
     assert!(matches!(unknown, Err(PeerError::Unsupported { api: api::HEARTBEAT, .. })));
-    let unknown = peer.ask(0..=13, |_| MetadataRequest::default()).await;
+    let unknown = peer.request(0..=13, |_| MetadataRequest::default()).await;
     assert!(matches!(unknown, Err(PeerError::Unsupported { api: api::METADATA, .. })));
     assert_eq!(count.load(Ordering::SeqCst), 1);
 }
@@ -182,7 +183,7 @@ async fn closes_the_connection_after_a_timeout() {
         })
     })
     .await;
-    let asked = peer.ask_within(Duration::from_secs(60), 0..=4, |_| HeartbeatRequest::default()).await;
+    let asked = peer.request_within(Duration::from_secs(60), 0..=4, |_| HeartbeatRequest::default()).await;
     assert_eq!(asked.expect("answered").1.error_code, 0);
 }
 
@@ -244,10 +245,10 @@ impl Credentials for OnlyPasswords {
 }
 
 /// Returns options with SASL/PLAIN credentials.
-fn login() -> PeerOptions {
-    let settings = SaslLogin::Password(PasswordLogin::new(SaslMechanism::Plain, "ann", "secret"));
-    let login = Login::new(Arc::new(settings), Arc::new(OnlyPasswords), Box::new(|| 1));
-    PeerOptions { security: Arc::new(PeerSecurity::new(None, Some(login))), ..options() }
+fn auth() -> PeerOptions {
+    let settings = SaslCredentials::Password(PasswordCredentials::new(SaslMechanism::Plain, "ann", "secret"));
+    let auth = SaslAuthenticator::new(Arc::new(settings), Arc::new(OnlyPasswords), Box::new(|| 1));
+    PeerOptions { security: Arc::new(PeerSecurity::new(None, Some(auth))), ..options() }
 }
 
 /// Responds to the SASL requests. The session expires after one millisecond.
@@ -271,7 +272,7 @@ async fn keeps_the_old_connection_until_the_new_one_answers() {
     let seen = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let held = open.clone();
     let noted = seen.clone();
-    let (peer, _) = peer(login(), move || {
+    let (peer, _) = peer(auth(), move || {
         let held = held.clone();
         let noted = noted.clone();
         Box::new(move |key, version, id| {
@@ -294,11 +295,11 @@ async fn keeps_the_old_connection_until_the_new_one_answers() {
 }
 
 #[tokio::test]
-async fn logs_a_refused_login() {
-    let options = login();
+async fn logs_a_refused_authentication() {
+    let options = auth();
     let (peer, _) =
         peer(options.clone(), || Box::new(|key, version, id| authenticated(key, version, id, 58))).await;
-    assert!(matches!(heartbeat(&peer).await, Err(PeerError::Refused(_))));
+    assert!(matches!(heartbeat(&peer).await, Err(PeerError::AuthenticationFailed(_))));
     let line = format!("Connection to 127.0.0.1:{} failed authentication due to: wrong", peer.address().1);
     assert!(!options.security.logged.admits(line, ottla_types::Millis(0)), "the line is logged");
 }
@@ -317,8 +318,8 @@ async fn rejects_malformed_answers() {
     let negative = |_: i32| (-1i32).to_be_bytes().to_vec();
     let short = |_: i32| framed(&[0, 0]);
     let other = |id: i32| framed(&[&(id + 1).to_be_bytes()[..], &[0; 6]].concat());
-    let cut_off = |id: i32| framed(&[&id.to_be_bytes()[..], &[0; 3]].concat());
-    let hostile: [fn(i32) -> Vec<u8>; 5] = [too_long, negative, short, other, cut_off];
+    let truncated = |id: i32| framed(&[&id.to_be_bytes()[..], &[0; 3]].concat());
+    let hostile: [fn(i32) -> Vec<u8>; 5] = [too_long, negative, short, other, truncated];
     for make in hostile {
         let (peer, count) = peer(options(), move || Box::new(move |_, _, id| Some(make(id)))).await;
         for _ in 0..2 {
@@ -380,7 +381,7 @@ async fn decodes_a_large_answer() {
     });
     let peer = Peer::new("127.0.0.1", port, options());
     let link = peer.link().await.expect("it connects");
-    assert_eq!(link.agree(1, 0..=9).ok(), Some(2));
+    assert_eq!(link.common_version(1, 0..=9).ok(), Some(2));
 }
 
 #[tokio::test]
@@ -389,7 +390,7 @@ async fn keeps_a_contact_until_the_other_side_closes() {
     let port = listener.local_addr().expect("has an address").port();
     let within = Duration::from_secs(60);
     let call = async || contact(None, "127.0.0.1", port, within, &options()).await.expect("connects");
-    let last = |contact: Contact| tokio::spawn(async move { contact.lost().await });
+    let last = |contact: LivenessConnection| tokio::spawn(async move { contact.lost().await });
     let lasting = last(call().await);
     let (held, _) = listener.accept().await.expect("a connection");
     // A connection that nobody accepts lasts until the listener is closed.
@@ -406,7 +407,7 @@ async fn keeps_a_contact_until_the_other_side_closes() {
 
 /// Kafka closes a connection that sends a second ApiVersions request instead of authenticating.
 #[tokio::test]
-async fn logs_in_before_the_second_probe() {
+async fn authenticates_before_the_second_probe() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("has an address").port();
     let served = tokio::spawn(async move {
@@ -432,7 +433,7 @@ async fn logs_in_before_the_second_probe() {
         keys
     });
     let mut contact =
-        contact(None, "127.0.0.1", port, Duration::from_secs(60), &login()).await.expect("connects");
+        contact(None, "127.0.0.1", port, Duration::from_secs(60), &auth()).await.expect("connects");
     contact.probe().await.expect("the login is accepted");
     contact.probe().await.expect("the second probe is answered");
     contact.expired().await;

@@ -11,7 +11,7 @@ use ottla_codec::{
 };
 use ottla_types::{ErrorCode, NodeId};
 
-use super::{PeerError, link::Link};
+use super::{PeerError, connection::PeerConnection};
 
 /// The first version of ApiVersions that names the expected cluster and node.
 pub(super) const IDENTITY_VERSION: i16 = 5;
@@ -23,7 +23,7 @@ pub const SOURCE_PORT_TAG: i32 = 0x4f61;
 /// Requests the API versions that the peer supports. `expected` is the cluster id and node id that the peer
 /// must have.
 pub(super) async fn negotiate(
-    link: &Link,
+    link: &PeerConnection,
     client_id: &str,
     expected: Option<(&str, NodeId)>,
 ) -> Result<ApiVersionsResponse, PeerError> {
@@ -55,7 +55,7 @@ pub(super) fn describe_mismatch(
 }
 
 async fn ask(
-    link: &Link,
+    link: &PeerConnection,
     version: i16,
     client_id: &str,
     expected: Option<(&str, NodeId)>,

@@ -56,7 +56,7 @@ pub fn begin(server: &Tls, bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
 }
 
 /// Runs a handshake, after which the client sends `data`. Returns the data that the server has decrypted. The
-/// client's bytes arrive in chunks of `piece` bytes. Each entry of `damages` corrupts one byte, and consists
+/// client's bytes arrive in chunks of `piece` bytes. Each entry of `corruptions` corrupts one byte, and consists
 /// of a position in the client's byte stream and an XOR mask.
 ///
 /// # Errors
@@ -65,7 +65,7 @@ pub fn converse(
     server: &Tls,
     client: &Tls,
     piece: usize,
-    damages: &[(usize, u8)],
+    corruptions: &[(usize, u8)],
     data: &[u8],
 ) -> io::Result<Vec<u8>> {
     let mut server = Server::new(server)?;
@@ -79,7 +79,7 @@ pub fn converse(
         while client.wants_write() {
             client.write_tls(&mut bytes)?;
         }
-        for (at, mask) in damages {
+        for (at, mask) in corruptions {
             if let Some(byte) = at.checked_sub(sent).and_then(|at| bytes.get_mut(at)) {
                 *byte ^= mask;
             }
@@ -93,6 +93,6 @@ pub fn converse(
             client.process_new_packets().map_err(io::Error::other)?;
         }
     }
-    assert!(!server.0.is_handshaking() || !damages.is_empty(), "the handshake does not end");
+    assert!(!server.0.is_handshaking() || !corruptions.is_empty(), "the handshake does not end");
     Ok(received)
 }

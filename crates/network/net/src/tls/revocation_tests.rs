@@ -79,7 +79,7 @@ async fn updates_lists_and_stores_apart_from_each_other() {
     install("key.pem");
     let changed = TlsConfig { protocols: vec!["TLSv1.2".into()], ..usual };
     assert!(server.update(changed.clone()).expect_err("no list").problem().contains("is corrupt"));
-    assert!(server.has_unusable_lists() && server.lists_expire().is_some());
+    assert!(server.has_unusable_lists() && server.revocation_lists_expiry().is_some());
     assert_eq!(server.current.load().stores.settings.config(), &changed);
     shake_hands(&revoked, &server).await.expect_err("still revoked");
 

@@ -348,7 +348,7 @@ async fn closes_clients_that_do_not_finish_the_handshake() {
 }
 
 #[tokio::test]
-async fn refuses_plaintext_and_damaged_records() {
+async fn refuses_plaintext_and_corrupt_records() {
     let world = start(config("server.pem")).await;
     let mut client = TcpStream::connect(world.addr).await.expect("connected");
     send(&mut client, &[0, 18, 0, 3, 0, 0, 0, 1]).await;
@@ -381,9 +381,9 @@ async fn serves_others_while_many_handshakes_wait() {
 }
 
 /// Runs a handshake with client certificates in memory, and sends data.
-fn converse(piece: usize, damages: &[(usize, u8)], data: &[u8]) -> std::io::Result<Vec<u8>> {
+fn converse(piece: usize, corruptions: &[(usize, u8)], data: &[u8]) -> std::io::Result<Vec<u8>> {
     let server = tls(TlsConfig { client_auth: ClientAuth::Required, ..config("server.pem") });
-    conversation::converse(&server, &tls(config("client.pem")), piece, damages, data)
+    conversation::converse(&server, &tls(config("client.pem")), piece, corruptions, data)
 }
 
 #[test]
@@ -408,7 +408,7 @@ proptest::proptest! {
 
     /// A corrupted byte must cause an error or truncate the data, but never change it.
     #[test]
-    fn never_accepts_damaged_data(piece in 1usize..3000, at in 0usize..3000, mask in 1u8..) {
+    fn never_accepts_corrupt_data(piece in 1usize..3000, at in 0usize..3000, mask in 1u8..) {
         let data = b"data".repeat(100);
         if let Ok(received) = converse(piece, &[(at, mask)], &data) {
             proptest::prop_assert!(data.starts_with(&received));

@@ -6,9 +6,9 @@ use bytes::Buf;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use super::{Transport, WriteLimits, read_available, read_exactly, threshold::Threshold};
+use super::{Transport, WriteLimits, read_available, read_exactly, threshold::ReceiveLowWaterMark};
 use crate::{
-    BufferPool, Part,
+    BufferPool, FramePart,
     tls::session::{RECORD_MAX, TlsSession},
 };
 
@@ -21,7 +21,7 @@ const BLOCK: usize = 64 << 10;
 pub(super) struct Encrypted {
     pub(super) session: Mutex<TlsSession>,
     pub(super) pool: Arc<BufferPool>,
-    pub(super) threshold: Threshold,
+    pub(super) threshold: ReceiveLowWaterMark,
 }
 
 impl Encrypted {
@@ -38,7 +38,7 @@ impl Encrypted {
 
     /// Sets the socket's low-water mark, so that it becomes readable only when the next `missing` bytes of
     /// data, or a large chunk of them, have arrived.
-    pub(super) fn expect(&self, stream: &TcpStream, missing: usize) -> io::Result<()> {
+    pub(super) fn set_read_threshold(&self, stream: &TcpStream, missing: usize) -> io::Result<()> {
         // Ciphertext is longer than plaintext, so the client will send at least this many bytes.
         self.threshold.set(stream, missing.saturating_sub(self.session.lock().incomplete()))
     }
@@ -87,10 +87,10 @@ impl Transport {
     pub(super) async fn write_encrypted(
         &self,
         encrypted: &Encrypted,
-        parts: &mut [Part],
+        parts: &mut [FramePart],
         limits: WriteLimits<'_>,
     ) -> io::Result<()> {
-        let size = parts.iter().map(Part::len).sum::<usize>().min(BLOCK);
+        let size = parts.iter().map(FramePart::len).sum::<usize>().min(BLOCK);
         let mut block = encrypted.pool.take(size);
         let mut filled = 0;
         let mut out = encrypted.pool.take(TlsSession::encrypted_max(size));
@@ -98,7 +98,7 @@ impl Transport {
         for part in parts {
             while !part.is_empty() {
                 slice.yield_if_over().await;
-                if let Part::Bytes(bytes) = part
+                if let FramePart::Bytes(bytes) = part
                     && filled == 0
                     && bytes.len() >= size
                 {
@@ -162,11 +162,11 @@ impl Drop for Transport {
 }
 
 /// Moves bytes from the start of a part into `block`, and returns how many were moved.
-fn fill(part: &mut Part, block: &mut [u8]) -> io::Result<usize> {
+fn fill(part: &mut FramePart, block: &mut [u8]) -> io::Result<usize> {
     let count = part.len().min(block.len());
     match part {
-        Part::Bytes(bytes) => bytes.copy_to_slice(&mut block[..count]),
-        Part::File { file, offset, len } => {
+        FramePart::Bytes(bytes) => bytes.copy_to_slice(&mut block[..count]),
+        FramePart::File { file, offset, len } => {
             read_exactly(file, &mut block[..count], *offset)?;
             *offset += count as u64;
             *len -= count;

@@ -15,10 +15,10 @@ use tokio::{
 use super::{
     Transport,
     encrypted::{Encrypted, receive},
-    threshold::Threshold,
+    threshold::ReceiveLowWaterMark,
 };
 use crate::{
-    blocking::block_in_place_if, frame_reader::SLOW_AFTER, memory::Memory, tls::session::TlsSession,
+    blocking::block_in_place_if, frame_reader::SLOW_AFTER, memory::RequestMemory, tls::session::TlsSession,
 };
 
 /// Number of bytes of an incomplete message that may be buffered without reserving handshake memory. Typical
@@ -26,7 +26,7 @@ use crate::{
 const FREE: usize = 8 << 10;
 
 /// The memory that a handshake has reserved for an incomplete message, and the time of its first reservation.
-type Held = Option<(OwnedSemaphorePermit, Instant)>;
+type HandshakeReservation = Option<(OwnedSemaphorePermit, Instant)>;
 
 impl Transport {
     /// Performs the TLS handshake with a client. Returns the connection and the client's certificate.
@@ -40,7 +40,7 @@ impl Transport {
     pub(crate) async fn accept(
         stream: TcpStream,
         config: Arc<ServerConfig>,
-        memory: &Memory,
+        memory: &RequestMemory,
         turns: Option<&Semaphore>,
     ) -> io::Result<(Self, Option<Vec<u8>>)> {
         // Wait for the first byte, so that a silent client costs only its socket. This uses `peek` because
@@ -48,7 +48,7 @@ impl Transport {
         stream.peek(&mut [0]).await?;
         let mut session = TlsSession::new(config)?;
         let mut held = None;
-        let threshold = Threshold::default();
+        let threshold = ReceiveLowWaterMark::default();
         while session.is_handshaking() {
             hold(&mut held, session.incomplete(), memory)?;
             match held {
@@ -90,7 +90,7 @@ impl Transport {
 ///
 /// # Errors
 /// The handshake memory is exhausted, or it is running low and this handshake is slow.
-fn hold(held: &mut Held, bytes: usize, memory: &Memory) -> io::Result<()> {
+fn hold(held: &mut HandshakeReservation, bytes: usize, memory: &RequestMemory) -> io::Result<()> {
     let low = || io::Error::other("memory for TLS handshakes is low: raise queued.max.request.bytes");
     let reserve = |bytes| memory.try_reserve_handshake(bytes).ok_or_else(low);
     match held {

@@ -16,15 +16,15 @@ const WORTHWHILE: usize = 16 << 10;
 const MAX: usize = 32 << 10;
 
 /// The number of bytes that must have arrived before the kernel reports the socket as readable.
-pub(super) struct Threshold(AtomicI32);
+pub(super) struct ReceiveLowWaterMark(AtomicI32);
 
-impl Default for Threshold {
+impl Default for ReceiveLowWaterMark {
     fn default() -> Self {
         Self(AtomicI32::new(1))
     }
 }
 
-impl Threshold {
+impl ReceiveLowWaterMark {
     /// Sets the threshold for a reader that needs `missing` more bytes. Regardless of the threshold, the
     /// kernel still reports the socket as readable when the connection is closed or the receive buffer is
     /// full.
@@ -79,7 +79,7 @@ mod tests {
         let (client, accepted) = tokio::join!(client, listener.accept());
         let mut client = client.expect("connected");
         let (socket, _) = accepted.expect("accepted");
-        let threshold = Threshold::default();
+        let threshold = ReceiveLowWaterMark::default();
         let short = Duration::from_millis(20);
 
         // Tokio assumes that a new socket is readable until a read finds nothing.

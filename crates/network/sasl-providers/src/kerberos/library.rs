@@ -230,7 +230,7 @@ impl Library {
     }
 
     /// Imports a name into the library's internal form.
-    pub(super) fn name(&'static self, text: &str, kind: NameType) -> Result<Owned, String> {
+    pub(super) fn name(&'static self, text: &str, kind: NameType) -> Result<OwnedHandle, String> {
         let kind = ObjectId::new(match kind {
             // 1.2.840.113554.1.2.2.1 and 1.2.840.113554.1.2.1.4.
             NameType::Principal => b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01",
@@ -244,24 +244,24 @@ impl Library {
         Ok(name)
     }
 
-    fn owned(&'static self, release: Release) -> Owned {
-        Owned { handle: null_mut(), release, library: self }
+    fn owned(&'static self, release: Release) -> OwnedHandle {
+        OwnedHandle { handle: null_mut(), release, library: self }
     }
 }
 
 type Release = unsafe extern "C" fn(*mut Status, *mut Handle) -> Status;
 
 /// An owned handle to a GSS-API name or credential, which is released on drop.
-pub(super) struct Owned {
+pub(super) struct OwnedHandle {
     handle: Handle,
     release: Release,
     library: &'static Library,
 }
 
 // SAFETY: The library permits the use of a handle in any thread, one at a time.
-unsafe impl Send for Owned {}
+unsafe impl Send for OwnedHandle {}
 
-impl Owned {
+impl OwnedHandle {
     /// Returns the text of a name.
     fn text(&self) -> Result<String, String> {
         let mut text = Buffer::EMPTY;
@@ -275,7 +275,7 @@ impl Owned {
     }
 }
 
-impl Drop for Owned {
+impl Drop for OwnedHandle {
     fn drop(&mut self) {
         if !self.handle.is_null() {
             // SAFETY: The handle is valid, and no one else has it.
@@ -285,7 +285,7 @@ impl Drop for Owned {
 }
 
 /// Keys or tickets of this process.
-pub(super) struct Credential(Owned);
+pub(super) struct Credential(OwnedHandle);
 
 impl Credential {
     /// Acquires a credential, for initiating connections if `connects` is true, and otherwise for accepting
@@ -335,7 +335,7 @@ pub(super) struct Context {
     handle: Handle,
     credential: Credential,
     /// The service to which a client connects. `None` on a server.
-    service: Option<Owned>,
+    service: Option<OwnedHandle>,
     is_complete: bool,
 }
 
@@ -350,7 +350,7 @@ impl fmt::Debug for Context {
 
 impl Context {
     /// Creates a client context for `service`, or a server context if `service` is `None`.
-    pub(super) fn new(credential: Credential, service: Option<Owned>) -> Self {
+    pub(super) fn new(credential: Credential, service: Option<OwnedHandle>) -> Self {
         Self { handle: null_mut(), credential, service, is_complete: false }
     }
 

@@ -1,8 +1,8 @@
 //! The reasons why a group is stalled in a partition, or seems to be.
 
 use ottla_report::{
-    GroupLag, Queue, QueueLimit,
-    progress::{Log, Motion},
+    GroupLag, QueueLimit, SharePartitionReport,
+    progress::{OffsetMovement, ProbeResult},
 };
 
 use super::Position;
@@ -44,15 +44,15 @@ impl Cause {
             }
             Some(log) if position.is_stored => [of_log(position, log), Some(Self::NotLoaded)],
             Some(log) => {
-                let fault = position.queue.and_then(fault_of_queue);
-                [of_log(position, log), fault.or_else(|| of_lag(group, position, log))]
+                let queue_cause = position.queue.and_then(cause_of_queue);
+                [of_log(position, log), queue_cause.or_else(|| of_lag(group, position, log))]
             }
         };
         found.into_iter().flatten()
     }
 }
 
-fn of_log(position: &Position<'_>, log: &Log) -> Option<Cause> {
+fn of_log(position: &Position<'_>, log: &ProbeResult) -> Option<Cause> {
     match position.place.offset {
         _ if log.stalled > 0 => Some(Cause::NotReplicated),
         offset if offset > log.end => Some(Cause::BeyondEnd),
@@ -63,14 +63,14 @@ fn of_log(position: &Position<'_>, log: &Log) -> Option<Cause> {
     }
 }
 
-fn fault_of_queue(queue: &Queue) -> Option<Cause> {
+fn cause_of_queue(queue: &SharePartitionReport) -> Option<Cause> {
     if queue.load_error.is_some() || queue.write_error.is_some() {
         return Some(Cause::StateFails);
     }
     queue.dead_letter_error.is_some().then_some(Cause::DeadLetterFails)
 }
 
-fn of_lag(group: &GroupLag, position: &Position<'_>, log: &Log) -> Option<Cause> {
+fn of_lag(group: &GroupLag, position: &Position<'_>, log: &ProbeResult) -> Option<Cause> {
     match position.lag() {
         Some(0) => return None,
         _ if group.members == 0 => return Some(Cause::NoMembers),
@@ -80,27 +80,27 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &Log) -> Option<Cause>
     }
     let age = position.age();
     let motion = position.place.motion;
-    let is_late = age.is_old() || (!age.is_exact && motion == Motion::Still);
+    let is_late = age.is_old() || (!age.is_exact && motion == OffsetMovement::Still);
     let reads_committed = position.queue.is_none_or(|queue| queue.undecided_from.is_some());
     // Timestamps can be old although the records are new, so a group whose offset moves never counts as
     // stalled.
-    let stands = is_late && motion != Motion::Moves;
+    let stands = is_late && motion != OffsetMovement::Moves;
     if stands && reads_committed && position.waiting() == Some(log.stable) {
         return Some(Cause::Transaction);
     }
     let of_queue = position.queue.and_then(|queue| of_queue(queue, stands));
     of_queue.or(match motion {
         _ if age.is_young() => None,
-        Motion::Moves => Some(Cause::Backlog),
-        Motion::Still => Some(Cause::Stuck),
-        Motion::Unknown if is_late => Some(Cause::Behind),
-        Motion::Unknown => Some(Cause::AgeUnknown),
+        OffsetMovement::Moves => Some(Cause::Backlog),
+        OffsetMovement::Still => Some(Cause::Stuck),
+        OffsetMovement::Unknown if is_late => Some(Cause::Behind),
+        OffsetMovement::Unknown => Some(Cause::AgeUnknown),
     })
 }
 
 /// A busy share partition often reaches its limits and has keys that wait, so these normally count as causes
 /// only if its start offset is stalled (`stands`).
-fn of_queue(queue: &Queue, stands: bool) -> Option<Cause> {
+fn of_queue(queue: &SharePartitionReport, stands: bool) -> Option<Cause> {
     let is_jammed = matches!(queue.full, Some(QueueLimit::Waiting | QueueLimit::Memory)) && queue.held == 0;
     if is_jammed || (stands && queue.full.is_some()) {
         Some(Cause::QueueFull)

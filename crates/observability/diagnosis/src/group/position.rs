@@ -3,12 +3,12 @@
 use std::fmt;
 
 use ottla_report::{
-    Queue,
-    progress::{Log, Next, Place},
+    SharePartitionReport,
+    progress::{GroupPosition, NextRecord, ProbeResult},
 };
 use ottla_types::TopicPartition;
 
-use crate::{PATIENCE_MS, text::duration};
+use crate::{LAG_THRESHOLD_MS, text::duration};
 
 /// The age of a waiting record. Its text is `3 min`, `≥ 3 min` or `unknown`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl Age {
     }
 
     pub(super) fn is_old(self) -> bool {
-        self.ms >= PATIENCE_MS
+        self.ms >= LAG_THRESHOLD_MS
     }
 }
 
@@ -49,11 +49,11 @@ pub struct Position<'a> {
     /// Name of the topic.
     pub topic: &'a str,
     /// The group's offset and assignment. In a share group, the offset is the first one that is not finished.
-    pub place: Place,
+    pub place: GroupPosition,
     /// The state of the log at that offset. `None` if no leader has responded.
-    pub log: Option<&'a Log>,
+    pub log: Option<&'a ProbeResult>,
     /// The state of a share partition.
-    pub queue: Option<&'a Queue>,
+    pub queue: Option<&'a SharePartitionReport>,
     /// True if a member has any partition of the topic.
     pub(super) is_topic_read: bool,
     /// True if `queue` has only the stored start and lag.
@@ -74,9 +74,9 @@ impl Position<'_> {
         let first = self.place.offset.max(log.start);
         match log.next {
             // A share group with `read_uncommitted` also receives aborted records.
-            Next::Nothing => self.queue.is_some_and(|queue| queue.open > 0).then_some(first),
-            Next::Record { offset, .. } => Some(offset),
-            Next::Unknown | Next::Tiered(_) => Some(first),
+            NextRecord::Nothing => self.queue.is_some_and(|queue| queue.open > 0).then_some(first),
+            NextRecord::Record { offset, .. } => Some(offset),
+            NextRecord::Unknown | NextRecord::Tiered(_) => Some(first),
         }
     }
 
@@ -89,9 +89,11 @@ impl Position<'_> {
         (self.place.offset >= 0).then_some(lag.max(0))
     }
 
-    /// True if the waiting record is younger than [`PATIENCE_MS`], even if the group has no offset.
+    /// True if the waiting record is younger than [`LAG_THRESHOLD_MS`], even if the group has no offset.
     pub(super) fn has_new_record(&self) -> bool {
-        self.log.is_some_and(|log| matches!(log.next, Next::Record { age_ms: Some(..PATIENCE_MS), .. }))
+        self.log.is_some_and(|log| {
+            matches!(log.next, NextRecord::Record { age_ms: Some(..LAG_THRESHOLD_MS), .. })
+        })
     }
 
     /// Returns the age of the waiting record.
@@ -100,10 +102,10 @@ impl Position<'_> {
         match (self.lag(), self.log.map(|log| log.next)) {
             (Some(0), _) => Age { ms: 0, is_exact: true },
             // A timestamp far in the future says nothing about how long the record has waited.
-            (Some(_), Some(Next::Record { age_ms: Some(ms), .. })) => {
-                Age { ms: ms.max(0), is_exact: ms > -PATIENCE_MS }
+            (Some(_), Some(NextRecord::Record { age_ms: Some(ms), .. })) => {
+                Age { ms: ms.max(0), is_exact: ms > -LAG_THRESHOLD_MS }
             }
-            (Some(_), Some(Next::Tiered(ms))) => Age { ms: ms.max(0), is_exact: false },
+            (Some(_), Some(NextRecord::Tiered(ms))) => Age { ms: ms.max(0), is_exact: false },
             _ => Age::default(),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_metrics::{Labels, Text};
+use ottla_metrics::{Labels, MetricsWriter};
 
 use super::{Group, Groups, Lag, Topic};
 use crate::Detail;
@@ -11,7 +11,7 @@ use crate::Detail;
 const LINE: usize = 100;
 
 /// A group with the level of detail at which the metrics page shows it.
-struct Shown<'a> {
+struct GroupDetail<'a> {
     group: &'a Group,
     detail: Detail,
 }
@@ -34,8 +34,9 @@ impl Group {
 /// Chooses the level of detail for each group, up to `wanted` and within `room` bytes. Topic detail has
 /// priority over partition detail, groups with members over empty ones, and small groups over large ones, so
 /// that the choice rarely changes between two scrapes.
-fn choose(groups: &[Arc<Group>], wanted: Detail, mut room: usize) -> Vec<Shown<'_>> {
-    let mut shown: Vec<_> = groups.iter().map(|group| Shown { group, detail: Detail::Broker }).collect();
+fn choose(groups: &[Arc<Group>], wanted: Detail, mut room: usize) -> Vec<GroupDetail<'_>> {
+    let mut shown: Vec<_> =
+        groups.iter().map(|group| GroupDetail { group, detail: Detail::Broker }).collect();
     let rank = |group: &Group| (group.listed.members == 0, group.offset_count());
     let mut order: Vec<_> = groups.iter().map(|group| rank(group)).zip(0..groups.len()).collect();
     order.sort_unstable();
@@ -55,12 +56,12 @@ fn choose(groups: &[Arc<Group>], wanted: Detail, mut room: usize) -> Vec<Shown<'
 }
 
 /// Returns the groups that have at least this detail.
-fn with<'a>(shown: &'a [Shown<'_>], detail: Detail) -> impl Iterator<Item = &'a Group> {
+fn with<'a>(shown: &'a [GroupDetail<'_>], detail: Detail) -> impl Iterator<Item = &'a Group> {
     shown.iter().filter(move |one| one.detail >= detail).map(|one| one.group)
 }
 
 /// Returns the topics of these groups, with their labels.
-fn topics<'a>(shown: &'a [Shown<'_>], detail: Detail) -> impl Iterator<Item = (Labels, &'a Topic)> {
+fn topics<'a>(shown: &'a [GroupDetail<'_>], detail: Detail) -> impl Iterator<Item = (Labels, &'a Topic)> {
     let of_group =
         |group: &'a Group| group.topics.iter().map(move |it| (group.labels().with("topic", &it.name), it));
     with(shown, detail).flat_map(of_group)
@@ -68,7 +69,7 @@ fn topics<'a>(shown: &'a [Shown<'_>], detail: Detail) -> impl Iterator<Item = (L
 
 impl Groups {
     /// Writes the total lag of all groups, and up to `max_bytes` of further lines.
-    pub(super) fn write_lags(&self, text: &mut Text, wanted: Detail, max_bytes: usize) {
+    pub(super) fn write_lags(&self, text: &mut MetricsWriter, wanted: Detail, max_bytes: usize) {
         let shown = choose(&self.groups, wanted, max_bytes);
         let help = "Groups without this detail, because of ottla.metrics.groups.max.bytes";
         let mut omitted = text.gauge("ottla_metrics_omitted_groups", help);
@@ -82,7 +83,7 @@ impl Groups {
         self.write_partitions(text, &shown);
     }
 
-    fn write_groups(&self, text: &mut Text, shown: &[Shown<'_>]) {
+    fn write_groups(&self, text: &mut MetricsWriter, shown: &[GroupDetail<'_>]) {
         let mut lags = text.gauge("ottla_group_lag", "Records of all topics that the group can still read");
         for group in &self.groups {
             let known = group.topics.iter().filter_map(|topic| self.lag(topic, Lag::Waiting));
@@ -96,7 +97,7 @@ impl Groups {
         }
         let mut rebalancing =
             text.gauge("ottla_group_rebalancing", "1 if a group has members and is not stable");
-        for Shown { group, detail } in shown {
+        for GroupDetail { group, detail } in shown {
             let is_rebalancing = !matches!(group.listed.state, "Stable" | "Empty");
             // A value of 1 is written at any level of detail, because alerts depend on it.
             if is_rebalancing || *detail >= Detail::Topic {
@@ -105,7 +106,7 @@ impl Groups {
         }
     }
 
-    fn write_topics(&self, text: &mut Text, shown: &[Shown<'_>]) {
+    fn write_topics(&self, text: &mut MetricsWriter, shown: &[GroupDetail<'_>]) {
         let mut sums =
             text.gauge("kafka_consumergroup_current_offset_sum", "Committed offsets of a topic, added up");
         for (labels, topic) in topics(shown, Detail::Topic) {
@@ -121,7 +122,7 @@ impl Groups {
         }
     }
 
-    fn write_partitions(&self, text: &mut Text, shown: &[Shown<'_>]) {
+    fn write_partitions(&self, text: &mut MetricsWriter, shown: &[GroupDetail<'_>]) {
         let mut offsets = text.gauge("kafka_consumergroup_current_offset", "Committed offset of a partition");
         for (labels, topic) in topics(shown, Detail::Partition) {
             for (partition, offset, _) in self.offsets(topic, Lag::Offsets) {

@@ -2,23 +2,27 @@
 
 use std::time::Duration;
 
-use ottla_replica_manager::{DiskState, Replica, ReplicaManager, View, Waiting};
-use ottla_report::progress::{Log, Next, Probe};
+use ottla_replica_manager::{DiskState, PartitionView, Replica, ReplicaManager, UnreadRecord};
+use ottla_report::progress::{NextRecord, Probe, ProbeResult};
 use ottla_types::{Clock, Offset, TopicPartition};
 
 use super::is_below_minimum;
 
 /// Time that one request may spend reading logs. Later probes only get the offsets of their logs.
-const LOOK_TIME: Duration = Duration::from_millis(250);
+const READ_TIME_LIMIT: Duration = Duration::from_millis(250);
 /// Number of log reads that a request gets regardless of the time limit, so that a few groups can be
 /// diagnosed even on a busy machine.
-const SURE_LOOKS: usize = 64;
+const MIN_READS: usize = 64;
 
 /// Returns one result for each probe, which is `None` unless this broker leads the partition. May block on
 /// disk I/O.
-pub(super) fn answer(replicas: &ReplicaManager, probes: &[Probe], clock: &dyn Clock) -> Vec<Option<Log>> {
+pub(super) fn answer(
+    replicas: &ReplicaManager,
+    probes: &[Probe],
+    clock: &dyn Clock,
+) -> Vec<Option<ProbeResult>> {
     let image = replicas.image();
-    let deadline = clock.monotonic() + LOOK_TIME;
+    let deadline = clock.monotonic() + READ_TIME_LIMIT;
     let mut looks = 0;
     let answer = |(topic, partition, offset): &Probe| {
         let replica = replicas.by_name(&TopicPartition::new(topic.as_str(), *partition))?;
@@ -31,16 +35,16 @@ pub(super) fn answer(replicas: &ReplicaManager, probes: &[Probe], clock: &dyn Cl
         }
         let from = view.log_start.max(*offset);
         let next = if from >= view.high_watermark {
-            Next::Nothing
-        } else if replica.disk_state() < DiskState::Stalls
-            && (looks < SURE_LOOKS || clock.monotonic() < deadline)
+            NextRecord::Nothing
+        } else if replica.disk_state() < DiskState::Stalled
+            && (looks < MIN_READS || clock.monotonic() < deadline)
         {
             looks += 1;
-            look(&replica, &view, from, clock.wall().0)
+            next_record(&replica, &view, from, clock.wall().0)
         } else {
-            Next::Unknown
+            NextRecord::Unknown
         };
-        Some(Log {
+        Some(ProbeResult {
             start: view.log_start,
             stable: view.last_stable_offset,
             end: view.high_watermark,
@@ -53,17 +57,19 @@ pub(super) fn answer(replicas: &ReplicaManager, probes: &[Probe], clock: &dyn Cl
 
 /// Finds the next record at or after `from`. It never downloads from remote storage, because a page that
 /// refreshes itself would repeat the download every time.
-fn look(replica: &Replica, view: &View, from: Offset, now_ms: i64) -> Next {
+fn next_record(replica: &Replica, view: &PartitionView, from: Offset, now_ms: i64) -> NextRecord {
     let age = |timestamp: i64| (timestamp >= 0).then(|| now_ms.saturating_sub(timestamp));
     let is_tiered = from < view.local_start;
-    match replica.waiting(from.max(view.local_start)..view.high_watermark) {
-        Some(Waiting::Record { timestamp, .. }) if is_tiered => Next::Tiered(age(timestamp).unwrap_or(0)),
-        _ if is_tiered => Next::Tiered(0),
-        Some(Waiting::Record { offset, timestamp, producer }) => {
-            let producer = (offset == view.last_stable_offset).then_some(producer);
-            Next::Record { offset, age_ms: age(timestamp), producer }
+    match replica.next_record(from.max(view.local_start)..view.high_watermark) {
+        Some(UnreadRecord::Record { timestamp, .. }) if is_tiered => {
+            NextRecord::Tiered(age(timestamp).unwrap_or(0))
         }
-        Some(Waiting::Nothing) => Next::Nothing,
-        None => Next::Unknown,
+        _ if is_tiered => NextRecord::Tiered(0),
+        Some(UnreadRecord::Record { offset, timestamp, producer }) => {
+            let producer = (offset == view.last_stable_offset).then_some(producer);
+            NextRecord::Record { offset, age_ms: age(timestamp), producer }
+        }
+        Some(UnreadRecord::Nothing) => NextRecord::Nothing,
+        None => NextRecord::Unknown,
     }
 }

@@ -2,15 +2,15 @@
 
 use std::{cell::LazyCell, collections::BTreeMap};
 
-use ottla_balancer_core::{Rates, Throttled};
+use ottla_balancer_core::{ThrottleRates, ThrottledReplicas};
 use ottla_diagnosis::Placement;
 use ottla_metadata::Image;
 use ottla_replica_manager::{Replica, ReplicaManager};
 use ottla_report::{Report, TopicState};
 
-use crate::running::Running;
+use crate::liveness::BrokerLiveness;
 
-pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Running) {
+pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &BrokerLiveness) {
     let image = replicas.image();
     let config = replicas.config();
     let all_racks = || image.brokers.values().map(|broker| &broker.rack);
@@ -31,7 +31,7 @@ pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Runn
             }
             let placement = Placement {
                 has_leader: !running.is_offline(partition),
-                replicas: partition.replicas.len() - partition.newcomers().count(),
+                replicas: partition.replicas.len() - partition.adding_replicas_catching_up().count(),
                 in_sync: running.in_sync(partition),
                 is_moving: !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty(),
                 racks: &racks,
@@ -51,11 +51,12 @@ pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Runn
 }
 
 fn has_throttle(image: &Image) -> bool {
-    let mut lists = image.configs.iter().flat_map(|(_, values)| Throttled::KEYS.map(|key| values.get(key)));
+    let mut lists =
+        image.configs.iter().flat_map(|(_, values)| ThrottledReplicas::KEYS.map(|key| values.get(key)));
     let running = image.alive_brokers().map(|broker| image.configs.broker(broker.id));
-    let rates = running.flat_map(|values| Rates::KEYS.map(|key| values.get(key)));
-    lists.any(|list| list.is_some_and(|list| Throttled::is_own(list)))
-        || rates.filter_map(|rate| rate?.parse().ok()).any(Rates::is_own)
+    let rates = running.flat_map(|values| ThrottleRates::KEYS.map(|key| values.get(key)));
+    lists.any(|list| list.is_some_and(|list| ThrottledReplicas::is_own(list)))
+        || rates.filter_map(|rate| rate?.parse().ok()).any(ThrottleRates::is_own)
 }
 
 /// True if the replica's partition has too few in-sync replicas for its high watermark to advance.

@@ -58,12 +58,12 @@ impl Limits {
 
 /// Where and why a body was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{fault} (at byte {at})")]
+#[error("{error} (at byte {at})")]
 pub struct GuardError {
     /// The byte offset of the error in the body.
     pub at: usize,
     /// The kind of error.
-    pub fault: BodyError,
+    pub error: BodyError,
 }
 
 /// The ways in which a body can be invalid.
@@ -77,7 +77,7 @@ pub enum BodyError {
     UnsupportedVersion(i16),
     /// The body ends in the middle of a field.
     #[error("the body is truncated in a field that needs {needed} bytes")]
-    Ends {
+    Truncated {
         /// The number of bytes that the field needs.
         needed: usize,
     },
@@ -142,9 +142,9 @@ fn run(
     body: &[u8],
     limits: &Limits,
 ) -> Result<Corrections, GuardError> {
-    let message = message.ok_or(GuardError { at: 0, fault: BodyError::UnknownKey(key) })?;
+    let message = message.ok_or(GuardError { at: 0, error: BodyError::UnknownKey(key) })?;
     if version < message.min || version > message.max {
-        return Err(GuardError { at: 0, fault: BodyError::UnsupportedVersion(version) });
+        return Err(GuardError { at: 0, error: BodyError::UnsupportedVersion(version) });
     }
     let mut walk = Walk::new(body, version, version >= message.flexible, limits);
     walk.structure(message.root)?;

@@ -37,8 +37,8 @@ impl<'a> Walk<'a> {
         self.corrections
     }
 
-    const fn fault(&self, fault: BodyError) -> GuardError {
-        GuardError { at: self.at, fault }
+    const fn error(&self, error: BodyError) -> GuardError {
+        GuardError { at: self.at, error }
     }
 
     const fn remaining(&self) -> usize {
@@ -47,7 +47,7 @@ impl<'a> Walk<'a> {
 
     fn skip(&mut self, len: usize) -> Result<(), GuardError> {
         if len > self.remaining() {
-            return Err(self.fault(BodyError::Ends { needed: len }));
+            return Err(self.error(BodyError::Truncated { needed: len }));
         }
         self.at += len;
         Ok(())
@@ -55,7 +55,7 @@ impl<'a> Walk<'a> {
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N], GuardError> {
         let Some(bytes) = self.body[self.at..].first_chunk::<N>() else {
-            return Err(self.fault(BodyError::Ends { needed: N }));
+            return Err(self.error(BodyError::Truncated { needed: N }));
         };
         self.at += N;
         Ok(*bytes)
@@ -71,7 +71,7 @@ impl<'a> Walk<'a> {
                 return Ok(value);
             }
         }
-        Err(self.fault(BodyError::Varint))
+        Err(self.error(BodyError::Varint))
     }
 
     /// Reads a length or count. Returns `None` for null. As in Kafka, every negative number is null.
@@ -106,7 +106,7 @@ impl<'a> Walk<'a> {
         match kind {
             FieldType::Fixed(size) => self.skip(usize::from(size)),
             FieldType::String => match self.length(false)? {
-                Some(len) if len > self.limits.max_string => Err(self.fault(BodyError::StringTooLong(len))),
+                Some(len) if len > self.limits.max_string => Err(self.error(BodyError::StringTooLong(len))),
                 Some(len) => self.text(len as usize),
                 None => self.null(nullable),
             },
@@ -131,7 +131,7 @@ impl<'a> Walk<'a> {
     }
 
     const fn null(&self, allowed: bool) -> Result<(), GuardError> {
-        if allowed { Ok(()) } else { Err(self.fault(BodyError::Null)) }
+        if allowed { Ok(()) } else { Err(self.error(BodyError::Null)) }
     }
 
     /// Reads the presence byte of a structure. Every negative byte is null, but the decoders accept only -1
@@ -156,29 +156,29 @@ impl<'a> Walk<'a> {
         // The new length fits into 32 bits, because the text has at most three times the length of the
         // longest string.
         let len = self.corrections.replace(self.body, at, self.at) as u32;
-        if len > self.limits.max_string { Err(self.fault(BodyError::StringTooLong(len))) } else { Ok(()) }
+        if len > self.limits.max_string { Err(self.error(BodyError::StringTooLong(len))) } else { Ok(()) }
     }
 
     fn array(&mut self, element: FieldType, count: u32) -> Result<(), GuardError> {
         if count > self.limits.max_array_elements {
-            return Err(self.fault(BodyError::TooManyElements(count)));
+            return Err(self.error(BodyError::TooManyElements(count)));
         }
         let remaining = self.remaining();
         // No schema has elements without bytes. If one had, `max(1)` would still limit the count.
         let least = element.min_size(self.version, self.flexible).max(1);
         if (count as usize).checked_mul(least).is_none_or(|bytes| bytes > remaining) {
-            return Err(self.fault(BodyError::ArrayBeyondBody { count, remaining }));
+            return Err(self.error(BodyError::ArrayBeyondBody { count, remaining }));
         }
         if let FieldType::Fixed(size) = element {
             self.numbers = self.numbers.saturating_add(count);
             if self.numbers > self.limits.max_numbers {
-                return Err(self.fault(BodyError::TooManyElements(self.numbers)));
+                return Err(self.error(BodyError::TooManyElements(self.numbers)));
             }
             return self.skip(count as usize * usize::from(size));
         }
         self.elements = self.elements.saturating_add(count);
         if self.elements > self.limits.max_elements {
-            return Err(self.fault(BodyError::TooManyElements(self.elements)));
+            return Err(self.error(BodyError::TooManyElements(self.elements)));
         }
         for _ in 0..count {
             self.value(element, false)?;
@@ -192,14 +192,14 @@ impl<'a> Walk<'a> {
     pub(super) fn tags(&mut self, shape: &Shape) -> Result<(), GuardError> {
         let count = self.uvarint()?;
         if count > self.limits.max_tags {
-            return Err(self.fault(BodyError::TooManyTags(count)));
+            return Err(self.error(BodyError::TooManyTags(count)));
         }
         for _ in 0..count {
             let tag = self.uvarint()?;
             let size = self.uvarint()?;
             match shape.0.iter().find(|field| field.has_tag() && u32::from(field.tag) == tag) {
                 Some(field) if field.is_tagged(self.version) => self.field(field)?,
-                Some(_) => return Err(self.fault(BodyError::MisplacedTag(tag))),
+                Some(_) => return Err(self.error(BodyError::MisplacedTag(tag))),
                 None => self.unknown_tag(size)?,
             }
         }
@@ -209,7 +209,7 @@ impl<'a> Walk<'a> {
     fn unknown_tag(&mut self, size: u32) -> Result<(), GuardError> {
         self.unknown_tags = self.unknown_tags.saturating_add(1);
         if self.unknown_tags > self.limits.max_unknown_tags {
-            return Err(self.fault(BodyError::TooManyTags(self.unknown_tags)));
+            return Err(self.error(BodyError::TooManyTags(self.unknown_tags)));
         }
         self.skip(size as usize)
     }

@@ -25,12 +25,12 @@ type Field = guard::Field<Label>;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Label {
     name: &'static str,
-    meaning: Meaning,
+    meaning: ScalarType,
 }
 
 /// How the bytes of a fixed-size value are interpreted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Meaning {
+pub(crate) enum ScalarType {
     Bool,
     Signed,
     Unsigned,
@@ -44,7 +44,7 @@ pub(crate) enum Meaning {
 /// Returns a field of a persisted record.
 pub(crate) const fn named(
     name: &'static str,
-    meaning: Meaning,
+    meaning: ScalarType,
     kind: FieldType<Label>,
     from: i16,
     to: i16,
@@ -200,7 +200,7 @@ impl Reader {
     fn value(
         self,
         kind: FieldType<Label>,
-        meaning: Meaning,
+        meaning: ScalarType,
         nullable: bool,
         buf: &mut Bytes,
     ) -> anyhow::Result<Json> {
@@ -223,13 +223,13 @@ impl Reader {
     }
 }
 
-fn number(size: u8, meaning: Meaning, buf: &mut Bytes) -> anyhow::Result<Json> {
+fn number(size: u8, meaning: ScalarType, buf: &mut Bytes) -> anyhow::Result<Json> {
     Ok(match (meaning, size) {
-        (Meaning::Bool, _) => Json::Bool(wire::get_bool(buf)?),
-        (Meaning::Id, _) => Json::Id(wire::get_uuid(buf)?),
-        (Meaning::Float, _) => Json::Float(wire::get_f64(buf)?),
-        (Meaning::Unsigned, 2) => Json::Number(wire::get_u16(buf)?.into()),
-        (Meaning::Unsigned, _) => Json::Number(wire::get_u32(buf)?.into()),
+        (ScalarType::Bool, _) => Json::Bool(wire::get_bool(buf)?),
+        (ScalarType::Id, _) => Json::Id(wire::get_uuid(buf)?),
+        (ScalarType::Float, _) => Json::Float(wire::get_f64(buf)?),
+        (ScalarType::Unsigned, 2) => Json::Number(wire::get_u16(buf)?.into()),
+        (ScalarType::Unsigned, _) => Json::Number(wire::get_u32(buf)?.into()),
         (_, 1) => Json::Number(wire::get_i8(buf)?.into()),
         (_, 2) => Json::Number(wire::get_i16(buf)?.into()),
         (_, 4) => Json::Number(wire::get_i32(buf)?.into()),

@@ -30,10 +30,10 @@ impl MetadataRecord {
     pub fn encode(&self, version: i16) -> Result<Bytes, EncodeError> {
         let key = self.key();
         let fail = |source| EncodeError::Body { key, version, source };
-        let mut size = wire::Size::default();
+        let mut size = wire::SizeCounter::default();
         self.put(&mut size, version).map_err(fail)?;
         let mut out = BytesMut::with_capacity(size.0);
-        self.put(&mut wire::Into(&mut out), version).map_err(fail)?;
+        self.put(&mut wire::BufSink(&mut out), version).map_err(fail)?;
         Ok(out.freeze())
     }
 
@@ -180,13 +180,13 @@ mod tests {
     }
 
     #[test]
-    fn distinguishes_newer_records_from_damage() {
+    fn distinguishes_newer_records_from_corruption() {
         assert!(matches!(MetadataRecord::decode(&[1, 99, 0]), Err(DecodeError::UnknownKey(99))));
         assert!(matches!(MetadataRecord::decode(&[1, 6, 0]), Err(DecodeError::UnknownKey(6))));
         let newer = MetadataRecord::decode(&[1, 2, 1]);
         assert!(matches!(newer, Err(DecodeError::UnsupportedVersion { key: 2, version: 1 })), "{newer:?}");
-        for damaged in [&[][..], &[0, 2, 0], &[2, 2, 0], &[1], &[1, 2], &[0x81, 0x80, 0x80, 0x80, 0x80, 1]] {
-            assert!(matches!(MetadataRecord::decode(damaged), Err(DecodeError::Head(_))), "{damaged:?}");
+        for corrupt in [&[][..], &[0, 2, 0], &[2, 2, 0], &[1], &[1, 2], &[0x81, 0x80, 0x80, 0x80, 0x80, 1]] {
+            assert!(matches!(MetadataRecord::decode(corrupt), Err(DecodeError::Head(_))), "{corrupt:?}");
         }
         let mut long = topic().encode(0).expect("version 0 has all fields").to_vec();
         long.pop();

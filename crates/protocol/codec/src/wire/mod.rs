@@ -113,11 +113,11 @@ macro_rules! message {
                 buf: &mut B,
                 version: i16,
             ) -> anyhow::Result<()> {
-                $crate::wire::write(self, &mut $crate::wire::Into(buf), version)
+                $crate::wire::write(self, &mut $crate::wire::BufSink(buf), version)
             }
 
             fn compute_size(&self, version: i16) -> anyhow::Result<usize> {
-                let mut size = $crate::wire::Size::default();
+                let mut size = $crate::wire::SizeCounter::default();
                 $crate::wire::write(self, &mut size, version)?;
                 Ok(size.0)
             }

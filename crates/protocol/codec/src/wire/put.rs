@@ -43,18 +43,18 @@ pub(crate) trait Sink {
 
 /// Counts the bytes instead of writing them.
 #[derive(Debug, Default)]
-pub(crate) struct Size(pub(crate) usize);
+pub(crate) struct SizeCounter(pub(crate) usize);
 
-impl Sink for Size {
+impl Sink for SizeCounter {
     fn put(&mut self, bytes: &[u8]) {
         self.0 += bytes.len();
     }
 }
 
 /// Writes into a buffer of a kafka-protocol type.
-pub(crate) struct Into<'a, B>(pub(crate) &'a mut B);
+pub(crate) struct BufSink<'a, B>(pub(crate) &'a mut B);
 
-impl<B: ByteBufMut> Sink for Into<'_, B> {
+impl<B: ByteBufMut> Sink for BufSink<'_, B> {
     fn put(&mut self, bytes: &[u8]) {
         self.0.put_slice(bytes);
     }

@@ -17,7 +17,7 @@ pub fn memory_limit() -> usize {
 }
 
 /// Returns the total bytes that all threads currently have cached.
-pub fn kept_bytes() -> usize {
+pub fn cached_bytes() -> usize {
     KEPT.load(Ordering::Relaxed)
 }
 
@@ -28,19 +28,19 @@ pub fn kept_bytes() -> usize {
 pub const MAPPED_CAPACITY: usize = 33 << 20;
 
 /// A cached value, which counts against the limit until it is taken or dropped.
-pub(super) struct Kept<T> {
+pub(super) struct Cached<T> {
     value: T,
-    _share: Share,
+    _share: Reservation,
 }
 
-struct Share(usize);
+struct Reservation(usize);
 
-impl<T> Kept<T> {
+impl<T> Cached<T> {
     /// Counts a value of `bytes` bytes against the limit. Drops it and returns `None` if it would exceed the
     /// limit.
     pub(super) fn new(value: T, bytes: usize) -> Option<Self> {
         let before = KEPT.fetch_add(bytes, Ordering::Relaxed);
-        let kept = Self { value, _share: Share(bytes) };
+        let kept = Self { value, _share: Reservation(bytes) };
         (before + bytes <= memory_limit()).then_some(kept)
     }
 
@@ -49,7 +49,7 @@ impl<T> Kept<T> {
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         KEPT.fetch_sub(self.0, Ordering::Relaxed);
     }

@@ -13,7 +13,7 @@ mod zstd;
 
 use std::fmt;
 
-pub use memory::{MAPPED_CAPACITY, kept_bytes, memory_limit, set_memory_limit};
+pub use memory::{MAPPED_CAPACITY, cached_bytes, memory_limit, set_memory_limit};
 pub(crate) use pool::Buffer;
 
 /// The codec of a payload. Its code is in bits 0 to 2 of the batch attributes.

@@ -2,21 +2,21 @@
 
 use std::cell::RefCell;
 
-use super::memory::{Kept, MAPPED_CAPACITY};
+use super::memory::{Cached, MAPPED_CAPACITY};
 
 /// Minimum space in bytes for the next output of a codec. Producers write LZ4 blocks of this size. A zstd
 /// block has twice the size.
 pub(crate) const CHUNK: usize = 64 << 10;
 /// Maximum size of a cached buffer in bytes. Larger buffers are freed.
-const KEEP: usize = 1 << 20;
+const MAX_CACHED_BYTES: usize = 1 << 20;
 /// Buffer size in bytes that suffices for the blocks of typical producers. A larger buffer gets its own
 /// memory mapping.
 const USUAL_MAX: usize = 6 << 20;
 /// Maximum number of cached buffers per thread: one to read, one to write, and one spare. Others are freed.
-const KEPT: usize = 3;
+const MAX_CACHED_BUFFERS: usize = 3;
 
 thread_local! {
-    static BUFFERS: RefCell<Vec<Kept<Vec<u8>>>> = const { RefCell::new(Vec::new()) };
+    static BUFFERS: RefCell<Vec<Cached<Vec<u8>>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A sliding window over a stream, holding the bytes that were produced and not yet consumed.
@@ -33,7 +33,7 @@ impl Buffer {
     /// Returns an empty buffer, reusing a cached one if possible.
     pub(crate) fn take() -> Self {
         let kept = BUFFERS.try_with(|pool| pool.borrow_mut().pop()).ok().flatten();
-        let bytes = kept.map(Kept::into_value).unwrap_or_default();
+        let bytes = kept.map(Cached::into_value).unwrap_or_default();
         Self { bytes, start: 0, end: 0 }
     }
 
@@ -116,15 +116,15 @@ impl Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
-        if bytes.is_empty() || bytes.len() > KEEP || bytes.capacity() >= MAPPED_CAPACITY {
+        if bytes.is_empty() || bytes.len() > MAX_CACHED_BYTES || bytes.capacity() >= MAPPED_CAPACITY {
             return;
         }
         // If the thread is exiting, its pool is already gone, and the buffer is freed.
         let _ = BUFFERS.try_with(|pool| {
             let mut pool = pool.borrow_mut();
-            if pool.len() < KEPT {
+            if pool.len() < MAX_CACHED_BUFFERS {
                 let size = bytes.len();
-                pool.extend(Kept::new(bytes, size));
+                pool.extend(Cached::new(bytes, size));
             }
         });
     }

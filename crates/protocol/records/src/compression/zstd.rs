@@ -9,7 +9,7 @@ use std::{cell::RefCell, fmt, sync::Mutex};
 
 use zstd::zstd_safe::{self, CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
-use super::{Buffer, DecompressError, memory::Kept, pool::CHUNK};
+use super::{Buffer, DecompressError, memory::Cached, pool::CHUNK};
 
 /// Maximum size in bytes of a context that a thread caches. Larger contexts are shared or freed.
 const KEEP: usize = 4 << 20;
@@ -32,11 +32,11 @@ const SHARED_MAX: usize = 2;
 
 /// Decoder contexts with large windows. All threads share them, because glibc would keep a freed window in
 /// the arena of every thread that ever allocated one.
-static LARGE_DECODERS: Mutex<Vec<Kept<DCtx<'static>>>> = Mutex::new(Vec::new());
+static LARGE_DECODERS: Mutex<Vec<Cached<DCtx<'static>>>> = Mutex::new(Vec::new());
 
 thread_local! {
-    static DECODER: RefCell<Option<Kept<DCtx<'static>>>> = const { RefCell::new(None) };
-    static ENCODER: RefCell<Option<Kept<CCtx<'static>>>> = const { RefCell::new(None) };
+    static DECODER: RefCell<Option<Cached<DCtx<'static>>>> = const { RefCell::new(None) };
+    static ENCODER: RefCell<Option<Cached<CCtx<'static>>>> = const { RefCell::new(None) };
 }
 
 /// Decompresses a payload of one or more frames.
@@ -58,7 +58,7 @@ impl fmt::Debug for Decoder<'_> {
 impl<'a> Decoder<'a> {
     pub(super) fn new(input: &'a [u8], limit: usize) -> Self {
         let kept = DECODER.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
-        let mut context = kept.map_or_else(DCtx::create, Kept::into_value);
+        let mut context = kept.map_or_else(DCtx::create, Cached::into_value);
         // Neither call can fail. The first one ends any open frame, and the value of the second is valid.
         let _ = context.reset(ResetDirective::SessionOnly);
         let _ = context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG_MAX));
@@ -160,11 +160,11 @@ impl Drop for Decoder<'_> {
         let Some(context) = self.context.take() else { return };
         let size = context.sizeof();
         if size <= KEEP {
-            let _ = DECODER.try_with(|slot| *slot.borrow_mut() = Kept::new(context, size));
+            let _ = DECODER.try_with(|slot| *slot.borrow_mut() = Cached::new(context, size));
         } else if let Ok(mut shared) = LARGE_DECODERS.lock()
             && shared.len() < SHARED_MAX
         {
-            shared.extend(Kept::new(context, size));
+            shared.extend(Cached::new(context, size));
         }
     }
 }
@@ -184,7 +184,7 @@ impl fmt::Debug for Encoder {
 impl Encoder {
     pub(super) fn new(level: Option<i32>, out: Vec<u8>) -> Self {
         let kept = ENCODER.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
-        let mut context = kept.map_or_else(CCtx::create, Kept::into_value);
+        let mut context = kept.map_or_else(CCtx::create, Cached::into_value);
         let _ = context.reset(ResetDirective::SessionAndParameters);
         let _ = context
             .set_parameter(CParameter::CompressionLevel(level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)));
@@ -218,7 +218,7 @@ impl Encoder {
         }
         let size = self.context.sizeof();
         if size <= KEEP {
-            let _ = ENCODER.try_with(|slot| *slot.borrow_mut() = Kept::new(self.context, size));
+            let _ = ENCODER.try_with(|slot| *slot.borrow_mut() = Cached::new(self.context, size));
         }
         self.out
     }

@@ -71,18 +71,18 @@ fn reads_large_records_among_small_ones() {
 #[test]
 fn finds_same_errors_in_large_records() {
     let large = RawRecord { value: Some(vec![1; 400_000]), ..record(0) };
-    let faults: [(RawRecord, RecordFault); 6] = [
-        (RawRecord { size_error: 9, ..large.clone() }, RecordFault::Size),
-        (RawRecord { size_error: -1, ..large.clone() }, RecordFault::PastEnd),
-        (RawRecord { tail: b"x", ..large.clone() }, RecordFault::Size),
-        (RawRecord { header_count: Some(-1), ..large.clone() }, RecordFault::HeaderCount),
-        (RawRecord { header_count: Some(9), ..large.clone() }, RecordFault::HeaderCount),
-        (RawRecord { headers: vec![(None, Some(b"x"))], ..large.clone() }, RecordFault::HeaderKey),
+    let errors: [(RawRecord, RecordError); 6] = [
+        (RawRecord { size_error: 9, ..large.clone() }, RecordError::Size),
+        (RawRecord { size_error: -1, ..large.clone() }, RecordError::PastEnd),
+        (RawRecord { tail: b"x", ..large.clone() }, RecordError::Size),
+        (RawRecord { header_count: Some(-1), ..large.clone() }, RecordError::HeaderCount),
+        (RawRecord { header_count: Some(9), ..large.clone() }, RecordError::HeaderCount),
+        (RawRecord { headers: vec![(None, Some(b"x"))], ..large.clone() }, RecordError::HeaderKey),
     ];
-    for (broken, fault) in faults {
+    for (broken, error) in errors {
         for codec in ALL {
             let batch = parse(&raw(&[record(0), broken.clone(), record(2)]).codec(codec).build());
-            let expected = Err(BatchError::Record { index: 1, fault });
+            let expected = Err(BatchError::Record { index: 1, error });
             assert_eq!(entries(&batch), expected, "{codec}");
             assert_eq!(entries_at_once(&batch), expected, "{codec}");
         }

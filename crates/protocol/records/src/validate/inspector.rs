@@ -1,6 +1,6 @@
 //! Lets a caller inspect the records of a client's batch during the pass that validates them.
 
-use super::Refusal;
+use super::BatchRejection;
 use crate::{header::BatchHeader, record::RecordView};
 
 /// Applies additional rules to the records of one batch. The batch may be read in several passes.
@@ -19,5 +19,5 @@ pub trait Inspector {
     ///
     /// # Errors
     /// The refusal of the batch. With OPERATION_NOT_ATTEMPTED, the caller tries the batch again later.
-    fn end(&mut self) -> Result<(), Refusal>;
+    fn end(&mut self) -> Result<(), BatchRejection>;
 }

@@ -5,7 +5,7 @@
 //!
 //! | check | code |
 //! |---|---|
-//! | the first batch's length field and magic ([`request_fault`]: Kafka fails the whole request) | 2, or -1 |
+//! | the first batch's length field and magic ([`request_error`]: Kafka fails the whole request) | 2, or -1 |
 //! | the batch is complete | 87 |
 //! | it is of format 2 | 87 |
 //! | zstd only from Produce 7 on | 76 |
@@ -59,12 +59,12 @@ use crate::{
     batch::Batch,
     compression::Codec,
     header::{BatchHeader, TimestampType},
-    stamp::{self, Stamped},
+    stamp::{self, StampedBatch},
 };
 
 pub use inspector::Inspector;
-pub use refusal::{Defect, Refusal};
-pub use split::{check_format, is_transactional, request_fault};
+pub use refusal::{BatchRejection, RejectionCause};
+pub use split::{check_format, is_transactional, request_error};
 
 /// The sender of a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -151,23 +151,23 @@ impl<'a> ProduceRules<'a> {
 
 /// A batch that may be appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Validated {
+pub struct ValidatedBatch {
     /// The batch. Its `header` is final except for base offset and leader epoch, which [`Batch::stamp`] sets.
     /// The payload shares the bytes of the request unless `recompressed` is true.
     pub batch: Batch,
     /// Largest timestamp of the records, or the append time, in milliseconds. -1 if there is none.
     pub max_timestamp: i64,
     /// Index of the first record with that timestamp.
-    pub offset_of_max_timestamp: i32,
+    pub index_of_max_timestamp: i32,
     /// `log_append_time_ms` of the Produce response. -1 for the timestamp type CreateTime.
     pub log_append_time: i64,
     /// True if the payload was compressed again with the topic's codec.
     pub recompressed: bool,
 }
 
-impl Validated {
+impl ValidatedBatch {
     /// Returns the batch with its offset in the log and the leader epoch.
-    pub fn stamp(&self, base_offset: i64, leader_epoch: i32) -> Stamped {
+    pub fn stamp(&self, base_offset: i64, leader_epoch: i32) -> StampedBatch {
         self.batch.stamp(base_offset, leader_epoch)
     }
 
@@ -183,7 +183,7 @@ impl Validated {
 ///
 /// # Errors
 /// The refusal, with the code of the first failed check in Kafka's order.
-pub fn check_produce(records: &Bytes, rules: &ProduceRules<'_>) -> Result<Validated, Refusal> {
+pub fn check_produce(records: &Bytes, rules: &ProduceRules<'_>) -> Result<ValidatedBatch, BatchRejection> {
     check_inspected(records, rules, None)
 }
 
@@ -196,11 +196,11 @@ pub fn check_inspected(
     records: &Bytes,
     rules: &ProduceRules<'_>,
     mut inspector: Option<&mut (dyn Inspector + '_)>,
-) -> Result<Validated, Refusal> {
+) -> Result<ValidatedBatch, BatchRejection> {
     let batch = split::only_batch(records, rules)?;
-    let source = batch.compression().map_err(|error| Refusal::of_batch(&error))?;
+    let source = batch.compression().map_err(|error| BatchRejection::of_batch(&error))?;
     if rules.origin == Origin::Client {
-        header::check(&batch.header).map_err(|refusal| refusal.with(Defect::OffsetOrSequence))?;
+        header::check(&batch.header).map_err(|refusal| refusal.with(RejectionCause::OffsetOrSequence))?;
     }
     let validated = match rules.compression {
         // Control batches are never recompressed.
@@ -211,7 +211,7 @@ pub fn check_inspected(
     }?;
     let size = validated.batch.bytes.len();
     if size > rules.segment_bytes {
-        return Err(Refusal::larger_than_segment(size, rules.segment_bytes));
+        return Err(BatchRejection::larger_than_segment(size, rules.segment_bytes));
     }
     inspector.map_or(Ok(()), Inspector::end)?;
     Ok(validated)
@@ -223,7 +223,7 @@ fn in_place(
     source: Codec,
     rules: &ProduceRules<'_>,
     inspector: Option<&mut (dyn Inspector + '_)>,
-) -> Result<Validated, Refusal> {
+) -> Result<ValidatedBatch, BatchRejection> {
     let latest = records::check(&batch, source, rules, inspector)?;
     let (kind, max_timestamp) = written_timestamp(latest.timestamp, rules);
     let mut header = batch.header;
@@ -245,14 +245,14 @@ fn written_timestamp(latest: i64, rules: &ProduceRules<'_>) -> (TimestampType, i
 
 fn validated(
     batch: Batch,
-    latest: records::Latest,
+    latest: records::MaxTimestamp,
     rules: &ProduceRules<'_>,
     recompressed: bool,
-) -> Validated {
+) -> ValidatedBatch {
     let appended = rules.timestamp_type == TimestampType::LogAppendTime;
-    Validated {
+    ValidatedBatch {
         max_timestamp: batch.header.max_timestamp,
-        offset_of_max_timestamp: if appended { 0 } else { latest.index },
+        index_of_max_timestamp: if appended { 0 } else { latest.index },
         log_append_time: if appended { rules.now.0 } else { crate::NO_TIMESTAMP },
         batch,
         recompressed,

@@ -2,7 +2,7 @@
 
 use super::{
     Inspector, ProduceRules,
-    refusal::{RecordErrors, Refusal},
+    refusal::{BatchRejection, RecordErrors},
 };
 use crate::{
     batch::Batch,
@@ -14,7 +14,7 @@ use crate::{
 
 /// The largest timestamp of a batch and its first record with that timestamp.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Latest {
+pub(super) struct MaxTimestamp {
     pub(super) timestamp: i64,
     /// Index of the record in the batch, from 0.
     pub(super) index: i32,
@@ -31,7 +31,7 @@ pub(super) struct Checker<'r> {
     create_time: bool,
     /// True if the batch has the timestamp type LogAppendTime, which only brokers should set.
     claims_append_time: bool,
-    pub(super) latest: Latest,
+    pub(super) latest: MaxTimestamp,
     pub(super) errors: RecordErrors,
 }
 
@@ -45,7 +45,7 @@ impl<'r> Checker<'r> {
             latest_allowed: now.plus(rules.timestamp_after_max_ms).0,
             create_time,
             claims_append_time: batch.header.timestamp_type() == TimestampType::LogAppendTime,
-            latest: Latest { timestamp: NO_TIMESTAMP, index: 0 },
+            latest: MaxTimestamp { timestamp: NO_TIMESTAMP, index: 0 },
             errors: RecordErrors::new(batch.bytes.len()),
         }
     }
@@ -61,7 +61,7 @@ impl<'r> Checker<'r> {
         } else if self.claims_append_time && !timed {
             self.claimed(index);
         } else if timestamp > self.latest.timestamp {
-            self.latest = Latest { timestamp, index };
+            self.latest = MaxTimestamp { timestamp, index };
         }
     }
 
@@ -102,7 +102,7 @@ pub(super) fn check(
     source: Codec,
     rules: &ProduceRules<'_>,
     inspector: Option<&mut (dyn Inspector + '_)>,
-) -> Result<Latest, Refusal> {
+) -> Result<MaxTimestamp, BatchRejection> {
     let mut checker = Checker::new(batch, rules);
     let mut misplaced = None;
     let mut largest = 0_usize;
@@ -129,9 +129,9 @@ pub(super) fn check(
     });
     // As in Kafka, a record that is too large takes precedence over errors in later records.
     let walked = if largest > limit { Err(BatchError::RecordTooLarge { limit }) } else { walked };
-    walked.map_err(|error| Refusal::of_batch(&error))?;
+    walked.map_err(|error| BatchRejection::of_batch(&error))?;
     if largest > held {
-        return Err(Refusal::of_batch(&BatchError::TooLarge { limit: held as u64 }));
+        return Err(BatchRejection::of_batch(&BatchError::TooLarge { limit: held as u64 }));
     }
     checker.errors.into_result()?;
     match misplaced {
@@ -146,7 +146,7 @@ fn inlined<F: FnMut(i32, Entry)>(closure: F) -> F {
     closure
 }
 
-fn misplaced_record(index: i32, delta: i32) -> Refusal {
+fn misplaced_record(index: i32, delta: i32) -> BatchRejection {
     let message = format!("record {index} of a compressed batch has the offset delta {delta}");
-    Refusal::new(ottla_types::ErrorCode::UNKNOWN_SERVER_ERROR, message)
+    BatchRejection::new(ottla_types::ErrorCode::UNKNOWN_SERVER_ERROR, message)
 }

@@ -6,7 +6,7 @@ use crate::error::BatchError;
 
 /// The refusal of a batch, with the fields of a partition in the Produce response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct BatchRejection {
     /// Error code.
     pub code: ErrorCode,
     /// Description. As in Kafka, clients get it only with invalid records, or if their whole request is
@@ -15,12 +15,12 @@ pub struct Refusal {
     /// Invalid records, each with index and message (KIP-467). Empty if the batch as a whole is invalid.
     pub record_errors: Vec<(i32, Option<String>)>,
     /// The cause, if it has a metric.
-    pub defect: Option<Defect>,
+    pub defect: Option<RejectionCause>,
 }
 
 /// The causes of refusals that Kafka counts separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Defect {
+pub enum RejectionCause {
     /// The checksum is wrong, or the batch is shorter than a header.
     Checksum,
     /// The header has an impossible count, last offset or sequence number, or the control bit.
@@ -29,13 +29,13 @@ pub enum Defect {
     MissingKeys(usize),
 }
 
-impl Refusal {
+impl BatchRejection {
     /// Refuses the batch as a whole.
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), record_errors: Vec::new(), defect: None }
     }
 
-    pub(crate) fn with(self, defect: Defect) -> Self {
+    pub(crate) fn with(self, defect: RejectionCause) -> Self {
         Self { defect: Some(defect), ..self }
     }
 
@@ -134,7 +134,7 @@ impl RecordErrors {
 
     /// Returns the refusal, if there are invalid records. One invalid timestamp makes the code
     /// INVALID_TIMESTAMP.
-    pub(crate) fn into_result(self) -> Result<(), Refusal> {
+    pub(crate) fn into_result(self) -> Result<(), BatchRejection> {
         if self.is_empty() {
             return Ok(());
         }
@@ -155,7 +155,7 @@ impl RecordErrors {
             );
             (ErrorCode::INVALID_RECORD, message)
         };
-        let defect = (self.missing_keys > 0).then_some(Defect::MissingKeys(self.missing_keys));
-        Err(Refusal { code, message, record_errors: self.errors, defect })
+        let defect = (self.missing_keys > 0).then_some(RejectionCause::MissingKeys(self.missing_keys));
+        Err(BatchRejection { code, message, record_errors: self.errors, defect })
     }
 }

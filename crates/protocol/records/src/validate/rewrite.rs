@@ -6,7 +6,8 @@
 use bytes::Bytes;
 
 use super::{
-    Inspector, ProduceRules, Validated, records::Checker, refusal::Refusal, validated, written_timestamp,
+    Inspector, ProduceRules, ValidatedBatch, records::Checker, refusal::BatchRejection, validated,
+    written_timestamp,
 };
 use crate::{
     batch::Batch,
@@ -27,16 +28,16 @@ pub(super) fn rewrite(
     level: Option<i32>,
     rules: &ProduceRules<'_>,
     inspector: Option<&mut (dyn Inspector + '_)>,
-) -> Result<Validated, Refusal> {
+) -> Result<ValidatedBatch, BatchRejection> {
     let mut checker = Checker::new(batch, rules);
     let (base_timestamp, bytes) = reencode(batch, target, level, rules, &mut checker, inspector)
-        .map_err(|error| Refusal::of_batch(&error))?;
+        .map_err(|error| BatchRejection::of_batch(&error))?;
     checker.errors.into_result()?;
     let limit = rules.max_message_bytes;
     let mut bytes = bytes.filter(|bytes| bytes.len() <= limit).ok_or_else(|| {
         let message =
             format!("the batch is larger than the topic allows ({limit} bytes) once written as {target}");
-        Refusal::new(ottla_types::ErrorCode::MESSAGE_TOO_LARGE, message)
+        BatchRejection::new(ottla_types::ErrorCode::MESSAGE_TOO_LARGE, message)
     })?;
     let (kind, max_timestamp) = written_timestamp(checker.latest.timestamp, rules);
     let mut header = BatchHeader { base_timestamp, max_timestamp, ..batch.header };

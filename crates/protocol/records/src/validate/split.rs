@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ottla_types::ErrorCode;
 
-use super::{Defect, Origin, ProduceRules, refusal::Refusal};
+use super::{Origin, ProduceRules, RejectionCause, refusal::BatchRejection};
 use crate::{
     batch::Batch,
     compression::Codec,
@@ -20,7 +20,7 @@ const TRANSACTIONAL: u8 = 0x10;
 
 /// Returns a refusal if the first entry of a partition's records has an impossible length or magic. Kafka
 /// then refuses the whole Produce request, and every partition gets this code.
-pub fn request_fault(records: &[u8]) -> Option<Refusal> {
+pub fn request_error(records: &[u8]) -> Option<BatchRejection> {
     match legacy::peek(records) {
         Peek::BadSize(size) => Some(bad_size(size)),
         Peek::BadMagic(magic) => Some(bad_magic(magic)),
@@ -35,18 +35,21 @@ pub fn is_transactional(records: &[u8]) -> bool {
         && records.get(ATTRIBUTES_AT).is_some_and(|attributes| attributes & TRANSACTIONAL != 0)
 }
 
-fn bad_size(size: i32) -> Refusal {
+fn bad_size(size: i32) -> BatchRejection {
     if size < MIN_SIZE {
-        return Refusal::corrupt(format!(
+        return BatchRejection::corrupt(format!(
             "Record size {size} is less than the minimum record overhead ({MIN_SIZE})"
         ));
     }
     // Kafka computes the size of the whole batch in 32 bits, and fails with an exception if that overflows.
-    Refusal::new(ErrorCode::UNKNOWN_SERVER_ERROR, format!("a batch cannot have a length field of {size}"))
+    BatchRejection::new(
+        ErrorCode::UNKNOWN_SERVER_ERROR,
+        format!("a batch cannot have a length field of {size}"),
+    )
 }
 
-fn bad_magic(magic: i8) -> Refusal {
-    Refusal::corrupt(format!("Invalid magic found in record: {magic}"))
+fn bad_magic(magic: i8) -> BatchRejection {
+    BatchRejection::corrupt(format!("Invalid magic found in record: {magic}"))
 }
 
 /// Checks that `records` contain one batch of a format that this version of Produce takes. Returns its size
@@ -54,27 +57,29 @@ fn bad_magic(magic: i8) -> Refusal {
 ///
 /// # Errors
 /// The refusal, with the code of the first failed check.
-pub fn check_format(records: &[u8], version: i16) -> Result<usize, Refusal> {
+pub fn check_format(records: &[u8], version: i16) -> Result<usize, BatchRejection> {
     let size = match legacy::peek(records) {
         Peek::BadSize(size) => return Err(bad_size(size)),
         Peek::BadMagic(magic) => return Err(bad_magic(magic)),
         Peek::Partial => {
-            return Err(Refusal::invalid(format!("Produce version {version} needs a complete record batch")));
+            return Err(BatchRejection::invalid(format!(
+                "Produce version {version} needs a complete record batch"
+            )));
         }
         Peek::Whole { magic, .. } if magic != crate::MAGIC => {
-            return Err(Refusal::invalid(format!(
+            return Err(BatchRejection::invalid(format!(
                 "Produce version {version} accepts only record batches of magic 2, not {magic}"
             )));
         }
         Peek::Whole { codec, .. } if codec == Codec::Zstd.code() && version < ZSTD_FROM => {
-            return Err(Refusal::new(
+            return Err(BatchRejection::new(
                 ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
                 format!("zstd needs Produce version {ZSTD_FROM}, this is version {version}"),
             ));
         }
         // From version 7 on, Kafka looks at the codec only after the checksum.
         Peek::Whole { codec, .. } if Codec::from_code(codec).is_none() && version < ZSTD_FROM => {
-            return Err(Refusal::of_batch(&BatchError::UnknownCodec(codec)));
+            return Err(BatchRejection::of_batch(&BatchError::UnknownCodec(codec)));
         }
         Peek::Whole { size, .. } => size,
     };
@@ -83,7 +88,7 @@ pub fn check_format(records: &[u8], version: i16) -> Result<usize, Refusal> {
 }
 
 /// Returns the only batch in `records`, after checks of its format, size and checksum.
-pub(super) fn only_batch(records: &Bytes, rules: &ProduceRules<'_>) -> Result<Batch, Refusal> {
+pub(super) fn only_batch(records: &Bytes, rules: &ProduceRules<'_>) -> Result<Batch, BatchRejection> {
     let bytes = records.slice(..check_format(records, rules.version)?);
     check_base_and_size(&bytes, rules)?;
     let header = BatchHeader::parse(&bytes).map_err(|error| corrupt(&error, rules))?;
@@ -93,23 +98,23 @@ pub(super) fn only_batch(records: &Bytes, rules: &ProduceRules<'_>) -> Result<Ba
 }
 
 /// Refuses a second complete batch. As in Kafka, an incomplete one is ignored.
-fn check_rest(rest: &[u8], version: i16) -> Result<(), Refusal> {
+fn check_rest(rest: &[u8], version: i16) -> Result<(), BatchRejection> {
     match legacy::peek(rest) {
         Peek::Partial => Ok(()),
         Peek::BadSize(size) => Err(bad_size(size)),
         Peek::BadMagic(magic) => Err(bad_magic(magic)),
-        Peek::Whole { .. } => {
-            Err(Refusal::invalid(format!("Produce version {version} allows one record batch per partition")))
-        }
+        Peek::Whole { .. } => Err(BatchRejection::invalid(format!(
+            "Produce version {version} allows one record batch per partition"
+        ))),
     }
 }
 
-fn check_base_and_size(bytes: &Bytes, rules: &ProduceRules<'_>) -> Result<(), Refusal> {
+fn check_base_and_size(bytes: &Bytes, rules: &ProduceRules<'_>) -> Result<(), BatchRejection> {
     // A batch shorter than its header has a base offset, too, which Kafka checks first.
     let base_offset = bytes.first_chunk().map_or(0, |chunk| i64::from_be_bytes(*chunk));
     if rules.origin == Origin::Client && base_offset != 0 {
         let partition = rules.partition;
-        return Err(Refusal::invalid(format!(
+        return Err(BatchRejection::invalid(format!(
             "the base offset of a batch for {partition} must be 0, not {base_offset}"
         )));
     }
@@ -117,11 +122,12 @@ fn check_base_and_size(bytes: &Bytes, rules: &ProduceRules<'_>) -> Result<(), Re
     let limit = rules.max_message_bytes;
     if size > limit {
         let message = format!("a batch of {size} bytes is larger than the topic allows ({limit} bytes)");
-        return Err(Refusal::new(ErrorCode::MESSAGE_TOO_LARGE, message));
+        return Err(BatchRejection::new(ErrorCode::MESSAGE_TOO_LARGE, message));
     }
     Ok(())
 }
 
-fn corrupt(error: &BatchError, rules: &ProduceRules<'_>) -> Refusal {
-    Refusal::corrupt(format!("a batch for {} is corrupt: {error}", rules.partition)).with(Defect::Checksum)
+fn corrupt(error: &BatchError, rules: &ProduceRules<'_>) -> BatchRejection {
+    BatchRejection::corrupt(format!("a batch for {} is corrupt: {error}", rules.partition))
+        .with(RejectionCause::Checksum)
 }

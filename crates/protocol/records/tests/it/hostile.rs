@@ -5,7 +5,7 @@ use bytes::Bytes;
 use ottla_records::{
     Batch, BatchBuilder, BatchHeader, Codec, Header, ProduceRules, TimestampType, batches, batches_lenient,
     check_produce,
-    validate::{TargetCompression, is_transactional, request_fault},
+    validate::{TargetCompression, is_transactional, request_error},
 };
 use ottla_types::{Millis, TopicPartition};
 
@@ -23,7 +23,7 @@ fn sample(codec: Codec) -> Bytes {
 
 /// Calls every function that takes untrusted bytes.
 fn exercise(bytes: &Bytes, partition: &TopicPartition) {
-    let _ = (request_fault(bytes), is_transactional(bytes));
+    let _ = (request_error(bytes), is_transactional(bytes));
     let rules = ProduceRules::new(partition, 12, Millis(NOW));
     let _ = check_produce(bytes, &rules);
     let strict = ProduceRules {

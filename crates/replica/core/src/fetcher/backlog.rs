@@ -11,7 +11,7 @@ use ottla_types::TopicPartitionId;
 
 /// Limits of one fetcher. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct FetchLimits {
     /// `replica.fetch.max.bytes`.
     pub partition_bytes: usize,
     /// True if a partition with a backlog may get more than `partition_bytes`.
@@ -24,7 +24,7 @@ pub struct Limits {
     pub appenders: usize,
 }
 
-impl Limits {
+impl FetchLimits {
     /// Kafka's defaults, without any of Ottla's additions.
     pub const KAFKA: Self = Self {
         partition_bytes: 1 << 20,
@@ -56,7 +56,7 @@ pub(super) struct Backlog {
     /// Number of lagging partitions that did not fit into the latest response.
     waiting: usize,
     /// Bytes that arrive in [`TRANSFER_MS`], at the rate of the latest response.
-    affordable: usize,
+    transferable_bytes: usize,
 }
 
 impl Backlog {
@@ -64,13 +64,14 @@ impl Backlog {
     /// arrive. A throttled partition never counts as lagging.
     pub(super) fn note(
         &mut self,
-        limits: &Limits,
+        limits: &FetchLimits,
         sizes: &[(TopicPartitionId, usize)],
         took_ms: i64,
         is_throttled: impl Fn(&TopicPartitionId) -> bool,
     ) {
         let bytes: usize = sizes.iter().map(|(_, bytes)| bytes).sum();
-        self.affordable = bytes.saturating_mul(TRANSFER_MS) / usize::try_from(took_ms).unwrap_or(0).max(1);
+        self.transferable_bytes =
+            bytes.saturating_mul(TRANSFER_MS) / usize::try_from(took_ms).unwrap_or(0).max(1);
         if bytes + limits.partition() <= limits.response() {
             // The response was not full, so the partitions without records have caught up.
             self.lagging.clear();
@@ -98,18 +99,18 @@ impl Backlog {
 
     /// Returns the byte limit of a partition in the next request. The lagging partitions share the response,
     /// except that one partition's limit is reserved for new records, because producers wait for those.
-    pub(super) fn max_bytes(&self, limits: &Limits, key: &TopicPartitionId) -> usize {
+    pub(super) fn max_bytes(&self, limits: &FetchLimits, key: &TopicPartitionId) -> usize {
         if !limits.may_raise || !self.contains(key) {
             return limits.partition_bytes;
         }
-        let shared = self.affordable.min(limits.response() - limits.partition());
+        let shared = self.transferable_bytes.min(limits.response() - limits.partition());
         limits.partition_bytes.max(shared / self.lagging.len())
     }
 
     /// True if the partitions that did not fit into the latest response can fill the next one, and both
     /// responses fit into memory. With fewer partitions, fetching ahead would cost the other partitions a
     /// round trip.
-    pub(super) fn fills_another_response(&self, limits: &Limits) -> bool {
+    pub(super) fn fills_another_response(&self, limits: &FetchLimits) -> bool {
         self.waiting > 0
             && self.waiting.saturating_mul(limits.partition()) >= limits.response()
             && limits.response() <= limits.memory_bytes / 2

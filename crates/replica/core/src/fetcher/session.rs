@@ -64,7 +64,7 @@ impl Session {
     /// Records that a partition needs the leader's high watermark and log start again. Within a session, the
     /// leader sends them only when they change, so the next request that includes the partition must be a
     /// full one.
-    pub(super) fn ask_again(&mut self, key: TopicPartitionId) {
+    pub(super) fn request_offsets_again(&mut self, key: TopicPartitionId) {
         self.unapplied.insert(key);
     }
 

@@ -9,20 +9,20 @@ pub(super) fn key(partition: i32) -> TopicPartitionId {
     TopicPartitionId { topic: TopicId(Uuid::from_u128(1)), partition }
 }
 
-pub(super) fn at(log_end: Offset) -> Position {
-    Position { log_start: 0, log_end, last_epoch: 0, must_refill: false }
+pub(super) fn at(log_end: Offset) -> LogPosition {
+    LogPosition { log_start: 0, log_end, last_epoch: 0, must_resync: false }
 }
 
 /// Returns a core that follows partitions 0 to `partitions` in epoch 3.
-pub(super) fn core(partitions: i32) -> Core {
-    let mut core = Core::new(1000);
+pub(super) fn core(partitions: i32) -> FetcherCore {
+    let mut core = FetcherCore::new(1000);
     for partition in 0..partitions {
         core.assign(key(partition), 3, at(10));
     }
     core
 }
 
-pub(super) fn fetch(core: &mut Core, now: i64) -> SessionRequest {
+pub(super) fn fetch(core: &mut FetcherCore, now: i64) -> SessionRequest {
     match core.next(Millis(now)) {
         Step::Fetch(request) => request,
         other => panic!("not a fetch: {other:?}"),
@@ -41,7 +41,7 @@ fn sends_only_changed_partitions_in_a_session() {
     assert_eq!(named(&request), [(0, 10), (1, 10), (2, 10)]);
     assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
     let sent = PartitionFetch { leader_epoch: 3, offset: 10, last_epoch: 0, log_start: 0 };
-    assert_eq!(core.check(&key(1), ErrorCode::NONE, Millis(1)), Verdict::Apply(sent));
+    assert_eq!(core.check(&key(1), ErrorCode::NONE, Millis(1)), ResponseAction::Apply(sent));
     core.progressed(&key(1), 3, at(15));
     let request = fetch(&mut core, 1);
     assert_eq!((request.session_id, request.session_epoch), (7, 1));
@@ -65,10 +65,10 @@ fn sends_only_changed_partitions_in_a_session() {
 }
 
 #[test]
-fn reports_its_log_start_only_when_it_need_not_refill() {
+fn reports_its_log_start_only_when_it_need_not_resync() {
     let mut core = core(0);
-    core.assign(key(0), 3, Position { must_refill: true, ..at(10) });
-    assert_eq!(fetch(&mut core, 0).partitions[0].1.log_start, START_BEFORE_REFILL);
+    core.assign(key(0), 3, LogPosition { must_resync: true, ..at(10) });
+    assert_eq!(fetch(&mut core, 0).partitions[0].1.log_start, START_BEFORE_RESYNC);
     assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
     core.progressed(&key(0), 3, at(10));
     assert_eq!(fetch(&mut core, 1).partitions[0].1.log_start, 0);
@@ -100,15 +100,15 @@ fn doubles_the_pause_with_each_error() {
 
 /// Simulates a response for partition 0 that cannot be applied. Returns whether the partition interrupts the
 /// next long poll after its pause.
-fn stuck(core: &mut Core, now: &mut i64, position: Position, pause: i64) -> bool {
+fn stuck(core: &mut FetcherCore, now: &mut i64, position: LogPosition, pause: i64) -> bool {
     assert!(core.answered(Millis(*now), ErrorCode::NONE, 7));
-    assert!(matches!(core.check(&key(0), ErrorCode::NONE, Millis(*now)), Verdict::Apply(..)));
-    core.stuck(&key(0), 3, position, Millis(*now));
+    assert!(matches!(core.check(&key(0), ErrorCode::NONE, Millis(*now)), ResponseAction::Apply(..)));
+    core.apply_failed(&key(0), 3, position, Millis(*now));
     fetch(core, *now);
     assert_eq!(core.interrupt_at(Millis(*now)), Some(Millis(*now + pause)));
     *now += pause;
     core.interrupt_at(Millis(*now));
-    let interrupts = core.is_left_out();
+    let interrupts = core.wants_interrupt();
     assert!(core.answered(Millis(*now), ErrorCode::NONE, 7));
     assert_eq!(named(&fetch(core, *now)), [(0, position.log_end)]);
     interrupts
@@ -130,7 +130,7 @@ fn stops_interrupting_polls_for_a_stuck_partition() {
     // Responses from the old leader epoch do not count after a new assignment.
     assert!(core.answered(Millis(now), ErrorCode::NONE, 7));
     core.assign(key(0), 4, at(8));
-    core.stuck(&key(0), 3, at(12), Millis(now));
+    core.apply_failed(&key(0), 3, at(12), Millis(now));
     assert_eq!(named(&fetch(&mut core, now)), [(0, 8)]);
 }
 
@@ -140,10 +140,10 @@ fn ignores_responses_to_earlier_assignments() {
     fetch(&mut core, 0);
     core.assign(key(0), 4, at(8));
     assert!(core.answered(Millis(1), ErrorCode::NONE, 7));
-    assert_eq!(core.check(&key(0), ErrorCode::NONE, Millis(1)), Verdict::Ignore);
+    assert_eq!(core.check(&key(0), ErrorCode::NONE, Millis(1)), ResponseAction::Ignore);
     core.progressed(&key(0), 3, at(12));
     assert_eq!(named(&fetch(&mut core, 1)), [(0, 8)]);
-    assert_eq!(core.check(&key(9), ErrorCode::NONE, Millis(1)), Verdict::Ignore);
+    assert_eq!(core.check(&key(9), ErrorCode::NONE, Millis(1)), ResponseAction::Ignore);
 }
 
 #[test]
@@ -152,15 +152,15 @@ fn locates_the_leaders_log_when_out_of_range() {
     fetch(&mut core, 0);
     core.answered(Millis(0), ErrorCode::NONE, 7);
     core.check(&key(1), ErrorCode::OFFSET_OUT_OF_RANGE, Millis(0));
-    assert_eq!(core.next(Millis(0)), Step::Locate(vec![(key(1), 3)]));
-    core.located(&key(1), 3, at(4), Millis(1));
+    assert_eq!(core.next(Millis(0)), Step::ListOffsets(vec![(key(1), 3)]));
+    core.range_adjusted(&key(1), 3, at(4), Millis(1));
     let request = fetch(&mut core, 1);
     assert_eq!(named(&request), [(1, 4)]);
     core.answered(Millis(1), ErrorCode::NONE, 7);
     // The new position did not help, so the partition pauses.
     core.check(&key(1), ErrorCode::OFFSET_OUT_OF_RANGE, Millis(2));
-    assert!(matches!(core.next(Millis(2)), Step::Locate(_)));
-    core.located(&key(1), 3, at(4), Millis(2));
+    assert!(matches!(core.next(Millis(2)), Step::ListOffsets(_)));
+    core.range_adjusted(&key(1), 3, at(4), Millis(2));
     assert_eq!(fetch(&mut core, 2).forgotten, [key(1)]);
 }
 
@@ -171,7 +171,7 @@ fn locates_the_leaders_log_when_records_are_tiered() {
     fetch(&mut core, 0);
     core.answered(Millis(0), ErrorCode::NONE, 7);
     core.check(&key(0), ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, Millis(0));
-    assert_eq!(core.next(Millis(0)), Step::Locate(vec![(key(0), 3)]));
+    assert_eq!(core.next(Millis(0)), Step::ListOffsets(vec![(key(0), 3)]));
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn pauses_throttled_partitions_while_they_lag() {
     assert_eq!(named(&request), [(1, 10), (2, 10)], "caught up, or not throttled");
     // The end of the pause does not interrupt the current poll.
     let _ = core.interrupt_at(Millis(1100));
-    assert!(!core.is_left_out());
+    assert!(!core.wants_interrupt());
     assert!(core.answered(Millis(1101), ErrorCode::NONE, 7));
     core.throttle(Millis(1101), throttled);
     assert_eq!(named(&fetch(&mut core, 1101)), [], "the quota is still used up");
@@ -217,14 +217,14 @@ fn pauses_throttled_partitions_while_they_lag() {
 fn waits_when_the_leader_does_not_answer() {
     let mut core = core(1);
     fetch(&mut core, 0);
-    core.unanswered(Millis(0));
+    core.request_failed(Millis(0));
     assert_eq!(core.next(Millis(0)), Step::Wait(Some(Millis(10))));
     fetch(&mut core, 10);
-    core.unanswered(Millis(10));
+    core.request_failed(Millis(10));
     assert_eq!(core.next(Millis(10)), Step::Wait(Some(Millis(30))));
     core.reconnect();
     assert_eq!(fetch(&mut core, 11).session_epoch, 0);
-    let mut empty = Core::new(1000);
+    let mut empty = FetcherCore::new(1000);
     assert_eq!(empty.next(Millis(0)), Step::Wait(None));
 }
 
@@ -244,27 +244,27 @@ fn ignores_responses_from_before_a_reconnection() {
 #[test]
 fn reports_a_higher_log_start_only_after_its_sync() {
     let mut core = core(1);
-    let reported = |core: &mut Core, now| {
+    let reported = |core: &mut FetcherCore, now| {
         let starts: Vec<_> = fetch(core, now).partitions.iter().map(|(_, fetch)| fetch.log_start).collect();
         assert!(core.answered(Millis(now), ErrorCode::NONE, 7));
         starts
     };
     assert_eq!(reported(&mut core, 0), [0]);
-    core.progressed(&key(0), 3, Position { log_start: 5, ..at(11) });
+    core.progressed(&key(0), 3, LogPosition { log_start: 5, ..at(11) });
     assert_eq!(reported(&mut core, 1), [0]);
-    core.stuck(&key(0), 3, Position { log_start: 5, ..at(12) }, Millis(1));
+    core.apply_failed(&key(0), 3, LogPosition { log_start: 5, ..at(12) }, Millis(1));
     assert_eq!(reported(&mut core, 100), [0]);
     core.log_start_synced(&key(0), 3, 5);
     assert_eq!(reported(&mut core, 101), [5]);
-    core.progressed(&key(0), 3, Position { log_start: 2, ..at(2) });
+    core.progressed(&key(0), 3, LogPosition { log_start: 2, ..at(2) });
     assert_eq!(reported(&mut core, 102), [2], "a truncation syncs a lower log start itself");
 }
 
 #[test]
 fn syncs_new_records_before_it_reports_them() {
     let id = TopicPartitionId { topic: ottla_types::TopicId::METADATA, partition: 0 };
-    let at = |log_end| Position { log_start: 0, log_end, last_epoch: 1, must_refill: false };
-    let mut core = Core::new(1000).syncing(true);
+    let at = |log_end| LogPosition { log_start: 0, log_end, last_epoch: 1, must_resync: false };
+    let mut core = FetcherCore::new(1000).with_sync(true);
     core.assign(id, 1, at(5));
     assert_eq!(core.next(Millis(0)), Step::Sync(vec![id]), "an earlier process may have written them");
     assert!(matches!(core.next(Millis(0)), Step::Fetch(_)));
@@ -279,13 +279,13 @@ fn syncs_new_records_before_it_reports_them() {
 
 #[test]
 fn sends_full_request_when_offsets_were_not_applied() {
-    let truncated = |core: &mut Core| core.progressed(&key(0), 3, at(5));
-    let failed = |core: &mut Core| core.stuck(&key(0), 3, at(10), Millis(0));
-    let outdated = |core: &mut Core| {
+    let truncated = |core: &mut FetcherCore| core.progressed(&key(0), 3, at(5));
+    let failed = |core: &mut FetcherCore| core.apply_failed(&key(0), 3, at(10), Millis(0));
+    let outdated = |core: &mut FetcherCore| {
         core.assign(key(0), 4, at(10));
         core.check(&key(0), ErrorCode::NONE, Millis(0));
     };
-    let cases: [fn(&mut Core); 3] = [truncated, failed, outdated];
+    let cases: [fn(&mut FetcherCore); 3] = [truncated, failed, outdated];
     for case in cases {
         let mut core = core(2);
         fetch(&mut core, 0);

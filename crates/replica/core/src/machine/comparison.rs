@@ -11,14 +11,14 @@ use ottla_types::{LeaderEpoch, Offset};
 use super::{Effects, Partition};
 use crate::{
     FollowerFetch,
-    fetcher::{Position, START_BEFORE_REFILL},
+    fetcher::{LogPosition, START_BEFORE_RESYNC},
 };
 
 impl Partition {
     /// True if this follower's records are committed, or come from its leader, or were compared with that
     /// leader's. Otherwise, the follower must not append.
     pub fn matches_leader(&self) -> bool {
-        self.log_end <= self.matched_end && !self.must_refill()
+        self.log_end <= self.matched_end && !self.must_resync()
     }
 
     pub(super) fn begin_comparison(&mut self, leader_epoch: LeaderEpoch) {
@@ -33,11 +33,11 @@ impl Partition {
     /// compare it, because the leader has deleted all of its offsets.
     pub(super) fn leader_answered(&mut self, leader_start: Offset, out: &mut Effects) {
         self.accept_start(leader_start, out);
-        let Position { log_start, log_end, must_refill, .. } = self.position();
-        if must_refill {
-            out.start_over_at = Some(0);
+        let LogPosition { log_start, log_end, must_resync, .. } = self.position();
+        if must_resync {
+            out.truncate_fully_at = Some(0);
         } else if !self.matches_leader() && log_start < log_end && log_end <= leader_start {
-            out.start_over_at = Some(log_end);
+            out.truncate_fully_at = Some(log_end);
         } else {
             self.matched_end = Offset::MAX;
         }
@@ -46,7 +46,7 @@ impl Partition {
     /// True if a follower may have to resync, or has records only at offsets that this leader has deleted.
     /// Such a follower must not become eligible for election before it has applied a response.
     pub(super) fn cannot_compare(&self, fetch: &FollowerFetch) -> bool {
-        fetch.log_start == START_BEFORE_REFILL
+        fetch.log_start == START_BEFORE_RESYNC
             || (fetch.offset <= self.log_start && (0..fetch.offset).contains(&fetch.log_start))
     }
 
@@ -67,9 +67,9 @@ impl Partition {
         if agreed < log_start || loses_all {
             // An uncleanly elected leader still has records that this replica has deleted, so the replica
             // must fetch them again.
-            out.start_over_at = Some(0);
+            out.truncate_fully_at = Some(0);
         } else {
-            self.cut_back(agreed.min(self.log_end), out);
+            self.truncate_diverged(agreed.min(self.log_end), out);
         }
     }
 
@@ -80,20 +80,20 @@ impl Partition {
             return;
         }
         self.accept_start(leader_start, out);
-        let Position { log_start, log_end, .. } = self.position();
+        let LogPosition { log_start, log_end, .. } = self.position();
         if leader_end < log_start {
             // The two logs have no records in common.
-            out.start_over_at = Some(leader_start.max(0));
+            out.truncate_fully_at = Some(leader_start.max(0));
         } else if leader_end < log_end {
-            self.cut_back(leader_end, out);
+            self.truncate_diverged(leader_end, out);
         } else if leader_start > log_end {
-            out.start_over_at = Some(leader_start);
+            out.truncate_fully_at = Some(leader_start);
         }
     }
 
     /// Removes records that the leader may lack. A truncation below the high watermark implies an unclean
     /// election, which may have replaced earlier records too, so none of them count as matching any more.
-    pub(super) fn cut_back(&mut self, end: Offset, out: &mut Effects) {
+    pub(super) fn truncate_diverged(&mut self, end: Offset, out: &mut Effects) {
         let committed = if end < self.high_watermark { 0 } else { self.high_watermark };
         self.matched_end = self.matched_end.min(committed);
         self.truncate(end, out);
@@ -106,7 +106,7 @@ mod tests {
     use ottla_types::Millis;
 
     use super::*;
-    use crate::{BrokerRegistration, Brokers, Event, LeaderTerm, Rules};
+    use crate::{BrokerRegistration, Brokers, Event, LeaderTerm, PartitionSettings};
 
     fn on(partition: &mut Partition, event: Event) -> Effects {
         let mut effects = Effects::default();
@@ -117,52 +117,58 @@ mod tests {
     /// Returns a follower with the offsets 0 to 20 of epoch 1.
     fn follower(high_watermark: Offset, leader_epoch: LeaderEpoch) -> Partition {
         let epochs = LeaderEpochs::new([(1, 0)]);
-        let mut partition =
-            Partition::new(1, Rules::default(), (0, 20), high_watermark, epochs, Default::default());
+        let mut partition = Partition::new(
+            1,
+            PartitionSettings::default(),
+            (0, 20),
+            high_watermark,
+            epochs,
+            Default::default(),
+        );
         on(&mut partition, Event::Follow { leader: 2, leader_epoch });
         partition
     }
 
-    fn starts_over(partition: &mut Partition, log_start: Offset) -> Option<Offset> {
-        on(partition, Event::LeaderAnswered { log_start }).start_over_at
+    fn reset_offset(partition: &mut Partition, log_start: Offset) -> Option<Offset> {
+        on(partition, Event::LeaderAnswered { log_start }).truncate_fully_at
     }
 
     #[test]
-    fn starts_over_when_the_leader_could_not_compare() {
+    fn resets_its_log_when_the_leader_could_not_compare() {
         let mut partition = follower(10, 2);
-        assert_eq!(starts_over(&mut partition, 20), Some(20));
+        assert_eq!(reset_offset(&mut partition, 20), Some(20));
         assert!(!partition.matches_leader(), "the disk may refuse the change");
-        on(&mut partition, Event::StartedOver { at: 20 });
+        on(&mut partition, Event::TruncatedFully { at: 20 });
         assert!(partition.matches_leader());
     }
 
     #[test]
-    fn starts_over_when_cut_back_to_the_leaders_start() {
+    fn resets_its_log_when_truncated_to_the_leaders_start() {
         for (high_watermark, expected) in [(10, Some(15)), (15, None), (20, Some(15))] {
             let mut partition = follower(high_watermark, 2);
             on(&mut partition, Event::Diverged(EpochEnd { epoch: 1, end_offset: 15 }));
             on(&mut partition, Event::Truncated { end: 15, producers: Box::default() });
-            assert_eq!(starts_over(&mut partition, 15), expected, "{high_watermark}");
+            assert_eq!(reset_offset(&mut partition, 15), expected, "{high_watermark}");
         }
     }
 
     #[test]
-    fn starts_over_when_the_disk_has_refused_the_cut() {
+    fn resets_its_log_when_the_disk_has_refused_the_truncation() {
         let mut partition = follower(15, 2);
         on(&mut partition, Event::Diverged(EpochEnd { epoch: 1, end_offset: 15 }));
-        assert_eq!(starts_over(&mut partition, 20), Some(20));
+        assert_eq!(reset_offset(&mut partition, 20), Some(20));
     }
 
     #[test]
     fn keeps_producers_when_its_records_are_known_to_match() {
-        assert_eq!(starts_over(&mut follower(20, 2), 20), None, "they are committed");
-        assert_eq!(starts_over(&mut follower(10, 1), 20), None, "this leader has written them");
+        assert_eq!(reset_offset(&mut follower(20, 2), 20), None, "they are committed");
+        assert_eq!(reset_offset(&mut follower(10, 1), 20), None, "this leader has written them");
         let mut compared = follower(10, 2);
-        assert_eq!(starts_over(&mut compared, 19), None);
+        assert_eq!(reset_offset(&mut compared, 19), None);
         on(&mut compared, Event::Follow { leader: 2, leader_epoch: 2 });
-        assert_eq!(starts_over(&mut compared, 20), None);
+        assert_eq!(reset_offset(&mut compared, 20), None);
         on(&mut compared, Event::Follow { leader: 3, leader_epoch: 3 });
-        assert_eq!(starts_over(&mut compared, 20), Some(20));
+        assert_eq!(reset_offset(&mut compared, 20), Some(20));
     }
 
     #[test]
@@ -173,13 +179,13 @@ mod tests {
             partition_epoch: 0,
             replicas: vec![1, 2],
             isr: vec![1],
-            newcomers: Vec::new(),
+            catching_up_replicas: Vec::new(),
             awaits_sync: false,
             awaits_scrub: false,
-            withdrawn: Vec::new(),
+            ineligible: Vec::new(),
             recovering: false,
             brokers: Brokers::new([1, 2].map(|id| (id, BrokerRegistration { epoch: 5, active: true }))),
-            rules: Rules::default(),
+            rules: PartitionSettings::default(),
         };
         on(&mut leader, Event::Lead(term));
         on(&mut leader, Event::LogStartMoved { to: 20 });
@@ -187,6 +193,6 @@ mod tests {
             let fetch = FollowerFetch { broker: 2, broker_epoch: 5, offset: 20, log_start };
             on(&mut leader, Event::FollowerFetched(fetch)).propose_isr.is_some()
         };
-        assert_eq!([0, START_BEFORE_REFILL, 20].map(is_proposed), [false, false, true]);
+        assert_eq!([0, START_BEFORE_RESYNC, 20].map(is_proposed), [false, false, true]);
     }
 }

@@ -1,26 +1,26 @@
 //! Inputs and outputs of a partition: events, effects and decisions.
 
-use ottla_storage_core::{EpochEnd, ProducerRefusal, ProducerTable, RemoteHead};
-use ottla_types::{ErrorCode, FinishedSwitch, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
+use ottla_storage_core::{EpochEnd, ProducerRefusal, ProducerTable, RemotePrefix};
+use ottla_types::{ErrorCode, FinishedCutover, LeaderEpoch, Millis, MirrorState, NodeId, Offset};
 
-use crate::{Brokers, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm};
+use crate::{Brokers, FollowerFetch, IsrProposal, IsrResponse, LeaderTerm};
 
 /// The settings that affect a partition's state machine. They can change at any time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct PartitionSettings {
     /// `min.insync.replicas`. Values above the number of replicas count as that number.
     pub min_insync_replicas: usize,
     /// `replica.lag.time.max.ms`.
     pub replica_lag_time_max_ms: i64,
-    /// The state of a mirrored topic. [`MirrorState::is_copy`] changes only with the leader epoch.
+    /// The state of a mirrored topic. [`MirrorState::follows_source`] changes only with the leader epoch.
     pub mirror: Option<MirrorState>,
     /// The mirror cutover that has made this partition writable.
-    pub switch: Option<FinishedSwitch>,
+    pub cutover: Option<FinishedCutover>,
 }
 
-impl Default for Rules {
+impl Default for PartitionSettings {
     fn default() -> Self {
-        Self { min_insync_replicas: 1, replica_lag_time_max_ms: 30_000, mirror: None, switch: None }
+        Self { min_insync_replicas: 1, replica_lag_time_max_ms: 30_000, mirror: None, cutover: None }
     }
 }
 
@@ -38,8 +38,8 @@ pub enum Event {
         leader_epoch: LeaderEpoch,
     },
     /// This broker is elected, but must first compare its log with remote storage, for the reason in a
-    /// [`Doubt`](crate::Doubt). It serves nothing until [`Event::Lead`].
-    Hold {
+    /// [`RemoteCheckReason`](crate::RemoteCheckReason). It serves nothing until [`Event::Lead`].
+    BecomePendingLeader {
         /// Epoch in which it will lead.
         leader_epoch: LeaderEpoch,
         /// True if the election was unclean.
@@ -47,14 +47,14 @@ pub enum Event {
     },
     /// This pending leader is behind remote storage. It discards its local log, and continues after this
     /// remote prefix.
-    BehindRemote(Box<RemoteHead>),
+    BehindRemote(Box<RemotePrefix>),
     /// This pending leader has replaced its log by the committed records of a backup.
-    Refilled {
+    RestoredFromBackup {
         /// The log start, which may be within the first batch.
         log_start: Offset,
     },
     /// The settings changed. [`Event::Lead`] has settings of its own.
-    RulesChanged(Rules),
+    SettingsChanged(PartitionSettings),
     /// Brokers registered, were fenced or unfenced, or began to shut down.
     Brokers(Brokers),
     /// The [awaited scrub](crate::Partition::awaited_scrub) has read the whole log, and no corruption is
@@ -68,9 +68,9 @@ pub enum Event {
     /// The controller answered an [`IsrProposal`].
     IsrAnswered {
         /// The proposal.
-        asked: IsrProposal,
+        proposal: IsrProposal,
         /// The answer.
-        answer: IsrAnswer,
+        answer: IsrResponse,
     },
     /// The leader has accepted this follower's position. Send this event before the response's records.
     LeaderAnswered {
@@ -95,7 +95,7 @@ pub enum Event {
     },
     /// This follower must resync: it moves its segments to a stray directory and fetches all records again.
     /// It must not be eligible to lead in the meantime.
-    StartOver,
+    Resync,
     /// The log was truncated.
     Truncated {
         /// The new log end.
@@ -104,7 +104,7 @@ pub enum Event {
         producers: Box<ProducerTable>,
     },
     /// All records were removed.
-    StartedOver {
+    TruncatedFully {
         /// The new log start and log end.
         at: Offset,
     },
@@ -120,26 +120,26 @@ pub enum Event {
     },
     /// The records that this follower needs next are only in remote storage. It may skip them, and continue
     /// at the end of this remote prefix.
-    MovedToRemote(Box<RemoteHead>),
+    MovedToRemote(Box<RemotePrefix>),
     /// All local records were removed, and the log now continues after this remote prefix.
-    StartedFrom(Box<RemoteHead>),
+    StartedFrom(Box<RemotePrefix>),
 }
 
 /// Actions that the driver must perform, in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Before `start_over_at` is performed, move the segments to a stray directory instead of deleting them.
+    /// Before `truncate_fully_at` is performed, move the segments to a stray directory instead of deleting them.
     pub keeps_files: bool,
     /// Rewrite the leader epoch of all batches from this offset on to the epoch of this leader, whose log was
     /// salvaged.
-    pub restamp_from: Option<Offset>,
+    pub rewrite_epoch_from: Option<Offset>,
     /// Truncate the log to this end offset, then report [`Event::Truncated`].
     pub truncate_to: Option<Offset>,
-    /// Remove all records and let the log start at this offset, then report [`Event::StartedOver`].
-    pub start_over_at: Option<Offset>,
+    /// Remove all records and let the log start at this offset, then report [`Event::TruncatedFully`].
+    pub truncate_fully_at: Option<Offset>,
     /// Remove all records and let the log continue after this remote prefix, then report
     /// [`Event::StartedFrom`].
-    pub start_from: Option<Box<RemoteHead>>,
+    pub start_from: Option<Box<RemotePrefix>>,
     /// Write this epoch and its start offset to the log's checkpoint.
     pub assign_epoch: Option<(LeaderEpoch, Offset)>,
     /// Advance the log start to this offset.
@@ -149,7 +149,7 @@ pub struct Effects {
     /// Propose this ISR to the controller.
     pub propose_isr: Option<IsrProposal>,
     /// Offsets or role have changed: publish the new view and wake the requests that wait for it.
-    pub moved: bool,
+    pub view_changed: bool,
     /// Fail the requests that wait for replication, because this broker no longer leads, or because a mirror
     /// has removed records from its log. The high watermark may later pass other records at their offsets.
     pub resigned: bool,

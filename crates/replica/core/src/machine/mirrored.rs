@@ -10,7 +10,7 @@ use super::{AppendRefusal, Effects, Partition, State};
 
 /// The state of a leader's log, which the mirror compares with the source's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CopiedLog {
+pub struct MirroredLog {
     /// First offset.
     pub start: Offset,
     /// Offset of the next record.
@@ -25,7 +25,7 @@ pub struct CopiedLog {
     pub is_sealed: bool,
 }
 
-impl CopiedLog {
+impl MirroredLog {
     /// Returns the epoch of the last batch; -1 if there is none.
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.epochs.latest().map_or(-1, |(epoch, _)| epoch)
@@ -34,13 +34,13 @@ impl CopiedLog {
 
 impl Partition {
     /// True if this replica leads, and all new batches come from another cluster.
-    pub fn leads_copy(&self) -> bool {
-        self.leader().is_some_and(|leader| leader.copies)
+    pub fn leads_mirror(&self) -> bool {
+        self.leader().is_some_and(|leader| leader.is_mirror)
     }
 
     /// True if this leader must discard the records after a gap, so that its log is a prefix of the source's.
     pub(super) fn must_be_prefix(&self) -> bool {
-        self.leads_copy() || self.rules.mirror == Some(MirrorState::Stopping)
+        self.leads_mirror() || self.rules.mirror == Some(MirrorState::Stopping)
     }
 
     /// True if the leader may have lost committed records and mirrored them again, with the same offsets and
@@ -57,12 +57,12 @@ impl Partition {
     /// [`AppendRefusal::Mirrored`], [`AppendRefusal::MirrorStopping`].
     pub fn check_writable(&self) -> Result<(), AppendRefusal> {
         match self.rules.mirror {
-            _ if self.leads_copy() => Err(AppendRefusal::Mirrored),
+            _ if self.leads_mirror() => Err(AppendRefusal::Mirrored),
             Some(MirrorState::Starting | MirrorState::Mirroring | MirrorState::Paused) => {
                 Err(AppendRefusal::Mirrored)
             }
             Some(MirrorState::Stopping) => Err(AppendRefusal::MirrorStopping),
-            _ if self.unmarked_switch().is_some() => Err(AppendRefusal::MirrorStopping),
+            _ if self.unmarked_cutover().is_some() => Err(AppendRefusal::MirrorStopping),
             Some(MirrorState::Stopped) | None => Ok(()),
         }
     }
@@ -85,8 +85,8 @@ impl Partition {
     }
 
     /// Returns the state of the log for a mirror.
-    pub fn copied_log(&self) -> CopiedLog {
-        CopiedLog {
+    pub fn copied_log(&self) -> MirroredLog {
+        MirroredLog {
             start: self.log_start,
             end: self.log_end,
             epochs: self.epochs.clone(),
@@ -101,15 +101,15 @@ impl Partition {
     ///
     /// Followers and readers assume that the batch at an offset does not change within a leader epoch, so
     /// nothing may be appended after a truncation until the next epoch.
-    pub fn accepts_copy(&self, epoch: LeaderEpoch, end: Offset) -> bool {
-        let is_open = self.leader().is_some_and(|leader| leader.copies && !leader.has_truncated);
+    pub fn accepts_mirrored(&self, epoch: LeaderEpoch, end: Offset) -> bool {
+        let is_open = self.leader().is_some_and(|leader| leader.is_mirror && !leader.has_truncated);
         let is_wanted = self.rules.mirror == Some(MirrorState::Mirroring);
         is_open && is_wanted && self.gap().is_none() && self.leader_epoch() == epoch && self.log_end == end
     }
 
     /// Records a batch that a mirror has appended. `epoch` is the batch's leader epoch. `time` has the
     /// monotonic clock and the wall clock.
-    pub fn copied(
+    pub fn appended_mirrored(
         &mut self,
         time: (Millis, Millis),
         batch: &BatchInfo,
@@ -130,7 +130,7 @@ impl Partition {
     /// Returns the log end at the last election. An earlier leader may have committed up to there.
     pub(crate) fn epoch_start(&self) -> Offset {
         match self.leader() {
-            Some(leader) if leader.copies => leader.term_start,
+            Some(leader) if leader.is_mirror => leader.term_start,
             _ => self.epochs.latest().map_or(0, |(_, start)| start),
         }
     }
@@ -138,7 +138,7 @@ impl Partition {
     /// Returns the answer to OffsetForLeaderEpoch.
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> EpochEnd {
         let latest = self.epochs.latest().map(|(latest, _)| latest);
-        if self.leads_copy() && epoch > latest.unwrap_or(-1) {
+        if self.leads_mirror() && epoch > latest.unwrap_or(-1) {
             // An earlier leader may have copied further, into a later epoch of the source.
             return EpochEnd { epoch: latest.unwrap_or(epoch), end_offset: self.log_end };
         }
@@ -148,7 +148,7 @@ impl Partition {
     /// Removes the last epoch of a mirrored partition if that epoch has no batch, because it would hide the
     /// lower epochs of batches that come from the source.
     pub(super) fn drop_unused_epoch(&self, out: &mut Effects) {
-        if !self.rules.mirror.is_some_and(MirrorState::is_copy) || self.must_refill() {
+        if !self.rules.mirror.is_some_and(MirrorState::follows_source) || self.must_resync() {
             return;
         }
         // The last epoch also has no batch after retention has deleted all records, but then it must stay.

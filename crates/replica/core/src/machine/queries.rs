@@ -2,14 +2,14 @@
 
 use ottla_storage_core::{
     EpochEnd, LeaderEpochs, ProducerTable,
-    retention::{StoredLog, StoredSegment},
+    retention::{RetentionLog, RetentionSegment},
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, ProducerEpoch, ProducerId};
 
 use super::{Partition, Role, State};
 use crate::{
     FetchPosition, IsrProposal, RemoteReplica, Verifications,
-    replication::{FollowerCheck, Leader, Scrub},
+    replication::{FollowerCheck, Leader, ScrubState},
 };
 
 impl Partition {
@@ -163,7 +163,7 @@ impl Partition {
     /// This is the case if the controller may consider this leader the only in-sync replica (while a proposal
     /// is pending, either the old or the new ISR may be in effect), or if a reassignment is about to remove
     /// replicas.
-    pub fn is_alone(&self) -> bool {
+    pub fn needs_local_sync(&self) -> bool {
         self.leader().is_some_and(Leader::is_alone)
     }
 
@@ -184,8 +184,8 @@ impl Partition {
     }
 
     /// Returns this replica's local log, which consists of `segments`, as the rules of retention see it.
-    pub fn stored_log<'a>(&self, segments: &'a [StoredSegment]) -> StoredLog<'a> {
-        StoredLog {
+    pub fn stored_log<'a>(&self, segments: &'a [RetentionSegment]) -> RetentionLog<'a> {
+        RetentionLog {
             segments,
             log_start: self.local_start(),
             log_end: self.log_end(),
@@ -195,7 +195,7 @@ impl Partition {
 
     /// Returns the leader's epoch while a reassignment waits for [`Event::Scrubbed`](crate::Event::Scrubbed).
     pub fn awaited_scrub(&self) -> Option<LeaderEpoch> {
-        self.leader().filter(|leader| leader.scrub == Scrub::Awaited).map(|leader| leader.leader_epoch)
+        self.leader().filter(|leader| leader.scrub == ScrubState::Awaited).map(|leader| leader.leader_epoch)
     }
 
     /// Returns the proposed ISR that the controller has not responded to yet.
@@ -225,7 +225,7 @@ impl Partition {
 
     /// True if this leader has nothing new for the follower until the next append: the follower is in sync
     /// and has all records, and no ISR change is pending. Always false on followers.
-    pub fn has_no_news(&self, broker: NodeId) -> bool {
+    pub fn is_follower_up_to_date(&self, broker: NodeId) -> bool {
         self.leader().is_some_and(|leader| leader.has_no_news(broker, self.log_end))
     }
 
@@ -244,14 +244,14 @@ impl Partition {
     ///
     /// After DeleteRecords, the leader's log start may be inside a batch, and the leader sends the whole
     /// batch. The follower takes it if its log is empty, or has only records that the leader has deleted.
-    pub fn may_start_over(&self, last_offset: Offset, leader_start: Offset) -> bool {
+    pub fn may_reset_log(&self, last_offset: Offset, leader_start: Offset) -> bool {
         last_offset >= self.log_end && self.log_start.max(leader_start) >= self.log_end
     }
 
     /// True if enough replicas are in sync for acks=all. The high watermark advances only while this holds
     /// (KIP-966).
     pub fn has_min_isr(&self) -> bool {
-        self.leader().is_some_and(|leader| leader.isr.len() >= self.required(leader))
+        self.leader().is_some_and(|leader| leader.isr.len() >= self.effective_min_isr(leader))
     }
 }
 
@@ -259,17 +259,24 @@ impl Partition {
 mod tests {
     use ottla_storage_core::{LeaderEpochs, ProducerTable};
 
-    use crate::{Partition, Rules};
+    use crate::{Partition, PartitionSettings};
 
     #[test]
-    fn starts_over_when_the_leader_has_deleted_all_it_has() {
+    fn resets_its_log_when_the_leader_has_deleted_all_it_has() {
         let follower = |range| {
-            Partition::new(1, Rules::default(), range, 0, LeaderEpochs::default(), ProducerTable::default())
+            Partition::new(
+                1,
+                PartitionSettings::default(),
+                range,
+                0,
+                LeaderEpochs::default(),
+                ProducerTable::default(),
+            )
         };
         // The leader's batch has the offsets 5 to 7.
-        assert!(follower((6, 6)).may_start_over(7, 5), "the log is empty");
-        assert!(follower((0, 6)).may_start_over(7, 6), "the log was truncated to the leader's start");
-        assert!(!follower((0, 6)).may_start_over(7, 5), "the leader still has offset 5");
-        assert!(!follower((8, 8)).may_start_over(7, 8), "the batch has no new record");
+        assert!(follower((6, 6)).may_reset_log(7, 5), "the log is empty");
+        assert!(follower((0, 6)).may_reset_log(7, 6), "the log was truncated to the leader's start");
+        assert!(!follower((0, 6)).may_reset_log(7, 5), "the leader still has offset 5");
+        assert!(!follower((8, 8)).may_reset_log(7, 8), "the batch has no new record");
     }
 }

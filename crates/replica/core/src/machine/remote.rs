@@ -3,7 +3,7 @@
 //! A follower must only adopt a log start that a leader has had, because once it is elected, it deletes the
 //! remote records before its log start.
 
-use ottla_storage_core::{Lineage, RemoteHead};
+use ottla_storage_core::{Lineage, RemotePrefix};
 use ottla_types::Offset;
 
 use super::{Effects, Partition};
@@ -26,7 +26,8 @@ impl Partition {
         let Self { log_start, local_start, log_end, .. } = *self;
         // Losing the oldest segments has advanced the log start, but remote storage may still have their
         // records.
-        let log_start = self.held_in().and(self.lost_start()).map_or(log_start, |lost| lost.min(log_start));
+        let log_start =
+            self.pending_leader_epoch().and(self.lost_start()).map_or(log_start, |lost| lost.min(log_start));
         Lineage { epochs: self.epochs.clone(), log_start, local_start, log_end }
     }
 
@@ -34,13 +35,13 @@ impl Partition {
     /// offset is unknown, so the replica instead resyncs from its log start and gets a new remote prefix.
     pub(super) fn truncate(&self, end: Offset, out: &mut Effects) {
         if self.log_start < self.local_start && end < self.local_start {
-            out.start_over_at = Some(self.log_start.min(end));
+            out.truncate_fully_at = Some(self.log_start.min(end));
         } else {
             out.truncate_to = Some(end);
         }
     }
 
-    pub(super) fn moved_to_remote(&self, mut head: Box<RemoteHead>, out: &mut Effects) {
+    pub(super) fn moved_to_remote(&self, mut head: Box<RemotePrefix>, out: &mut Effects) {
         // The segment may have been uploaded by an earlier leader that had already deleted the records before
         // its first epoch.
         head.log_start =
@@ -52,15 +53,15 @@ impl Partition {
         }
     }
 
-    pub(super) fn started_from(&mut self, head: RemoteHead, out: &mut Effects) {
-        self.started_over(head.local_start, out);
+    pub(super) fn started_from(&mut self, head: RemotePrefix, out: &mut Effects) {
+        self.on_log_reset(head.local_start, out);
         self.log_start = head.log_start;
         self.epochs = head.epochs;
         self.set_producers(head.producers);
         // The leader has chosen this remote prefix, so the log counts as up to date. The follower may now
         // join the ISR and be elected before its next Fetch is answered, and must then not mistake a late
         // upload by a former leader for records that it lacks.
-        self.is_proven |= self.follows().is_some();
+        self.has_caught_up |= self.follows().is_some();
     }
 }
 
@@ -70,12 +71,12 @@ mod tests {
     use ottla_types::Millis;
 
     use super::*;
-    use crate::{Event, Rules};
+    use crate::{Event, PartitionSettings};
 
     /// Returns a follower with the remote offsets 5 to 20, and the local ones up to 30.
     fn tiered() -> Partition {
         let epochs = LeaderEpochs::new([(1, 5), (3, 25)]);
-        Partition::new(1, Rules::default(), (20, 30), 30, epochs, Default::default())
+        Partition::new(1, PartitionSettings::default(), (20, 30), 30, epochs, Default::default())
             .with_remote_start(Some(5))
     }
 
@@ -98,11 +99,11 @@ mod tests {
     }
 
     #[test]
-    fn starts_over_at_log_start_when_remote_records_diverge() {
+    fn resets_to_log_start_when_remote_records_diverge() {
         let diverged = |end_offset| on(&mut tiered(), Event::Diverged(EpochEnd { epoch: 1, end_offset }));
-        assert_eq!((diverged(20).truncate_to, diverged(20).start_over_at), (Some(20), None));
-        assert_eq!((diverged(19).truncate_to, diverged(19).start_over_at), (None, Some(5)));
-        assert_eq!(diverged(2).start_over_at, Some(0));
+        assert_eq!((diverged(20).truncate_to, diverged(20).truncate_fully_at), (Some(20), None));
+        assert_eq!((diverged(19).truncate_to, diverged(19).truncate_fully_at), (None, Some(5)));
+        assert_eq!(diverged(2).truncate_fully_at, Some(0));
     }
 
     #[test]
@@ -112,7 +113,7 @@ mod tests {
         let head = |local_start| {
             let epochs = LeaderEpochs::new([(0, 0), (1, 4), (3, 25), (4, 40)]);
             let producers = ProducerTable::default().at_local_start(local_start, &[aborted]);
-            Event::MovedToRemote(Box::new(RemoteHead { log_start: 6, local_start, epochs, producers }))
+            Event::MovedToRemote(Box::new(RemotePrefix { log_start: 6, local_start, epochs, producers }))
         };
         let mut partition = tiered();
         assert_eq!(on(&mut partition, head(30)).start_from, None);

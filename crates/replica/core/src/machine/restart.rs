@@ -2,20 +2,20 @@
 //! elected itself (docs/adr/0081).
 //!
 //! A log that lacks only its newest records is still a prefix of the partition, and simply continues to
-//! fetch. A log with any other [`Loss`] may have to be discarded and replicated again, which happens only
+//! fetch. A log with any other [`LogLoss`] may have to be discarded and replicated again, which happens only
 //! after a leader has responded.
 
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Millis, NO_LEADER, Offset};
 
 use super::{Effects, Partition, Role};
-use crate::{election::LogReport, fetcher::Position};
+use crate::{election::LogReport, fetcher::LogPosition};
 
 impl Partition {
     /// Records the state in which the log was found at startup. `unclean` is true if the broker did not shut
     /// down cleanly.
     #[must_use]
-    pub fn after_restart(mut self, unclean: bool, loss: Option<Loss>) -> Self {
+    pub fn after_restart(mut self, unclean: bool, loss: Option<LogLoss>) -> Self {
         self.unclean = unclean;
         self.loss = loss.map(Box::new);
         self.high_watermark = self.high_watermark.min(self.complete_end()).max(self.local_start);
@@ -23,7 +23,7 @@ impl Partition {
     }
 
     /// Returns the records that this replica has lost and not fetched again yet.
-    pub fn loss(&self) -> Option<Loss> {
+    pub fn loss(&self) -> Option<LogLoss> {
         self.loss.as_deref().copied()
     }
 
@@ -32,7 +32,7 @@ impl Partition {
         match self.role() {
             Role::Leader(_) => self.high_watermark < self.epoch_start(),
             Role::Follower { leader, .. } => {
-                self.high_watermark < self.log_end && (!self.is_proven || leader == NO_LEADER)
+                self.high_watermark < self.log_end && (!self.has_caught_up || leader == NO_LEADER)
             }
         }
     }
@@ -43,8 +43,8 @@ impl Partition {
     }
 
     /// True if the log is not a prefix of the partition, so that it may have to be resynced.
-    pub fn must_refill(&self) -> bool {
-        self.loss().is_some_and(|loss| loss != Loss::End)
+    pub fn must_resync(&self) -> bool {
+        self.loss().is_some_and(|loss| loss != LogLoss::End)
     }
 
     /// Returns the offset up to which the log has all records.
@@ -53,26 +53,26 @@ impl Partition {
     }
 
     /// Returns the position from which a follower fetches. A salvaged log counts as empty, like a closed one.
-    pub fn position(&self) -> Position {
-        let must_refill = self.must_refill();
+    pub fn position(&self) -> LogPosition {
+        let must_resync = self.must_resync();
         if self.gap().is_some() {
-            return Position { log_start: 0, log_end: 0, last_epoch: -1, must_refill };
+            return LogPosition { log_start: 0, log_end: 0, last_epoch: -1, must_resync };
         }
         let last_epoch = self.epochs.latest().map_or(-1, |(epoch, _)| epoch);
-        Position { log_start: self.log_start, log_end: self.log_end, last_epoch, must_refill }
+        LogPosition { log_start: self.log_start, log_end: self.log_end, last_epoch, must_resync }
     }
 
     /// Returns the report for the controller. `None` if the partition has a leader.
     pub fn report(&self) -> Option<LogReport> {
         let Role::Follower { leader: NO_LEADER, leader_epoch } = self.role() else { return None };
-        let Position { log_start, log_end: end, .. } = self.position();
+        let LogPosition { log_start, log_end: end, .. } = self.position();
         // A tiered log keeps its log start, but remote storage may lack the records of the lost segments.
         let start =
-            if matches!(self.loss(), Some(Loss::Start { .. })) { self.local_start } else { log_start };
+            if matches!(self.loss(), Some(LogLoss::Start { .. })) { self.local_start } else { log_start };
         let entries = self.epochs.entries();
         let with_records = &entries[..entries.partition_point(|(_, first)| *first < end)];
         let epochs = with_records[with_records.len().saturating_sub(LogReport::MAX_EPOCHS)..].to_vec();
-        let loss = self.gap().map(|_| Loss::Closed { end: self.log_end, missing: 0 }).or(self.loss());
+        let loss = self.gap().map(|_| LogLoss::Closed { end: self.log_end, missing: 0 }).or(self.loss());
         Some(LogReport { leader_epoch, start, end, epochs, loss })
     }
 
@@ -96,35 +96,35 @@ impl Partition {
 
     /// Begins a resync, keeping the old segments in a stray directory. The replica counts as having a loss
     /// until it has caught up.
-    pub(super) fn start_over(&mut self, out: &mut Effects) {
+    pub(super) fn begin_resync(&mut self, out: &mut Effects) {
         if self.leader().is_none() {
             // If a loss has moved the log start, the leader may have earlier records.
-            out.start_over_at = Some(if self.must_refill() { 0 } else { self.log_start });
-            self.loss.get_or_insert_with(|| Box::new(Loss::End));
+            out.truncate_fully_at = Some(if self.must_resync() { 0 } else { self.log_start });
+            self.loss.get_or_insert_with(|| Box::new(LogLoss::End));
             out.keeps_files = true;
-            out.moved = true;
+            out.view_changed = true;
         }
     }
 
     /// Accepts the loss of the oldest segments, if the leader has none of their records either.
     pub(super) fn accept_start(&mut self, leader_start: Offset, out: &mut Effects) {
-        if matches!(self.loss(), Some(Loss::Start { .. })) && leader_start >= self.local_start {
+        if matches!(self.loss(), Some(LogLoss::Start { .. })) && leader_start >= self.local_start {
             self.became_prefix(out);
         }
     }
 
     /// Records that an incomplete log now lacks only its newest records.
     pub(super) fn became_prefix(&mut self, out: &mut Effects) {
-        if !self.must_refill() {
+        if !self.must_resync() {
             return;
         }
-        self.loss = Some(Box::new(Loss::End));
+        self.loss = Some(Box::new(LogLoss::End));
         out.store_loss = true;
-        if self.leader().is_some() && !self.leads_copy() {
+        if self.leader().is_some() && !self.leads_mirror() {
             // The mirror is stopping, so nothing will be fetched again. The truncation has also removed the
             // leader's epoch, which must begin again.
             self.begin_epoch(out);
-            self.trusted(out);
+            self.mark_caught_up(out);
         }
     }
 
@@ -139,7 +139,7 @@ impl Partition {
             self.epochs.truncate_to(from);
             self.epochs.assign(epoch, from);
             out.assign_epoch = Some((epoch, from));
-            self.trusted(out);
+            self.mark_caught_up(out);
         } else {
             out.propose_isr = None;
             self.follow(NO_LEADER, epoch, out);
@@ -147,11 +147,11 @@ impl Partition {
     }
 
     /// Clears the crash and loss state, because the replica has caught up or the controller has elected it.
-    pub(super) fn trusted(&mut self, out: &mut Effects) {
+    pub(super) fn mark_caught_up(&mut self, out: &mut Effects) {
         self.unclean = false;
-        self.is_proven = true;
+        self.has_caught_up = true;
         out.store_loss |= self.loss.take().is_some();
-        out.moved |= out.store_loss;
+        out.view_changed |= out.store_loss;
     }
 }
 
@@ -161,14 +161,15 @@ mod tests {
     use ottla_types::NodeId;
 
     use super::*;
-    use crate::{Brokers, Event, LeaderTerm, Rules};
+    use crate::{Brokers, Event, LeaderTerm, PartitionSettings};
 
-    const SALVAGED: Loss = Loss::Salvaged { former_start: None, gap: 15 };
+    const SALVAGED: LogLoss = LogLoss::Salvaged { former_start: None, gap: 15 };
 
     /// Returns a follower with the offsets 10 to 30.
-    fn broken(loss: Loss) -> Partition {
+    fn broken(loss: LogLoss) -> Partition {
         let epochs = LeaderEpochs::new([(1, 10), (3, 20)]);
-        let partition = Partition::new(1, Rules::default(), (10, 30), 30, epochs, Default::default());
+        let partition =
+            Partition::new(1, PartitionSettings::default(), (10, 30), 30, epochs, Default::default());
         partition.after_restart(true, Some(loss))
     }
 
@@ -178,13 +179,13 @@ mod tests {
             partition_epoch: 0,
             replicas: replicas.to_vec(),
             isr: vec![1],
-            newcomers: Vec::new(),
+            catching_up_replicas: Vec::new(),
             awaits_sync: false,
             awaits_scrub: false,
-            withdrawn: Vec::new(),
+            ineligible: Vec::new(),
             recovering: true,
             brokers: Brokers::default(),
-            rules: Rules::default(),
+            rules: PartitionSettings::default(),
         };
         on(partition, Event::Lead(term))
     }
@@ -200,59 +201,64 @@ mod tests {
         let partition = broken(SALVAGED);
         let report = partition.report().expect("there is no leader");
         assert_eq!((report.end, report.epochs), (0, Vec::new()));
-        assert_eq!(report.loss, Some(Loss::Closed { end: 30, missing: 0 }));
+        assert_eq!(report.loss, Some(LogLoss::Closed { end: 30, missing: 0 }));
         assert_eq!(partition.high_watermark(), 15);
     }
 
     #[test]
     fn reports_its_local_start_when_tiered_segments_are_lost() {
         let start = |loss| broken(loss).with_remote_start(Some(0)).report().map(|report| report.start);
-        assert_eq!([Loss::Start { former_start: 5 }, Loss::End].map(start), [Some(10), Some(0)]);
+        assert_eq!([LogLoss::Start { former_start: 5 }, LogLoss::End].map(start), [Some(10), Some(0)]);
     }
 
     #[test]
     fn begins_its_epoch_at_the_gap_when_a_salvaged_log_leads() {
         let mut leader = broken(SALVAGED);
         let mut effects = elect(&mut leader, &[1, 2]);
-        assert_eq!((effects.restamp_from, leader.loss()), (Some(15), Some(SALVAGED)));
+        assert_eq!((effects.rewrite_epoch_from, leader.loss()), (Some(15), Some(SALVAGED)));
         let mut failed = leader.clone();
         failed.restamped(15, false, &mut Effects::default());
         assert_eq!((failed.leads(), failed.loss()), (None, Some(SALVAGED)));
         leader.restamped(15, true, &mut effects);
         assert_eq!((leader.epochs().entries(), leader.loss()), (&[(1, 10), (4, 15)][..], None));
-        assert_eq!(elect(&mut broken(SALVAGED), &[1]).restamp_from, None, "no other replica can differ");
+        assert_eq!(
+            elect(&mut broken(SALVAGED), &[1]).rewrite_epoch_from,
+            None,
+            "no other replica can differ"
+        );
     }
 
     #[test]
-    fn refills_its_oldest_records_only_when_the_leader_has_them() {
-        for (log_start, start_over_at) in [(9, Some(0)), (10, None)] {
-            let mut partition = broken(Loss::Start { former_start: 0 });
-            assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start }).start_over_at, start_over_at);
-            assert_eq!(partition.must_refill(), start_over_at.is_some());
+    fn resyncs_its_oldest_records_only_when_the_leader_has_them() {
+        for (log_start, reset_to) in [(9, Some(0)), (10, None)] {
+            let mut partition = broken(LogLoss::Start { former_start: 0 });
+            assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start }).truncate_fully_at, reset_to);
+            assert_eq!(partition.must_resync(), reset_to.is_some());
         }
     }
 
     #[test]
-    fn refills_its_oldest_records_when_a_repair_starts_over() {
-        for (loss, start) in [(Loss::Start { former_start: 3 }, 0), (SALVAGED, 0), (Loss::End, 10)] {
-            assert_eq!(on(&mut broken(loss), Event::StartOver).start_over_at, Some(start), "{loss:?}");
+    fn fetches_its_oldest_records_when_a_repair_resyncs() {
+        for (loss, start) in [(LogLoss::Start { former_start: 3 }, 0), (SALVAGED, 0), (LogLoss::End, 10)] {
+            assert_eq!(on(&mut broken(loss), Event::Resync).truncate_fully_at, Some(start), "{loss:?}");
         }
     }
 
     #[test]
     fn keeps_its_files_until_a_leader_answers() {
         let mut partition = broken(SALVAGED);
-        assert_eq!(on(&mut partition, Event::Follow { leader: 2, leader_epoch: 5 }).start_over_at, None);
-        assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start: 10 }).start_over_at, Some(0));
+        assert_eq!(on(&mut partition, Event::Follow { leader: 2, leader_epoch: 5 }).truncate_fully_at, None);
+        assert_eq!(on(&mut partition, Event::LeaderAnswered { log_start: 10 }).truncate_fully_at, Some(0));
         assert!(!partition.matches_leader(), "the disk may have no room");
-        assert!(on(&mut partition, Event::StartedOver { at: 0 }).store_loss);
-        assert_eq!(partition.loss(), Some(Loss::End));
+        assert!(on(&mut partition, Event::TruncatedFully { at: 0 }).store_loss);
+        assert_eq!(partition.loss(), Some(LogLoss::End));
     }
 
     #[test]
     fn doubts_high_watermark_when_no_leader_has_confirmed_it() {
         let epochs = LeaderEpochs::new([(1, 0)]);
-        let mut partition = Partition::new(1, Rules::default(), (0, 30), 10, epochs, Default::default());
+        let mut partition =
+            Partition::new(1, PartitionSettings::default(), (0, 30), 10, epochs, Default::default());
         let events = [
             Event::Follow { leader: 2, leader_epoch: 5 },
             Event::LeaderProgress { high_watermark: 25, log_start: 0 },
@@ -267,7 +273,7 @@ mod tests {
 
     #[test]
     fn forgets_loss_when_it_has_caught_up() {
-        let mut partition = broken(Loss::End);
+        let mut partition = broken(LogLoss::End);
         let progress = |high_watermark| Event::LeaderProgress { high_watermark, log_start: 0 };
         assert!(!on(&mut partition, progress(31)).store_loss);
         assert!(on(&mut partition, progress(30)).store_loss);

@@ -25,7 +25,7 @@ pub fn is_candidate(own: &LeaderEpochs, last: Offset, epoch: LeaderEpoch, high_w
 
 /// A source's response to a Fetch, whose batches have passed their checksums.
 #[derive(Clone, Copy, Debug)]
-pub struct Served {
+pub struct SourceResponse {
     /// The source's log start.
     pub log_start: Offset,
     /// The first offset on the source's disk. `None` if the source is a Kafka broker.
@@ -39,9 +39,9 @@ pub struct Served {
     pub last: Option<Offset>,
 }
 
-impl Served {
+impl SourceResponse {
     /// True if compaction has removed all of the source's committed batches from `offset` on, where the Fetch
-    /// began. The source will never have a copy, so this counts as [`OtherBytes`](super::Copied::OtherBytes).
+    /// began. The source will never have a copy, so this counts as [`ContentDiffers`](super::Copied::ContentDiffers).
     ///
     /// Compaction keeps the last batch below the high watermark, but a truncation can remove it afterwards.
     pub fn has_compacted_away(&self, offset: Offset) -> bool {
@@ -50,9 +50,9 @@ impl Served {
     }
 }
 
-/// The progress of [`Step::ReadSource`](super::Step::ReadSource).
+/// The progress of [`Step::VerifySource`](super::Step::VerifySource).
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SourceRead {
+pub struct SourceVerification {
     next: Offset,
     /// The lowest high watermark of the responses.
     end: Option<Offset>,
@@ -64,7 +64,7 @@ pub struct SourceRead {
     own_start: Offset,
 }
 
-impl SourceRead {
+impl SourceVerification {
     /// Returns the offset of the next Fetch. The arguments describe the corrupt replica, and `remote` is the
     /// range of offsets that it has only in remote storage.
     pub fn offset(&mut self, remote: Range<Offset>, high_watermark: Offset) -> Offset {
@@ -77,11 +77,11 @@ impl SourceRead {
     }
 
     /// Processes a response. Returns whether the source is healthy, or `None` if another Fetch is needed.
-    pub fn answered(&mut self, answer: Result<Served, ErrorCode>) -> Option<bool> {
+    pub fn answered(&mut self, answer: Result<SourceResponse, ErrorCode>) -> Option<bool> {
         match (answer, std::mem::take(&mut self.seeks_start)) {
             // The verification would stop at the stale high watermark, and miss later records of which the
             // corrupt replica may have the last intact copy.
-            (Ok(Served { is_stale: true, .. }), _) => return Some(false),
+            (Ok(SourceResponse { is_stale: true, .. }), _) => return Some(false),
             // A follower may have learned a later log start from an earlier leader.
             (Err(ErrorCode::OFFSET_OUT_OF_RANGE), false) => self.seeks_start = true,
             (Ok(served), true) if served.log_start > self.next => self.next = served.log_start,
@@ -89,14 +89,14 @@ impl SourceRead {
             (Ok(served), _) if served.last >= Some(served.high_watermark) => return Some(false),
             // A resync fetches all local records of the source, including those that this replica has
             // offloaded, so they must be verified too.
-            (Ok(Served { local_start: Some(start), .. }), false)
+            (Ok(SourceResponse { local_start: Some(start), .. }), false)
                 if Some(start.max(self.own_start)) < self.first =>
             {
                 self.next = start;
                 self.first = Some(start);
             }
             // The source is still waiting for remote storage.
-            (Ok(Served { local_start, last: None, .. }), false) if Some(self.next) < local_start => {
+            (Ok(SourceResponse { local_start, last: None, .. }), false) if Some(self.next) < local_start => {
                 return Some(false);
             }
             (Ok(served), false) => {
@@ -117,18 +117,18 @@ mod tests {
 
     /// Reads a source with batches of ten records, for a replica with the offsets 10 to 40. Returns whether
     /// the source is healthy, and the fetched offsets.
-    fn read(log_start: Offset, high_watermark: Offset, damaged: Option<Offset>) -> (bool, Vec<Offset>) {
-        let mut read = SourceRead::default();
+    fn read(log_start: Offset, high_watermark: Offset, corrupt: Option<Offset>) -> (bool, Vec<Offset>) {
+        let mut read = SourceVerification::default();
         let mut offsets = Vec::new();
         loop {
             let from = read.offset(10..10, 40);
             offsets.push(from);
             let answer = if !(log_start..=high_watermark).contains(&from) {
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE)
-            } else if damaged == Some(from) {
+            } else if corrupt == Some(from) {
                 Err(ErrorCode::KAFKA_STORAGE_ERROR)
             } else {
-                Ok(Served {
+                Ok(SourceResponse {
                     log_start,
                     local_start: Some(log_start),
                     high_watermark,
@@ -150,10 +150,10 @@ mod tests {
 
     #[test]
     fn reads_offloaded_offsets_when_the_source_still_has_them() {
-        let mut read = SourceRead::default();
+        let mut read = SourceVerification::default();
         let steps = [(); 4].map(|()| {
             let from = read.offset(0..30, 40);
-            let served = Served {
+            let served = SourceResponse {
                 log_start: 0,
                 local_start: Some(10),
                 high_watermark: 40,
@@ -167,9 +167,9 @@ mod tests {
 
     #[test]
     fn finds_the_start_when_the_source_has_unconfirmed_batches() {
-        let mut read = SourceRead::default();
+        let mut read = SourceVerification::default();
         read.answered(Err(ErrorCode::OFFSET_OUT_OF_RANGE));
-        let served = Served {
+        let served = SourceResponse {
             log_start: 20,
             local_start: Some(20),
             high_watermark: 40,
@@ -182,19 +182,32 @@ mod tests {
     #[test]
     fn refuses_the_source_when_its_high_watermark_is_stale() {
         for is_stale in [false, true] {
-            let served =
-                Served { log_start: 0, local_start: Some(0), high_watermark: 10, is_stale, last: Some(9) };
-            assert_eq!(SourceRead::default().answered(Ok(served)), Some(!is_stale));
+            let served = SourceResponse {
+                log_start: 0,
+                local_start: Some(0),
+                high_watermark: 10,
+                is_stale,
+                last: Some(9),
+            };
+            assert_eq!(SourceVerification::default().answered(Ok(served)), Some(!is_stale));
         }
     }
 
     #[test]
     fn blames_compaction_only_when_a_committed_local_offset_has_no_batch() {
-        let empty =
-            Served { log_start: 0, local_start: Some(5), high_watermark: 8, is_stale: false, last: None };
+        let empty = SourceResponse {
+            log_start: 0,
+            local_start: Some(5),
+            high_watermark: 8,
+            is_stale: false,
+            last: None,
+        };
         assert_eq!([4, 5, 7, 8].map(|offset| empty.has_compacted_away(offset)), [false, true, true, false]);
-        assert!(Served { local_start: None, ..empty }.has_compacted_away(4), "Kafka names no local start");
-        assert!(!Served { last: Some(7), ..empty }.has_compacted_away(5));
+        assert!(
+            SourceResponse { local_start: None, ..empty }.has_compacted_away(4),
+            "Kafka names no local start"
+        );
+        assert!(!SourceResponse { last: Some(7), ..empty }.has_compacted_away(5));
     }
 
     #[test]
@@ -204,11 +217,16 @@ mod tests {
     }
 
     #[test]
-    fn refuses_the_source_when_it_is_damaged_or_short() {
+    fn refuses_the_source_when_it_is_corrupt_or_short() {
         assert_eq!(read(20, 40, Some(30)), (false, vec![10, 40, 20, 30]));
         assert_eq!(read(0, 0, None), (false, vec![10, 40]));
-        let unconfirmed =
-            Served { log_start: 0, local_start: None, high_watermark: 0, is_stale: false, last: Some(9) };
-        assert_eq!(SourceRead::default().answered(Ok(unconfirmed)), Some(false));
+        let unconfirmed = SourceResponse {
+            log_start: 0,
+            local_start: None,
+            high_watermark: 0,
+            is_stale: false,
+            last: Some(9),
+        };
+        assert_eq!(SourceVerification::default().answered(Ok(unconfirmed)), Some(false));
     }
 }

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, directory::WITHDRAWN};
+use ottla_metadata::{Image, LeaderRecoveryState, Partition as Assigned, directory::INELIGIBLE};
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
-use crate::Rules;
+use crate::PartitionSettings;
 
 /// State of a broker's registration, as far as this leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,10 +71,10 @@ pub struct LeaderTerm {
     /// The in-sync replicas.
     pub isr: Vec<NodeId>,
     /// Replicas that a reassignment adds, and that are neither in sync nor eligible to lead.
-    pub newcomers: Vec<NodeId>,
+    pub catching_up_replicas: Vec<NodeId>,
     /// Followers that have made themselves ineligible. Their fetches are ignored, so that they are not
     /// proposed for the ISR.
-    pub withdrawn: Vec<NodeId>,
+    pub ineligible: Vec<NodeId>,
     /// True if a reassignment removes replicas as soon as this leader reports that its log is synced.
     pub awaits_sync: bool,
     /// True if the leader must scrub its log before that report, because a removed replica may have the last
@@ -86,27 +86,27 @@ pub struct LeaderTerm {
     pub brokers: Brokers,
     /// The settings from the same metadata image as `isr`. The controller chose `isr` for this
     /// `min.insync.replicas`.
-    pub rules: Rules,
+    pub rules: PartitionSettings,
 }
 
 impl LeaderTerm {
     /// Returns the term of a partition's leader. All arguments must come from the same metadata image.
-    pub fn of(assigned: &Assigned, brokers: Brokers, rules: Rules) -> Self {
+    pub fn of(assigned: &Assigned, brokers: Brokers, rules: PartitionSettings) -> Self {
         // A cancellation needs no scrub unless it removes an in-sync replica, because it must be able to end
         // a reassignment that is stuck on corruption without an intact copy.
-        let may_remove_copy = !assigned.is_cancelled()
+        let may_remove_copy = !assigned.is_reassignment_canceled()
             || assigned.removing_replicas.iter().any(|node| assigned.is_in_sync(*node));
         let has_left =
-            |node: &NodeId| !assigned.is_in_sync(*node) && assigned.directory_of(*node) == Some(WITHDRAWN);
+            |node: &NodeId| !assigned.is_in_sync(*node) && assigned.directory_of(*node) == Some(INELIGIBLE);
         Self {
             leader_epoch: assigned.leader_epoch,
             partition_epoch: assigned.partition_epoch,
             replicas: assigned.replicas.clone(),
             isr: assigned.isr.clone(),
-            newcomers: assigned.newcomers().collect(),
-            withdrawn: assigned.replicas.iter().copied().filter(has_left).collect(),
-            awaits_sync: assigned.awaits_sync(),
-            awaits_scrub: assigned.awaits_sync() && may_remove_copy,
+            catching_up_replicas: assigned.adding_replicas_catching_up().collect(),
+            ineligible: assigned.replicas.iter().copied().filter(has_left).collect(),
+            awaits_sync: assigned.reassignment_awaits_fsync(),
+            awaits_scrub: assigned.reassignment_awaits_fsync() && may_remove_copy,
             recovering: assigned.leader_recovery_state == LeaderRecoveryState::Recovering,
             brokers,
             rules,
@@ -131,11 +131,11 @@ pub struct IsrProposal {
     pub broker_epochs: Vec<i64>,
 }
 
-/// The controller's response to an [`IsrProposal`]. There is no `IsrAnswer` after errors that leave the
+/// The controller's response to an [`IsrProposal`]. There is no `IsrResponse` after errors that leave the
 /// current ISR unknown. The proposal then stays pending, and the members of both sets count as in sync until
 /// the controller publishes the partition again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum IsrAnswer {
+pub enum IsrResponse {
     /// The controller has set this ISR. The leader applies it at once only if no replica was removed.
     ///
     /// A smaller ISR takes effect only when it arrives in the metadata, because the controller may have used
@@ -159,7 +159,7 @@ pub enum IsrAnswer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IsrOutcome {
     /// The leader gets this answer.
-    Answered(IsrAnswer),
+    Answered(IsrResponse),
     /// The proposal must be sent again.
     Retry,
     /// The metadata of this broker or of the controller is out of date. The next image has the current ISR.
@@ -169,7 +169,7 @@ pub enum IsrOutcome {
 impl IsrOutcome {
     /// True if the next request must be delayed, because it would repeat the proposal.
     pub fn needs_pause(&self) -> bool {
-        matches!(self, Self::Retry | Self::Answered(IsrAnswer::Refused))
+        matches!(self, Self::Retry | Self::Answered(IsrResponse::Refused))
     }
 
     /// Interprets the fields of the response.
@@ -180,9 +180,9 @@ impl IsrOutcome {
         isr: Vec<NodeId>,
     ) -> Self {
         match error {
-            ErrorCode::NONE => Self::Answered(IsrAnswer::Decided { leader_epoch, partition_epoch, isr }),
+            ErrorCode::NONE => Self::Answered(IsrResponse::Decided { leader_epoch, partition_epoch, isr }),
             ErrorCode::INELIGIBLE_REPLICA | ErrorCode::OPERATION_NOT_ATTEMPTED => {
-                Self::Answered(IsrAnswer::Refused)
+                Self::Answered(IsrResponse::Refused)
             }
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             | ErrorCode::UNKNOWN_TOPIC_ID

@@ -1,7 +1,7 @@
 //! Checks which reassignments make the leader scrub its log before they complete.
 
 use ottla_metadata::{LeaderRecoveryState, Partition};
-use ottla_replica_core::{Brokers, LeaderTerm, Rules};
+use ottla_replica_core::{Brokers, LeaderTerm, PartitionSettings};
 use ottla_types::NodeId;
 
 /// True if leader 1 scrubs in a reassignment that has added replica 3.
@@ -19,7 +19,7 @@ fn scrubs(replicas: [NodeId; 3], isr: &[NodeId], removed: NodeId) -> bool {
         leader_epoch: 0,
         partition_epoch: 0,
     };
-    LeaderTerm::of(&assigned, Brokers::default(), Rules::default()).awaits_scrub
+    LeaderTerm::of(&assigned, Brokers::default(), PartitionSettings::default()).awaits_scrub
 }
 
 #[test]

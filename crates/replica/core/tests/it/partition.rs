@@ -4,17 +4,23 @@ use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
 use ottla_replica_core::{
-    Admitted, BrokerRegistration, Brokers, Effects, Event, FollowerFetch, IsrAnswer, IsrProposal, LeaderTerm,
-    Partition, Role, Rules,
+    Admitted, BrokerRegistration, Brokers, Effects, Event, FollowerFetch, IsrProposal, IsrResponse,
+    LeaderTerm, Partition, PartitionSettings, Role,
 };
-use ottla_storage_core::{BatchInfo, EpochEnd, LeaderEpochs, Marker, Origin, ProducerTable, TransactionEnd};
+use ottla_storage_core::{
+    BatchInfo, EpochEnd, LeaderEpochs, Origin, ProducerTable, TransactionEnd, TransactionOutcome,
+};
 use ottla_types::{ErrorCode, Millis};
 use test_each_file::test_each_path;
 
 test_each_path! { in "crates/replica/core/tests/golden/partition" => run }
 
 fn run(path: &Path) {
-    let rules = Rules { min_insync_replicas: 1, replica_lag_time_max_ms: 1000, ..Rules::default() };
+    let rules = PartitionSettings {
+        min_insync_replicas: 1,
+        replica_lag_time_max_ms: 1000,
+        ..PartitionSettings::default()
+    };
     let partition = Partition::new(1, rules, (0, 0), 0, LeaderEpochs::default(), ProducerTable::default());
     goldenscript::run(
         &mut Node { partition, now: Millis(0), asked: None, brokers: Brokers::default(), rules },
@@ -29,7 +35,7 @@ struct Node {
     /// The latest proposal.
     asked: Option<IsrProposal>,
     brokers: Brokers,
-    rules: Rules,
+    rules: PartitionSettings,
 }
 
 fn list(text: &str) -> Result<Vec<i32>, Box<dyn Error>> {
@@ -53,21 +59,22 @@ impl Node {
     /// Appends a batch of `count` records that the leader wrote in `epoch`.
     fn replicate(&mut self, count: i64, epoch: i32) -> String {
         let base_offset = self.partition.log_end();
-        let facts = BatchInfo { base_offset, last_offset: base_offset + count - 1, ..self.facts(count) };
+        let batch_info =
+            BatchInfo { base_offset, last_offset: base_offset + count - 1, ..self.batch_info(count) };
         let mut effects = Effects::default();
-        self.partition.replicated(self.now, &facts, epoch, None, &mut effects);
+        self.partition.replicated(self.now, &batch_info, epoch, None, &mut effects);
         self.show(&effects)
     }
 
     /// Returns the rules, after setting `min.insync.replicas` if it is given.
-    fn rules(&mut self, min_isr: Option<&str>) -> Result<Rules, Box<dyn Error>> {
+    fn rules(&mut self, min_isr: Option<&str>) -> Result<PartitionSettings, Box<dyn Error>> {
         if let Some(min_isr) = min_isr {
             self.rules.min_insync_replicas = min_isr.parse()?;
         }
         Ok(self.rules)
     }
 
-    fn facts(&self, count: i64) -> BatchInfo {
+    fn batch_info(&self, count: i64) -> BatchInfo {
         BatchInfo {
             producer_id: -1,
             epoch: -1,
@@ -81,14 +88,14 @@ impl Node {
         }
     }
 
-    fn append(&mut self, mut facts: BatchInfo, all: bool) -> String {
-        match self.partition.admit(&facts, Origin::ClientFromZero, all) {
+    fn append(&mut self, mut batch_info: BatchInfo, all: bool) -> String {
+        match self.partition.admit(&batch_info, Origin::ClientFromZero, all) {
             Ok(Admitted::Append { base_offset, leader_epoch }) => {
-                facts.base_offset += base_offset;
-                facts.last_offset += base_offset;
+                batch_info.base_offset += base_offset;
+                batch_info.last_offset += base_offset;
                 let mut effects = Effects::default();
                 let times = (self.now, self.now);
-                self.partition.appended(times, &facts, Origin::ClientFromZero, None, &mut effects);
+                self.partition.appended(times, &batch_info, Origin::ClientFromZero, None, &mut effects);
                 format!("at {base_offset} epoch {leader_epoch}{}", show(&effects))
             }
             Ok(duplicate) => format!("{duplicate:?}"),
@@ -101,21 +108,21 @@ fn show(effects: &Effects) -> String {
     let mut out = String::new();
     let Effects {
         truncate_to,
-        start_over_at,
+        truncate_fully_at: reset_to,
         start_from,
         assign_epoch,
         advance_log_start,
         store_loss,
         propose_isr,
-        moved,
+        view_changed: moved,
         keeps_files: _,
-        restamp_from: _,
+        rewrite_epoch_from: _,
         resigned,
     } = effects;
     if let Some(to) = truncate_to {
         out += &format!(" truncate={to}");
     }
-    if let Some(at) = start_over_at {
+    if let Some(at) = reset_to {
         out += &format!(" start_over={at}");
     }
     if let Some(head) = start_from {
@@ -157,8 +164,8 @@ impl Runner for Node {
                     isr: list(args.take_key("isr").ok_or("isr")?)?,
                     awaits_sync: args.take_key("awaits_sync").is_some(),
                     awaits_scrub: args.take_key("awaits_scrub").is_some(),
-                    newcomers: args.take_key("newcomers").map_or(Ok(Vec::new()), list)?,
-                    withdrawn: args.take_key("withdrawn").map_or(Ok(Vec::new()), list)?,
+                    catching_up_replicas: args.take_key("newcomers").map_or(Ok(Vec::new()), list)?,
+                    ineligible: args.take_key("withdrawn").map_or(Ok(Vec::new()), list)?,
                     recovering: args.take_key("recovering").map_or(Ok(false), str::parse)?,
                     brokers: self.brokers.clone(),
                     rules: self.rules(args.take_key("min_isr"))?,
@@ -178,37 +185,37 @@ impl Runner for Node {
             }
             "rules" => {
                 let rules = self.rules(args.take_key("min_isr"))?;
-                out = self.on(Event::RulesChanged(rules));
+                out = self.on(Event::SettingsChanged(rules));
             }
             "append" => {
                 let count = args.next_pos().map_or(Ok(1), |arg| arg.parse())?;
-                let mut facts = self.facts(count);
+                let mut batch_info = self.batch_info(count);
                 // With producer=ID and sequence=FIRST, the producer is idempotent.
                 if let Some(id) = args.take_key("producer") {
-                    facts.producer_id = id.parse()?;
-                    facts.epoch = 0;
-                    facts.first_sequence = args.take_key("sequence").ok_or("sequence")?.parse()?;
-                    facts.last_sequence = facts.first_sequence + i32::try_from(count)? - 1;
+                    batch_info.producer_id = id.parse()?;
+                    batch_info.epoch = 0;
+                    batch_info.first_sequence = args.take_key("sequence").ok_or("sequence")?.parse()?;
+                    batch_info.last_sequence = batch_info.first_sequence + i32::try_from(count)? - 1;
                 }
-                facts.transactional = args.take_key("txn").map_or(Ok(false), str::parse)?;
-                out = self.append(facts, args.take_key("all").map_or(Ok(false), str::parse)?);
+                batch_info.transactional = args.take_key("txn").map_or(Ok(false), str::parse)?;
+                out = self.append(batch_info, args.take_key("all").map_or(Ok(false), str::parse)?);
             }
             "end" => {
                 let base_offset = self.partition.log_end();
-                let facts = BatchInfo {
+                let batch_info = BatchInfo {
                     producer_id: args.next_pos().ok_or("producer")?.parse()?,
                     epoch: args.take_key("epoch").map_or(Ok(0), str::parse)?,
                     base_offset,
                     last_offset: base_offset,
                     transactional: true,
                     control: true,
-                    ..self.facts(1)
+                    ..self.batch_info(1)
                 };
-                let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+                let end = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
                 let transaction_version = args.take_key("version").map_or(Ok(0), str::parse)?;
                 let origin = Origin::Marker { coordinator_epoch: 0, transaction_version };
                 let mut effects = Effects::default();
-                self.partition.appended((self.now, self.now), &facts, origin, Some(end), &mut effects);
+                self.partition.appended((self.now, self.now), &batch_info, origin, Some(end), &mut effects);
                 out = show(&effects);
             }
             "verify" => {
@@ -267,12 +274,12 @@ impl Runner for Node {
                 out = self.on(Event::OutOfRange { leader_start, leader_end });
             }
             "started_over" => {
-                out = self.on(Event::StartedOver { at: args.next_pos().ok_or("offset")?.parse()? })
+                out = self.on(Event::TruncatedFully { at: args.next_pos().ok_or("offset")?.parse()? })
             }
             "isr" => {
                 let answer = match args.next_pos().ok_or("isr or refused")? {
-                    "refused" => IsrAnswer::Refused,
-                    isr => IsrAnswer::Decided {
+                    "refused" => IsrResponse::Refused,
+                    isr => IsrResponse::Decided {
                         leader_epoch: args.take_key("leader_epoch").map_or(Ok(0), str::parse)?,
                         isr: list(isr)?,
                         partition_epoch: args
@@ -282,7 +289,7 @@ impl Runner for Node {
                     },
                 };
                 let asked = self.asked.clone().ok_or("nothing was asked")?;
-                out = self.on(Event::IsrAnswered { asked, answer });
+                out = self.on(Event::IsrAnswered { proposal: asked, answer });
             }
             "leader_progress" => {
                 let high_watermark = args.next_pos().ok_or("high watermark")?.parse()?;
@@ -320,7 +327,7 @@ impl Runner for Node {
                 let p = &self.partition;
                 match p.role() {
                     Role::Leader(epoch) => {
-                        write!(out, "leader epoch={epoch} isr={:?} alone={}", p.isr(), p.is_alone())?
+                        write!(out, "leader epoch={epoch} isr={:?} alone={}", p.isr(), p.needs_local_sync())?
                     }
                     Role::Follower { leader, leader_epoch } => {
                         write!(out, "follower of {leader} epoch={leader_epoch}")?

@@ -9,15 +9,15 @@ use std::{
 
 use ottla_replica_core::{
     Event,
-    repair::{Facts, Repair, Step},
+    repair::{Repair, ReplicaStatus, Step},
 };
-use ottla_storage::{Damage, Fault, Log};
-use ottla_storage_core::Copied;
+use ottla_storage::{CorruptRange, Log, StorageError};
+use ottla_storage_core::RepairResult;
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
 pub use self::sources::REPAIR_TAG;
-pub(crate) use self::sources::Sources;
-use crate::{Replica, log_dirs::Dir, partition::Withdrawal, parts::Parts};
+pub(crate) use self::sources::RepairSources;
+use crate::{Replica, components::Components, log_dirs::Dir, partition::IneligibleReason};
 
 /// Time in ms for which failed reads of a segment do not cause another verification of the whole segment.
 const INSPECTED_MS: i64 = 30_000;
@@ -27,27 +27,27 @@ const PAUSE_MS: i64 = 1_000;
 
 /// The repairs in one log dir.
 pub(crate) struct Repairs {
-    parts: Parts,
+    parts: Components,
     dir: Arc<Dir>,
-    cases: BTreeMap<TopicPartitionId, Case>,
+    cases: BTreeMap<TopicPartitionId, ReplicaRepair>,
     /// Segments that were verified as a whole, with the time.
     inspected: HashMap<(TopicPartitionId, Offset), Millis>,
 }
 
 /// The repair of one replica.
 #[derive(Default)]
-struct Case {
+struct ReplicaRepair {
     repair: Repair,
     /// Corrupt ranges that were logged and are not repaired yet.
-    found: Vec<Damage>,
+    found: Vec<CorruptRange>,
     /// Corrupt ranges that were logged as having no healthy copy.
-    hopeless: Vec<Damage>,
+    without_healthy_copy: Vec<CorruptRange>,
     /// Base offsets of corrupt segments without an index. Only a resync can replace them.
     unindexed: BTreeSet<Offset>,
 }
 
 impl Repairs {
-    pub(crate) fn new(parts: Parts, dir: Arc<Dir>) -> Self {
+    pub(crate) fn new(parts: Components, dir: Arc<Dir>) -> Self {
         Self { parts, dir, cases: BTreeMap::new(), inspected: HashMap::new() }
     }
 
@@ -62,13 +62,13 @@ impl Repairs {
         }
         let mut next: Option<Millis> = None;
         let mut cases = std::mem::take(&mut self.cases);
-        self.dir.counts.damaged.store(cases.len(), Ordering::Relaxed);
+        self.dir.counts.corrupt.store(cases.len(), Ordering::Relaxed);
         cases.retain(|id, case| {
             let at = registry.by_id(*id).and_then(|replica| self.advance(&replica, case));
             next = next.into_iter().chain(at).min();
             at.is_some()
         });
-        self.dir.counts.damaged.store(cases.len(), Ordering::Relaxed);
+        self.dir.counts.corrupt.store(cases.len(), Ordering::Relaxed);
         self.cases = cases;
         next.map(|at| at.since(registry.clock.ticks()))
     }
@@ -80,7 +80,7 @@ impl Repairs {
     /// Verifies a whole segment after a failed read, because corruption is seldom limited to one batch.
     /// Starts a repair if it finds any.
     fn inspect(&mut self, replica: &Replica, segment: Offset, now: Millis) {
-        let reader = Arc::clone(&replica.place().reader);
+        let reader = Arc::clone(&replica.location().reader);
         if let Entry::Vacant(entry) = self.inspected.entry((replica.id(), segment)) {
             entry.insert(now);
             let end = reader.segments().iter().map(|next| next.base_offset).find(|base| *base > segment);
@@ -90,24 +90,24 @@ impl Repairs {
             while from < end && !self.is_stopped() {
                 match reader.scrub(from, &mut buffer) {
                     Ok(scrubbed) => from = scrubbed.map_or(end, |scrubbed| scrubbed.next),
-                    Err(fault) => return self.open_unindexed(replica, &fault),
+                    Err(error) => return self.open_unindexed(replica, &error),
                 }
             }
         }
-        if !reader.damage().is_empty() || replica.with(|owned| owned.lacks_producers) {
+        if !reader.corruption().is_empty() || replica.with(|owned| owned.producer_state_incomplete) {
             self.cases.entry(replica.id()).or_default();
         }
     }
 
-    fn open_unindexed(&mut self, replica: &Replica, fault: &Fault) {
-        let Some(segment) = fault.unreadable_segment() else { return };
+    fn open_unindexed(&mut self, replica: &Replica, error: &StorageError) {
+        let Some(segment) = error.unreadable_segment() else { return };
         if !replica.is_in_service() {
             return;
         }
         if self.cases.entry(replica.id()).or_default().unindexed.insert(segment) {
             self.dir.counts.found.add(1);
             tracing::error!(
-                "{} is corrupt: {fault}. The segment has no index, so none of its records can be read. The \
+                "{} is corrupt: {error}. The segment has no index, so none of its records can be read. The \
                  replica resyncs from a healthy leader if it can. Otherwise stop the broker, and restore or \
                  remove the file",
                 replica.name
@@ -117,29 +117,43 @@ impl Repairs {
 
     /// Carries out the next steps of a repair. Returns the time of the next step; `None` if the repair is
     /// over.
-    fn advance(&self, replica: &Arc<Replica>, case: &mut Case) -> Option<Millis> {
+    fn advance(&self, replica: &Arc<Replica>, case: &mut ReplicaRepair) -> Option<Millis> {
         let registry = &self.parts.registry;
         while !self.is_stopped() {
             // Update the eligibility before reading the image, so that no request to become eligible again is
             // sent after the image on which the next step is based.
-            self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
+            self.parts.assignments.set_ineligible(
+                replica,
+                IneligibleReason::Repair,
+                case.repair.must_leave_isr(),
+            );
             let now = registry.clock.ticks();
             let image = registry.image();
             if replica.is_offline() {
-                return (!replica.place().dir.is_offline()).then(|| now.plus(PAUSE_MS));
+                return (!replica.location().dir.is_offline()).then(|| now.plus(PAUSE_MS));
             }
             self.log_changes(replica, case);
             let partition = image.partition_by_id(replica.topic_id, replica.name.partition)?;
             let min_isr = replica.settings.load().min_insync_replicas;
-            let has_damage = !case.found.is_empty() || !case.unindexed.is_empty();
-            let facts = Facts::of(registry.node, partition, min_isr, replica.has_lost_records(), has_damage);
-            let step = case.repair.next(now, &facts);
-            self.parts.assignments.set_withdrawn(replica, Withdrawal::Repair, case.repair.withdraws());
+            let has_corruption = !case.found.is_empty() || !case.unindexed.is_empty();
+            let status = ReplicaStatus::of(
+                registry.node,
+                partition,
+                min_isr,
+                replica.has_lost_records(),
+                has_corruption,
+            );
+            let step = case.repair.next(now, &status);
+            self.parts.assignments.set_ineligible(
+                replica,
+                IneligibleReason::Repair,
+                case.repair.must_leave_isr(),
+            );
             let is_stopped = || self.is_stopped();
-            let mut sources = Sources::new(&self.parts, replica, &is_stopped);
+            let mut sources = RepairSources::new(&self.parts, replica, &is_stopped);
             match step {
                 Step::Wait(at) if at > now => {
-                    self.log_hopeless(replica, case);
+                    self.log_unrepaired(replica, case);
                     return Some(at);
                 }
                 Step::Wait(_) => {}
@@ -147,11 +161,11 @@ impl Repairs {
                     let copied = self.copy(replica, case, &mut sources);
                     case.repair.copied(registry.clock.ticks(), copied);
                 }
-                Step::ReadSource(node) => {
+                Step::VerifySource(node) => {
                     let is_healthy = sources.is_healthy(node);
                     case.repair.source_read(registry.clock.ticks(), node, is_healthy);
                 }
-                Step::StartOver => self.start_over(replica, case),
+                Step::Resync => self.begin_resync(replica, case),
                 // Reads may have found more corruption in the meantime.
                 Step::Done if !case.found.is_empty() || !replica.complete_producers() => {
                     case.repair = Repair::default();
@@ -163,55 +177,61 @@ impl Repairs {
         None
     }
 
-    fn copy(&self, replica: &Replica, case: &mut Case, sources: &mut Sources<'_>) -> Copied {
-        let reader = Arc::clone(&replica.place().reader);
+    fn copy(
+        &self,
+        replica: &Replica,
+        case: &mut ReplicaRepair,
+        sources: &mut RepairSources<'_>,
+    ) -> RepairResult {
+        let reader = Arc::clone(&replica.location().reader);
         let mut copy_all = || {
             replica.with(|owned| owned.log.as_mut().map_or(Ok(()), Log::restore_files))?;
-            let worst = if case.unindexed.is_empty() { Copied::All } else { Copied::OtherBytes };
-            reader.damage().iter().try_fold(worst, |worst, damage| {
-                Ok::<_, Fault>(
-                    worst.max(reader.repair(damage, &mut |offset, bytes| sources.copy(offset, bytes))?),
+            let worst =
+                if case.unindexed.is_empty() { RepairResult::All } else { RepairResult::ContentDiffers };
+            reader.corruption().iter().try_fold(worst, |worst, corruption| {
+                Ok::<_, StorageError>(
+                    worst.max(reader.repair(corruption, &mut |offset, bytes| sources.copy(offset, bytes))?),
                 )
             })
         };
-        copy_all().unwrap_or_else(|fault| {
-            if fault.is_damage() && !matches!(fault, Fault::Io { op: "sync", .. }) {
+        copy_all().unwrap_or_else(|error| {
+            if error.is_corruption() && !matches!(error, StorageError::Io { op: "sync", .. }) {
                 // A bad sector may refuse writes too, so resync, which puts the log into other sectors.
-                return Copied::OtherBytes;
+                return RepairResult::ContentDiffers;
             }
-            replica.fail(&fault);
-            Copied::NoCopy
+            replica.handle_storage_error(&error);
+            RepairResult::NoCopy
         })
     }
 
-    fn start_over(&self, replica: &Replica, case: &mut Case) {
+    fn begin_resync(&self, replica: &Replica, case: &mut ReplicaRepair) {
         tracing::warn!(
             "{} resyncs from its leader, because the corrupt batches cannot be repaired in place. This is \
              usual for compacted logs",
             replica.name
         );
-        replica.on(Event::StartOver);
-        self.parts.replication.moved(replica);
-        if replica.place().reader.damage().is_empty() {
+        replica.on(Event::Resync);
+        self.parts.replication.reset_position(replica);
+        if replica.location().reader.corruption().is_empty() {
             let repaired = std::mem::take(&mut case.found).len() + std::mem::take(&mut case.unindexed).len();
             self.dir.counts.repaired.add(repaired as u64);
         }
     }
 
     /// Logs and counts the corrupt ranges that have appeared or disappeared since the last call.
-    fn log_changes(&self, replica: &Replica, case: &mut Case) {
-        let reader = Arc::clone(&replica.place().reader);
+    fn log_changes(&self, replica: &Replica, case: &mut ReplicaRepair) {
+        let reader = Arc::clone(&replica.location().reader);
         let name = &replica.name;
-        let known = reader.damage();
+        let known = reader.corruption();
         case.unindexed.retain(|base| reader.segments().iter().any(|segment| segment.base_offset == *base));
-        for Damage { offsets, .. } in case.found.extract_if(.., |found| !overlaps(found, &known)) {
+        for CorruptRange { offsets, .. } in case.found.extract_if(.., |found| !overlaps(found, &known)) {
             let outcome = if offsets.end > reader.log_start() { "repaired" } else { "deleted the corrupt" };
             tracing::info!("{name}: {outcome} offsets {} to {}", offsets.start, offsets.end - 1);
             self.dir.counts.repaired.add(1);
         }
-        for damage in known {
-            if !overlaps(&damage, &case.found) {
-                let Damage { segment, bytes, offsets } = &damage;
+        for corruption in known {
+            if !overlaps(&corruption, &case.found) {
+                let CorruptRange { segment, bytes, offsets } = &corruption;
                 tracing::error!(
                     "{name} is corrupt: offsets {} to {} cannot be read from {} (bytes {} to {}). The \
                      broker copies them from another replica if it can. Check the disk",
@@ -222,37 +242,37 @@ impl Repairs {
                     bytes.end - 1
                 );
                 self.dir.counts.found.add(1);
-                case.found.push(damage);
+                case.found.push(corruption);
             }
         }
     }
 
     /// Tells the operator, once for each corrupt range, what to do if an attempt has failed to repair it.
-    fn log_hopeless(&self, replica: &Replica, case: &mut Case) {
-        let reader = Arc::clone(&replica.place().reader);
+    fn log_unrepaired(&self, replica: &Replica, case: &mut ReplicaRepair) {
+        let reader = Arc::clone(&replica.location().reader);
         if case.repair.has_failed() {
-            for damage in reader.damage() {
-                if !overlaps(&damage, &case.hopeless) {
+            for corruption in reader.corruption() {
+                if !overlaps(&corruption, &case.without_healthy_copy) {
                     tracing::error!(
                         "{} has no healthy copy of offsets {} to {} in {}. Reads of them fail, and the repair is tried \
                          again. Start the other replicas, check the object store if the topic is tiered, or restore \
                          the file from a backup. To discard these records, stop the broker and run \
                          `ottla storage salvage {}`",
                         replica.name,
-                        damage.offsets.start,
-                        damage.offsets.end - 1,
-                        reader.segment_path(damage.segment).display(),
-                        replica.place().dir.path().display()
+                        corruption.offsets.start,
+                        corruption.offsets.end - 1,
+                        reader.segment_path(corruption.segment).display(),
+                        replica.location().dir.path().display()
                     );
-                    case.hopeless.push(damage);
+                    case.without_healthy_copy.push(corruption);
                 }
             }
         }
     }
 }
 
-fn overlaps(damage: &Damage, others: &[Damage]) -> bool {
-    others
-        .iter()
-        .any(|other| other.offsets.start < damage.offsets.end && damage.offsets.start < other.offsets.end)
+fn overlaps(corruption: &CorruptRange, others: &[CorruptRange]) -> bool {
+    others.iter().any(|other| {
+        other.offsets.start < corruption.offsets.end && corruption.offsets.start < other.offsets.end
+    })
 }

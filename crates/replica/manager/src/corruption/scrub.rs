@@ -16,8 +16,8 @@ use ottla_storage::ScrubPosition;
 use ottla_types::{Millis, Offset, TopicPartition, millis};
 
 use self::reassignments::AwaitedScrubs;
-use super::{refills::Refills, repair::Repairs};
-use crate::{DiskState, log_dirs::Dir, parts::Parts, registry::Registry};
+use super::{repair::Repairs, resyncs::Resyncs};
+use crate::{DiskState, components::Components, log_dirs::Dir, registry::ReplicaRegistry};
 
 /// Time in ms after which the position is stored again.
 const SAVE_MS: i64 = 60_000;
@@ -33,12 +33,12 @@ const IDLE_MS: i64 = 1_000;
 const MIN_STEP: u64 = 4 << 10;
 
 /// Starts the scrubber thread of a log directory.
-pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
+pub(crate) fn start(dir: &Arc<Dir>, parts: &Components) -> io::Result<()> {
     let own = Arc::clone(dir);
     let registry = Arc::clone(&parts.registry);
     let mut repairs = Repairs::new(parts.clone(), Arc::clone(dir));
     let mut awaited = AwaitedScrubs::new(parts.clone(), Arc::clone(dir));
-    let mut refills = Refills::new(parts.clone(), Arc::clone(dir));
+    let mut resyncs = Resyncs::new(parts.clone(), Arc::clone(dir));
     dir.threads.scrub.start(&format!("log-scrub-{}", dir.number), move || {
         let delay = millis(registry.config().dirs.log_initial_task_delay_ms);
         let mut due = registry.clock.monotonic().saturating_add(delay);
@@ -53,7 +53,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
                 _ => due.saturating_sub(registry.clock.monotonic()),
             };
             let next_step = awaited.run().map_or(next_step, |wait| wait.min(next_step));
-            let waits = repairs.run().into_iter().chain(refills.run());
+            let waits = repairs.run().into_iter().chain(resyncs.run());
             if !own.threads.scrub.alarm.sleep(waits.map(millis).fold(next_step, Duration::min)) {
                 break;
             }
@@ -67,7 +67,7 @@ pub(crate) fn start(dir: &Arc<Dir>, parts: &Parts) -> io::Result<()> {
 }
 
 /// One pass through all logs of a directory.
-struct Pass {
+struct ScrubPass {
     began: Millis,
     /// The logs that are left, the next one last.
     logs: Vec<TopicPartition>,
@@ -84,8 +84,8 @@ struct Pass {
 
 /// Verifies the next bytes, or begins a pass if one is due. Returns the time from the start of this step to
 /// the next one.
-fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration {
-    if dir.is_offline() || dir.activity.state() != DiskState::Answers || registry.generation() == 0 {
+fn step(dir: &Dir, registry: &ReplicaRegistry, current: &mut Option<ScrubPass>) -> Duration {
+    if dir.is_offline() || dir.activity.state() != DiskState::Healthy || registry.generation() == 0 {
         return millis(IDLE_MS);
     }
     let pass = match current.take().map_or_else(|| plan(dir, registry), Ok) {
@@ -95,8 +95,8 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
     let began = registry.clock.monotonic();
     let transfer = dir.storage.background().begin();
     let bytes = pass.verify_next(dir, registry);
-    let rest = dir.storage.background().rest_after(transfer.end());
-    let until_rested = rest + registry.clock.monotonic().saturating_sub(began);
+    let pause = dir.storage.background().pause_after(transfer.end());
+    let until_pause_ends = pause + registry.clock.monotonic().saturating_sub(began);
     let now = registry.clock.ticks();
     let is_over = pass.logs.is_empty();
     if is_over || now.since(pass.saved) >= SAVE_MS {
@@ -115,14 +115,14 @@ fn step(dir: &Dir, registry: &Registry, current: &mut Option<Pass>) -> Duration 
         return millis(wait_ms.clamp(1, MAX_SLEEP_MS));
     }
     let rate = registry.config().dirs.scrub_rate as f64;
-    Duration::from_secs_f64(bytes.max(MIN_STEP) as f64 / rate).max(until_rested)
+    Duration::from_secs_f64(bytes.max(MIN_STEP) as f64 / rate).max(until_pause_ends)
 }
 
 /// Continues the stored pass, or begins the next one. The error is the time in ms until that is due.
-fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
+fn plan(dir: &Dir, registry: &ReplicaRegistry) -> Result<ScrubPass, i64> {
     let wall = registry.clock.wall();
     let interval_ms = registry.config().dirs.scrub_interval_ms;
-    let (began, next) = match dir.check(dir.storage.scrub_position()).ok_or(IDLE_MS)? {
+    let (began, next) = match dir.ok_or_fail(dir.storage.scrub_position()).ok_or(IDLE_MS)? {
         Some(ScrubPosition { began, next: None }) if (0..interval_ms).contains(&wall.since(began)) => {
             dir.counts.progress.store(1f64.to_bits(), Ordering::Relaxed);
             return Err(interval_ms - wall.since(began));
@@ -143,14 +143,14 @@ fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
     logs.sort_unstable_by(|a, b| b.cmp(a));
     let offset = next.filter(|(name, _)| logs.last() == Some(name)).map_or(0, |(_, offset)| offset);
     if let Some(replica) = logs.last().and_then(|name| registry.by_name(name)) {
-        let segments = replica.place().reader.segments();
+        let segments = replica.location().reader.segments();
         done += segments
             .windows(2)
             .filter(|pair| pair[1].base_offset <= offset)
             .map(|pair| pair[0].size)
             .sum::<u64>();
     }
-    Ok(Pass {
+    Ok(ScrubPass {
         began,
         logs,
         offset,
@@ -162,28 +162,28 @@ fn plan(dir: &Dir, registry: &Registry) -> Result<Pass, i64> {
     })
 }
 
-impl Pass {
+impl ScrubPass {
     fn save(&self, dir: &Dir) {
         let next = self.logs.last().map(|name| (name.clone(), self.offset));
         dir.fail_on_error(dir.storage.set_scrub_position(&ScrubPosition { began: self.began, next }));
     }
 
     /// Returns the number of verified bytes.
-    fn verify_next(&mut self, dir: &Dir, registry: &Registry) -> u64 {
+    fn verify_next(&mut self, dir: &Dir, registry: &ReplicaRegistry) -> u64 {
         let replica = self.logs.last().and_then(|name| registry.by_name(name));
-        let replica = replica.filter(|replica| replica.place().dir.number == dir.number);
+        let replica = replica.filter(|replica| replica.location().dir.number == dir.number);
         let scrubbed = replica.and_then(|replica| {
-            let reader = Arc::clone(&replica.place().reader);
+            let reader = Arc::clone(&replica.location().reader);
             // Later records are left to the next pass, because otherwise the scrub of a busy log would never
             // end.
             if self.offset >= *self.end.get_or_insert_with(|| reader.log_end()) {
                 return None;
             }
-            let scrubbed = reader.scrub(self.offset, &mut self.buffer).unwrap_or_else(|fault| {
-                replica.fail(&fault);
-                Some(ottla_storage::Scrubbed { bytes: 0, next: reader.segment_after(&fault)? })
+            let scrubbed = reader.scrub(self.offset, &mut self.buffer).unwrap_or_else(|error| {
+                replica.handle_storage_error(&error);
+                Some(ottla_storage::ScrubStep { bytes: 0, next: reader.segment_after(&error)? })
             });
-            replica.report_damage();
+            replica.report_corruption();
             scrubbed
         });
         let Some(scrubbed) = scrubbed else {

@@ -6,7 +6,10 @@
 
 use ottla_types::{ErrorCode, Millis, NodeId};
 
-use crate::{Replica, corruption::repair::Sources, log_dirs::Dir, partition::Withdrawal, parts::Parts};
+use crate::{
+    Replica, components::Components, corruption::repair::RepairSources, log_dirs::Dir,
+    partition::IneligibleReason,
+};
 
 /// Time in ms for which the disk of another broker must work while this one hangs. It is longer than the
 /// probe interval, because brokers notice the start and the end of a shared storage pause up to one probe
@@ -20,32 +23,34 @@ pub(crate) struct Failover {
     witness: usize,
     /// Time since which that disk is known to work.
     works_since: Option<Millis>,
-    pub(crate) has_withdrawn: bool,
+    pub(crate) has_marked_ineligible: bool,
 }
 
 impl Failover {
     /// Takes the next step for a directory whose disk hangs. May wait some seconds for another broker.
-    pub(crate) fn advance(&mut self, parts: &Parts, dir: &Dir) {
-        if !self.has_withdrawn && self.has_witness(parts, dir) {
-            withdraw(parts, dir);
-            self.has_withdrawn = true;
+    pub(crate) fn advance(&mut self, parts: &Components, dir: &Dir) {
+        if !self.has_marked_ineligible && self.has_witness(parts, dir) {
+            mark_ineligible(parts, dir);
+            self.has_marked_ineligible = true;
         }
         // If the metadata log is on the hung disk, this broker never sees the new leaders, so the
         // controller's response has to serve as the proof that leadership has moved.
-        if self.has_withdrawn && (parts.assignments.are_confirmed() || parts.standing.is_aside()) {
+        if self.has_marked_ineligible
+            && (parts.assignments.are_confirmed() || parts.connectivity.is_self_fenced())
+        {
             parts.registry.each_in(dir, |replica| fail_writes(replica, dir));
         }
     }
 
     /// True if the disk of another in-sync replica has worked for long enough. Without this check, a pause of
     /// shared storage, which affects all brokers at once, would move leaders and only cause duplicates.
-    fn has_witness(&mut self, parts: &Parts, dir: &Dir) -> bool {
+    fn has_witness(&mut self, parts: &Components, dir: &Dir) -> bool {
         let mut candidates = Vec::new();
         parts.registry.each_in(dir, |replica| {
             candidates.extend(others_in_sync(parts, replica).into_iter().map(|node| (replica.clone(), node)));
         });
         let Some((replica, node)) = candidates.iter().cycle().nth(self.witness) else { return false };
-        if !Sources::new(parts, replica, &|| false).has_working_disk(*node) {
+        if !RepairSources::new(parts, replica, &|| false).has_working_disk(*node) {
             self.witness += 1;
             self.works_since = None;
             return false;
@@ -55,18 +60,18 @@ impl Failover {
     }
 }
 
-fn others_in_sync(parts: &Parts, replica: &Replica) -> Vec<NodeId> {
+fn others_in_sync(parts: &Components, replica: &Replica) -> Vec<NodeId> {
     let image = parts.registry.image();
     let partition = image.partition_by_id(replica.topic_id, replica.name.partition);
     partition.iter().flat_map(|it| &it.isr).copied().filter(|node| *node != parts.registry.node).collect()
 }
 
 /// Makes the replicas of a hung directory ineligible, if their partitions have other in-sync replicas.
-fn withdraw(parts: &Parts, dir: &Dir) {
+fn mark_ineligible(parts: &Components, dir: &Dir) {
     let mut count = 0;
     parts.registry.each_in(dir, |replica| {
         if !others_in_sync(parts, replica).is_empty() {
-            parts.assignments.set_withdrawn(replica, Withdrawal::Hang, true);
+            parts.assignments.set_ineligible(replica, IneligibleReason::Hang, true);
             count += 1;
         }
     });
@@ -77,8 +82,8 @@ fn withdraw(parts: &Parts, dir: &Dir) {
 /// clients of all other replicas keep waiting, because their records may still reach the log, and a retry
 /// would duplicate them.
 fn fail_writes(replica: &Replica, dir: &Dir) {
-    if replica.is_withdrawn() {
-        dir.syncer.fail_waiting(&replica.place().reader);
+    if replica.is_ineligible() {
+        dir.syncer.fail_waiting(&replica.location().reader);
         replica.release_writers(ErrorCode::KAFKA_STORAGE_ERROR);
     }
 }
@@ -88,16 +93,16 @@ fn fail_writes(replica: &Replica, dir: &Dir) {
 /// Replicas hold the same records, so their disks often fill up together. Therefore only a leader makes
 /// itself ineligible, and only while the other replicas can accept writes without it. One replica always
 /// remains for reads and deletions.
-pub(crate) fn follow_disk_space(parts: &Parts, dir: &Dir) {
+pub(crate) fn follow_disk_space(parts: &Components, dir: &Dir) {
     let is_full = !dir.space().accepts(false);
     parts.registry.each_in(dir, |replica| {
-        let has_led = replica.view().is_leader || replica.is_withdrawn_for(Withdrawal::Full);
+        let has_led = replica.view().is_leader || replica.is_ineligible_for(IneligibleReason::Full);
         let needed = replica.settings.load().min_insync_replicas.max(1);
         // An ineligible replica cannot complete its move to another log directory.
-        let withdraws = is_full
+        let must_leave_isr = is_full
             && has_led
             && others_in_sync(parts, replica).len() >= needed
             && replica.peek(|owned| owned.future.is_none());
-        parts.assignments.set_withdrawn(replica, Withdrawal::Full, withdraws);
+        parts.assignments.set_ineligible(replica, IneligibleReason::Full, must_leave_isr);
     });
 }

@@ -12,8 +12,8 @@ use std::{
 };
 
 use crate::{
-    log_dirs::{Dir, free_space::Accepts, startup::Logs},
-    registry::Registry,
+    log_dirs::{Dir, free_space::AllowedAppends, startup::LoadedLogs},
+    registry::ReplicaRegistry,
 };
 
 /// Number of topics in the log line about a full disk.
@@ -24,18 +24,18 @@ const FEW_INODES: u64 = 16;
 
 /// Decides which appends to accept. `free` is the disk's free space in bytes, and `reserve` the reserve's
 /// size. `reserved` is true while the reserve is filled.
-fn decide(accepts_all: bool, reserved: bool, free: u64, reserve: u64, lacks_inodes: bool) -> Accepts {
+fn decide(accepts_all: bool, reserved: bool, free: u64, reserve: u64, lacks_inodes: bool) -> AllowedAppends {
     let enough = if reserved { reserve / 4 } else { 3 * reserve };
     let may_recover = !reserved && !lacks_inodes;
     match free {
-        _ if free >= enough && (accepts_all || may_recover) => Accepts::All,
-        _ if reserved || free >= reserve / 2 => Accepts::Needed,
-        _ => Accepts::Nothing,
+        _ if free >= enough && (accepts_all || may_recover) => AllowedAppends::All,
+        _ if reserved || free >= reserve / 2 => AllowedAppends::InternalOnly,
+        _ => AllowedAppends::Nothing,
     }
 }
 
 /// Measurements of a full disk.
-pub(crate) struct Full {
+pub(crate) struct FullDiskUsage {
     /// True if the disk was not full at the previous check, or was full for another reason.
     pub(crate) is_new: bool,
     /// Used and free space in bytes, before the reserve was freed.
@@ -45,15 +45,15 @@ pub(crate) struct Full {
 }
 
 /// Checks the free space of a log directory. Returns `None` if its disk is not full.
-pub(crate) fn check(dir: &Dir) -> Option<Full> {
+pub(crate) fn check(dir: &Dir) -> Option<FullDiskUsage> {
     let space = dir.space();
     let accepted_all = space.accepts(false);
     let reserved = space.reserved.load(Ordering::Relaxed);
     let measured = dir.storage.space().and_then(|space| Ok((space, dir.storage.reserve_size()?)));
     let ((total, free), reserve) = match measured {
         Ok(measured) => measured,
-        Err(fault) => {
-            tracing::warn!("{fault}");
+        Err(error) => {
+            tracing::warn!("{error}");
             return None;
         }
     };
@@ -61,8 +61,8 @@ pub(crate) fn check(dir: &Dir) -> Option<Full> {
     space.measured[0].store(total, Ordering::Relaxed);
     let lacks_inodes = matches!(dir.storage.free_inodes(), Ok(Some(..FEW_INODES)));
     let accepts = decide(accepted_all, reserved, free, reserve, lacks_inodes);
-    if accepts == Accepts::All {
-        if !reserved && dir.check(dir.storage.fill_reserve()).is_some() {
+    if accepts == AllowedAppends::All {
+        if !reserved && dir.ok_or_fail(dir.storage.fill_reserve()).is_some() {
             space.set(accepts, true);
             if !accepted_all {
                 let path = dir.path().display();
@@ -77,12 +77,12 @@ pub(crate) fn check(dir: &Dir) -> Option<Full> {
     }
     let is_new = space.lacked_inodes.swap(lacks_inodes, Ordering::Relaxed) != lacks_inodes || had_room;
     space.set(accepts, false);
-    Some(Full { is_new, used: total.saturating_sub(free), free, lacks_inodes })
+    Some(FullDiskUsage { is_new, used: total.saturating_sub(free), free, lacks_inodes })
 }
 
 /// Logs which topics and other files fill the disk. `unhosted` are the logs without a replica, which includes
 /// all logs until the first image is applied.
-pub(crate) fn report(dir: &Dir, full: &Full, registry: &Registry, unhosted: &Logs) {
+pub(crate) fn report(dir: &Dir, full: &FullDiskUsage, registry: &ReplicaRegistry, unhosted: &LoadedLogs) {
     let path = dir.path().display();
     if full.lacks_inodes {
         tracing::error!(
@@ -124,21 +124,24 @@ mod tests {
 
     #[test]
     fn accepts_fewer_appends_as_the_disk_fills() {
-        use Accepts::{All, Needed, Nothing};
+        use AllowedAppends::{All, InternalOnly, Nothing};
         let reserve = 16;
         let decide = |all, reserved, free, reserve| decide(all, reserved, free, reserve, false);
         // With the reserve filled.
-        assert_eq!([99, 4, 3, 0].map(|free| decide(true, true, free, reserve)), [All, All, Needed, Needed]);
-        assert_eq!(decide(false, true, 99, reserve), Needed, "a write has failed");
+        assert_eq!(
+            [99, 4, 3, 0].map(|free| decide(true, true, free, reserve)),
+            [All, All, InternalOnly, InternalOnly]
+        );
+        assert_eq!(decide(false, true, 99, reserve), InternalOnly, "a write has failed");
         // Once the reserve is freed, much more free space is needed before all appends are accepted again.
         let freed = [48, 47, 8, 7, 0].map(|free| decide(false, false, free, reserve));
-        assert_eq!(freed, [All, Needed, Needed, Nothing, Nothing]);
-        assert_eq!(decide(true, false, 47, reserve), Needed, "the disk was full at the start");
+        assert_eq!(freed, [All, InternalOnly, InternalOnly, Nothing, Nothing]);
+        assert_eq!(decide(true, false, 47, reserve), InternalOnly, "the disk was full at the start");
     }
 
     #[test]
     fn stays_full_when_inodes_are_used_up() {
-        assert_eq!(decide(false, false, 99, 16, true), Accepts::Needed);
-        assert_eq!(decide(true, true, 99, 16, true), Accepts::All, "no write has failed yet");
+        assert_eq!(decide(false, false, 99, 16, true), AllowedAppends::InternalOnly);
+        assert_eq!(decide(true, true, 99, 16, true), AllowedAppends::All, "no write has failed yet");
     }
 }

@@ -5,11 +5,11 @@
 //! thereby free space. Later elections rely on the stored state, however, so the leader commits nothing until
 //! the upkeep thread has stored it. The abort markers of a mirror's cutover are retried in the same way.
 
-use crate::{log_dirs::Dir, partition::loss, registry::Registry};
+use crate::{log_dirs::Dir, partition::loss, registry::ReplicaRegistry};
 
 /// Stores and syncs the loss state of a directory's replicas if an earlier write has failed. Stops at the
 /// first new failure.
-pub(crate) fn retry(dir: &Dir, registry: &Registry) {
+pub(crate) fn retry(dir: &Dir, registry: &ReplicaRegistry) {
     if !dir.unstored.take() {
         return;
     }
@@ -20,13 +20,13 @@ pub(crate) fn retry(dir: &Dir, registry: &Registry) {
         }
     });
     let synced = stored.and_then(|()| dir.storage.sync_store());
-    dir.unstored.note(synced.is_ok());
+    dir.unstored.retry_unless(synced.is_ok());
     match synced {
         Ok(()) => registry.each_in(dir, |replica| {
-            dir.unstored.note(replica.confirm_store() && replica.restore_stop_markers())
+            dir.unstored.retry_unless(replica.persist_loss_flag() && replica.restore_cutover_markers())
         }),
         // Reporting the full disk would wake this thread again at once, and cause a busy loop.
-        Err(fault) if fault.is_temporary() => {}
-        Err(fault) => dir.fail(&fault),
+        Err(error) if error.is_temporary() => {}
+        Err(error) => dir.fail(&error),
     }
 }

@@ -10,16 +10,16 @@ use std::{
 };
 
 use ottla_metadata::directory;
-use ottla_service::Worker;
+use ottla_service::BackgroundThread;
 use ottla_types::millis;
 
 use super::failover::Failover;
 use crate::{
+    components::Components,
     log_dirs::{
         Dir,
-        hang_detection::{Ages, DiskState},
+        hang_detection::{DiskState, HangDetector},
     },
-    parts::Parts,
 };
 
 /// Interval in ms between two checks while a disk is in use, and while all are idle.
@@ -27,10 +27,11 @@ const BUSY_TICK_MS: i64 = 500;
 const IDLE_TICK_MS: i64 = 1_000;
 
 /// Starts the thread.
-pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
+pub(crate) fn start(worker: &BackgroundThread, parts: Components) -> io::Result<()> {
     let alarm = Arc::clone(&worker.alarm);
     worker.start("log-watchdog", move || {
-        let mut ages: Vec<Ages> = parts.dirs.opened().iter().map(|_| Ages::default()).collect();
+        let mut ages: Vec<HangDetector> =
+            parts.dirs.opened().iter().map(|_| HangDetector::default()).collect();
         let mut failovers: Vec<Failover> = ages.iter().map(|_| Failover::default()).collect();
         let mut before = parts.registry.clock.ticks();
         let mut tick = BUSY_TICK_MS;
@@ -50,34 +51,36 @@ pub(crate) fn start(worker: &Worker, parts: Parts) -> io::Result<()> {
                     tracing::warn!("{warning}");
                 }
             }
-            tick = if ages.iter().any(Ages::is_busy) { BUSY_TICK_MS } else { IDLE_TICK_MS };
+            tick = if ages.iter().any(HangDetector::is_busy) { BUSY_TICK_MS } else { IDLE_TICK_MS };
         }
     })
 }
 
-fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, failover: &mut Failover, passed: i64) {
+fn watch(parts: &Components, dir: &Arc<Dir>, ages: &mut HangDetector, failover: &mut Failover, passed: i64) {
     if ages.update(&dir.activity, passed) {
         dir.probe();
     }
     let before = dir.activity.state();
     let timeout_ms = parts.registry.config().dirs.hang_timeout_ms;
-    let state = ages.judge(before, timeout_ms);
+    let state = ages.next_state(before, timeout_ms);
     if state != before {
         dir.activity.set_state(state);
-        if state == DiskState::Hangs {
+        if state == DiskState::Hung {
             *failover = Failover::default();
         }
     }
     // Fail produce requests only if that helps, by sending the producer to the new leader or by freeing its
     // connection for the other log directories. Otherwise the error would achieve nothing except losing
     // records with acks=0.
-    let helps =
-        || failover.has_withdrawn || parts.dirs.online().any(|it| it.activity.state() == DiskState::Answers);
-    dir.activity.fails_producers.store(state == DiskState::Hangs && helps(), Ordering::Release);
+    let helps = || {
+        failover.has_marked_ineligible
+            || parts.dirs.online().any(|it| it.activity.state() == DiskState::Healthy)
+    };
+    dir.activity.fails_producers.store(state == DiskState::Hung && helps(), Ordering::Release);
     match state {
-        DiskState::Answers => return,
-        DiskState::Returns => return dir.threads.upkeep.alarm.ring(),
-        DiskState::Hangs if before != state => {
+        DiskState::Healthy => return,
+        DiskState::Recovering => return dir.threads.upkeep.alarm.ring(),
+        DiskState::Hung if before != state => {
             tracing::error!(
                 "Log dir {} hangs: its disk has not answered for {timeout_ms} ms. Its partitions cannot be used \
                  on this broker until it answers. Check the disk and the kernel's log",
@@ -86,15 +89,15 @@ fn watch(parts: &Parts, dir: &Arc<Dir>, ages: &mut Ages, failover: &mut Failover
             parts.registry.each_in(dir, |replica| replica.wake_all());
             parts.registry.next_generation();
         }
-        DiskState::Hangs => failover.advance(parts, dir),
-        DiskState::Stalls => {}
+        DiskState::Hung => failover.advance(parts, dir),
+        DiskState::Stalled => {}
     }
     parts.replication.replace_fetchers_in(dir.number);
 }
 
 /// Takes the replicas of newly failed directories out of service.
-pub(crate) fn handle_failed_dirs(parts: &Parts) {
-    let Parts { registry, dirs, assignments, .. } = parts;
+pub(crate) fn handle_failed_dirs(parts: &Components) {
+    let Components { registry, dirs, assignments, .. } = parts;
     let failed = dirs.take_failed();
     if failed.is_empty() {
         return;

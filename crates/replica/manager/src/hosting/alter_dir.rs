@@ -6,8 +6,8 @@ use ottla_types::{ErrorCode, TopicPartition};
 
 use super::Hosting;
 use crate::{
+    components::Components,
     log_dirs::future_log::FutureLog,
-    parts::Parts,
     settings::{is_cordoned, log_config},
 };
 
@@ -21,7 +21,7 @@ const FUTURE_SUFFIX: usize = 1 + 32 + 7;
 impl Hosting {
     /// Moves a replica to a log dir. See `ReplicaManager::alter_log_dir`.
     pub(crate) fn alter_log_dir(&mut self, name: &TopicPartition, path: &str) -> Result<(), ErrorCode> {
-        let Parts { registry, dirs, moves, .. } = self.parts.clone();
+        let Components { registry, dirs, moves, .. } = self.parts.clone();
         if name.topic.len() > MAX_NAME || name.to_string().len() + FUTURE_SUFFIX > MAX_NAME {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
@@ -30,7 +30,7 @@ impl Hosting {
             return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
         }
         let Some(replica) = registry.by_name(name) else {
-            if self.logs.damaged.contains(name) {
+            if self.logs.corrupt.contains(name) {
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
             if self.preferred.len() < MAX_PREFERRED || self.preferred.contains_key(name) {
@@ -44,7 +44,7 @@ impl Hosting {
             });
         };
         // A closed log is represented by an empty placeholder, and a move would copy only that.
-        if replica.is_offline() || replica.is_stuck() || replica.peek(|owned| owned.partition.must_refill()) {
+        if replica.is_offline() || replica.is_stuck() || replica.peek(|owned| owned.partition.must_resync()) {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         match replica.with(|owned| owned.future.clone()) {
@@ -54,12 +54,12 @@ impl Hosting {
             None => {}
         }
         self.preferred.remove(name);
-        if replica.place().dir.number == to.number {
+        if replica.location().dir.number == to.number {
             return Ok(());
         }
         let config = log_config(&replica.settings(), name.partition);
         let created = to.storage.create_future(name, replica.topic_id, config);
-        let log = to.check(created).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
+        let log = to.ok_or_fail(created).ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
         tracing::debug!("{name}: starting to move to log dir {path}");
         moves.begin(&replica, FutureLog::new(Arc::clone(to), log));
         Ok(())

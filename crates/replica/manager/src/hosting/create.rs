@@ -7,22 +7,22 @@ use std::sync::{Arc, atomic::Ordering};
 use ottla_config::TopicConfig;
 use ottla_metadata::{Image, Partition as Assigned, Topic, directory};
 use ottla_metrics::Traffic;
-use ottla_replica_core::{Partition, hosting::FoundCopy};
+use ottla_replica_core::{Partition, hosting::FutureLogAction};
 use ottla_storage::Log;
-use ottla_storage_core::{LeaderEpochs, recovery::Loss};
+use ottla_storage_core::{LeaderEpochs, recovery::LogLoss};
 use ottla_types::{ErrorCode, TopicId, TopicPartition, TopicPartitionId};
 use uuid::Uuid;
 
 use super::Hosting;
 use crate::{
     Replica,
+    components::Components,
     log_dirs::{
         Dir,
         future_log::{self, FutureLog},
-        startup::{self, Found},
+        startup::{self, LoadedLog},
     },
-    partition::Withdrawal,
-    parts::Parts,
+    partition::IneligibleReason,
     producer_state,
     settings::log_config,
 };
@@ -37,10 +37,10 @@ impl Hosting {
         assigned: &Assigned,
         settings: &Arc<TopicConfig>,
     ) -> Option<Arc<Replica>> {
-        let Parts { registry, assignments, moves, .. } = self.parts.clone();
+        let Components { registry, assignments, moves, .. } = self.parts.clone();
         let name = TopicPartition { topic: Arc::clone(&topic.name), partition: number };
         let assigned_dir = assigned.directory_of(registry.node).unwrap_or_default();
-        if self.logs.damaged.contains(&name) {
+        if self.logs.corrupt.contains(&name) {
             if assigned_dir != directory::LOST {
                 assignments.assign(TopicPartitionId { topic: topic.id, partition: number }, directory::LOST);
             }
@@ -53,8 +53,8 @@ impl Hosting {
         // For an ineligible replica, the metadata has a placeholder instead of the log's directory. That
         // alone is no sign of a loss, except if the log is missing at startup, because it may have been on a
         // disk that is gone.
-        let is_explained = assigned_dir == directory::WITHDRAWN && (found.is_some() || !self.first);
-        let (dir, Found { mut log, producers }) = match found {
+        let is_explained = assigned_dir == directory::INELIGIBLE && (found.is_some() || !self.first);
+        let (dir, LoadedLog { mut log, producers }) = match found {
             Some(found) => found,
             None => self.create_log(name.clone(), topic.id, assigned, settings)?,
         };
@@ -62,7 +62,7 @@ impl Hosting {
         let loss = self.loss_of(&name, &log, if is_explained { directory::UNASSIGNED } else { assigned_dir });
         dir.fail_on_error(log.set_loss(loss));
         // A log that an election has just salvaged is counted already.
-        self.losses.add(loss.is_some_and(|loss| self.first || loss == Loss::End).into());
+        self.losses.add(loss.is_some_and(|loss| self.first || loss == LogLoss::End).into());
         let future = self.take_future(&dir, &log);
         let partition = Partition::new(
             registry.node,
@@ -79,12 +79,13 @@ impl Hosting {
         let remote = Arc::clone(&registry.remote);
         let replica =
             Replica::new(topic.id, Arc::clone(traffic), (dir, log), partition, settings, clock, remote);
-        if loss.is_some_and(|loss| loss.must_withdraw(assigned.replicas.len())) {
-            replica.withdrawals.store(Withdrawal::Loss as u8, Ordering::Release);
+        if loss.is_some_and(|loss| loss.must_be_ineligible(assigned.replicas.len())) {
+            replica.ineligible_reasons.store(IneligibleReason::Loss as u8, Ordering::Release);
         }
         self.changes.broken.extend(loss.map(|_| Arc::clone(&replica)));
         replica.store_aborted();
-        if replica.syncs_at_once() || assigned.newcomers().any(|node| node == registry.node) {
+        if replica.syncs_at_once() || assigned.adding_replicas_catching_up().any(|node| node == registry.node)
+        {
             // The last process may have been killed between a write and its sync.
             replica.with(|owned| owned.log.as_mut().and_then(|log| replica.on_disk(|| log.flush())));
         }
@@ -102,17 +103,18 @@ impl Hosting {
     /// as the operator's consent to losing records.
     pub(super) fn salvage_if_elected(&mut self, replica: &Replica, assigned: &Assigned) -> bool {
         let node = self.parts.registry.node;
-        let is_elected = assigned.leader == node && assigned.directory_of(node) == Some(directory::WITHDRAWN);
-        if !is_elected || replica.is_stuck() || replica.place().dir.is_offline() {
+        let is_elected =
+            assigned.leader == node && assigned.directory_of(node) == Some(directory::INELIGIBLE);
+        if !is_elected || replica.is_stuck() || replica.location().dir.is_offline() {
             return false;
         }
-        let dir = Arc::clone(&replica.place().dir);
+        let dir = Arc::clone(&replica.location().dir);
         let salvaged = replica.with(|owned| match owned.log.as_ref().filter(|log| log.is_closed()) {
             Some(closed) => dir.activity.run_long(|| startup::salvage(closed, &dir)),
             None => Ok(None),
         });
         let salvaged =
-            salvaged.inspect_err(|fault| tracing::error!("{} stays closed: {fault}", replica.name));
+            salvaged.inspect_err(|error| tracing::error!("{} stays closed: {error}", replica.name));
         let Ok(Some(found)) = salvaged else { return false };
         replica.retire(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         self.logs.found.insert(replica.name.clone(), (dir, found));
@@ -120,7 +122,7 @@ impl Hosting {
     }
 
     /// Returns the loss of a replica's log. An empty log has one if it replaces a log that has disappeared.
-    fn loss_of(&mut self, name: &TopicPartition, log: &Log, assigned_dir: Uuid) -> Option<Loss> {
+    fn loss_of(&mut self, name: &TopicPartition, log: &Log, assigned_dir: Uuid) -> Option<LogLoss> {
         let was_missing = self.logs.missing.remove(name).is_some_and(|(dir, missing)| {
             dir.fail_on_error(dir.storage.forget_missing(name));
             let is_meant = missing.topic_id.is_zero() || missing.topic_id == log.topic_id();
@@ -138,7 +140,7 @@ impl Hosting {
         tracing::error!(
             "{name} has lost records: {what}. The broker fetches them from another replica if it can"
         );
-        Some(Loss::End)
+        Some(LogLoss::End)
     }
 
     fn create_log(
@@ -147,27 +149,27 @@ impl Hosting {
         topic: TopicId,
         assigned: &Assigned,
         settings: &TopicConfig,
-    ) -> Option<(Arc<Dir>, Found)> {
+    ) -> Option<(Arc<Dir>, LoadedLog)> {
         let node = self.parts.registry.node;
         let Some(dir) = self.choose_dir(&name, assigned.directory_of(node).unwrap_or_default()) else {
             if self.parts.dirs.online().any(|dir| dir.hangs()) {
-                if assigned.can_do_without(node) {
+                if assigned.has_other_isr_member(node) {
                     let id = TopicPartitionId { topic, partition: name.partition };
-                    self.parts.assignments.assign(id, directory::WITHDRAWN);
+                    self.parts.assignments.assign(id, directory::INELIGIBLE);
                 }
-                self.refused.insert(name);
+                self.pending_creations.insert(name);
             }
             return None;
         };
         match dir.create(&name, topic, log_config(settings, name.partition)) {
             Ok(log) => {
                 self.preferred.remove(&name);
-                Some((dir, Found { log, producers: Default::default() }))
+                Some((dir, LoadedLog { log, producers: Default::default() }))
             }
-            Err(fault) => {
+            Err(error) => {
                 self.forget_choice(&dir);
-                if fault.is_temporary() {
-                    self.refused.insert(name);
+                if error.is_temporary() {
+                    self.pending_creations.insert(name);
                 }
                 None
             }
@@ -177,7 +179,7 @@ impl Hosting {
     /// Chooses the log directory of a new log, and counts the log there. Call
     /// [`forget_choice`](Self::forget_choice) if the log is not created.
     pub(super) fn choose_dir(&mut self, name: &TopicPartition, assigned_dir: Uuid) -> Option<Arc<Dir>> {
-        if self.unremoved.iter().any(|(replica, _)| replica.name == *name) {
+        if self.pending_removals.iter().any(|(replica, _)| replica.name == *name) {
             // The previous log with this name is not removed yet, and the next startup could mistake it for
             // the new one.
             return None;
@@ -201,7 +203,7 @@ impl Hosting {
         name: &TopicPartition,
         topic: TopicId,
         assigned_dir: Uuid,
-    ) -> Option<(Arc<Dir>, Found)> {
+    ) -> Option<(Arc<Dir>, LoadedLog)> {
         let (dir, log) = self.logs.futures.get(name)?;
         let is_expected = dir.id() == Some(assigned_dir) || self.parts.dirs.failed() == 0;
         if !is_expected || dir.is_offline() || log.topic_id() != topic {
@@ -212,12 +214,12 @@ impl Hosting {
             "{name}: its log is missing, so the future log in log dir {} replaces it",
             dir.path().display()
         );
-        dir.check(dir.storage.promote(&log))?;
+        dir.ok_or_fail(dir.storage.promote(&log))?;
         let (producers, error) = producer_state::replay(&log, &dir.producer_memory);
-        if let Some(fault) = error {
-            dir.fail(&fault);
+        if let Some(error) = error {
+            dir.fail(&error);
         }
-        Some((dir, Found { log, producers }))
+        Some((dir, LoadedLog { log, producers }))
     }
 
     /// Finds the future log of a move that began before the restart. Truncates it to the part that equals the
@@ -225,13 +227,18 @@ impl Hosting {
     fn take_future(&mut self, dir: &Arc<Dir>, log: &Log) -> Option<Arc<FutureLog>> {
         let (to, mut copy) = self.logs.futures.remove(log.partition())?;
         let is_of_log = copy.topic_id() == log.topic_id();
-        match FoundCopy::of(log.loss().is_some(), copy.loss().is_some(), is_of_log, !Arc::ptr_eq(dir, &to)) {
-            FoundCopy::PutAside => {
-                put_aside(&to, copy, "it is an unfinished copy of a log that has lost records")
+        match FutureLogAction::of(
+            log.loss().is_some(),
+            copy.loss().is_some(),
+            is_of_log,
+            !Arc::ptr_eq(dir, &to),
+        ) {
+            FutureLogAction::KeepAsStray => {
+                keep_as_stray(&to, copy, "it is an unfinished copy of a log that has lost records")
             }
-            FoundCopy::Delete => to.remove(copy),
-            FoundCopy::Continue => {
-                to.check(future_log::truncate_to_match(&mut copy, log))?;
+            FutureLogAction::Delete => to.remove(copy),
+            FutureLogAction::Continue => {
+                to.ok_or_fail(future_log::truncate_to_match(&mut copy, log))?;
                 return Some(FutureLog::new(to, copy));
             }
         }
@@ -243,14 +250,14 @@ impl Hosting {
     /// A directory that is back after a failure can have an old log of a partition that has since been
     /// assigned to this broker again. The controller knows the directory of the new log, unless this broker
     /// stopped before it could report it. In that case, the log with the later records is kept.
-    pub(super) fn put_duplicates_aside(&mut self, image: &Image) {
+    pub(super) fn keep_duplicates_as_strays(&mut self, image: &Image) {
         let node = self.parts.registry.node;
-        let is_assigned = |(dir, found): &(Arc<Dir>, Found)| {
+        let is_assigned = |(dir, found): &(Arc<Dir>, LoadedLog)| {
             let name = found.log.partition();
             let assigned = image.partition(&name.topic, name.partition).and_then(|it| it.directory_of(node));
             assigned.is_some() && assigned == dir.id()
         };
-        let rank = |one: &(Arc<Dir>, Found)| {
+        let rank = |one: &(Arc<Dir>, LoadedLog)| {
             let log = &one.1.log;
             let is_of_topic = image.topic(&log.partition().topic).is_some_and(|it| it.id == log.topic_id());
             (is_assigned(one), is_of_topic, log.epochs().last().map(|(epoch, _)| *epoch), log.log_end())
@@ -261,25 +268,25 @@ impl Hosting {
             {
                 std::mem::swap(kept, &mut other);
             }
-            put_aside(&other.0, other.1.log, "another log dir has a newer log of this partition");
+            keep_as_stray(&other.0, other.1.log, "another log dir has a newer log of this partition");
         }
         // An old log that cannot be opened stays where it is, but must not keep the new one offline.
-        self.logs.damaged.retain(|name| !self.logs.found.get(name).is_some_and(is_assigned));
+        self.logs.corrupt.retain(|name| !self.logs.found.get(name).is_some_and(is_assigned));
     }
 
     /// Turns the logs that have no replica in the first image into stray directories. Their topics were
     /// deleted, or moved to other brokers, while this broker was down. A future log stays if the log that it
     /// copies may be in an offline directory.
-    pub(super) fn put_strays_aside(&mut self) {
+    pub(super) fn keep_unassigned_as_strays(&mut self) {
         for (_, (dir, found)) in std::mem::take(&mut self.logs.found) {
-            put_aside(&dir, found.log, "this partition is not assigned to this broker");
+            keep_as_stray(&dir, found.log, "this partition is not assigned to this broker");
         }
         let image = self.parts.registry.image();
         let node = self.parts.registry.node;
         self.logs.missing.retain(|name, (dir, _)| {
             let is_assigned =
                 image.partition(&name.topic, name.partition).is_some_and(|one| one.is_replica(node));
-            is_assigned || dir.check(dir.storage.forget_missing(name)).is_none()
+            is_assigned || dir.ok_or_fail(dir.storage.forget_missing(name)).is_none()
         });
         for (name, (dir, log)) in std::mem::take(&mut self.logs.futures) {
             let topic = image.topic_by_id(log.topic_id()).filter(|topic| topic.name == name.topic);
@@ -288,7 +295,7 @@ impl Hosting {
                 self.logs.futures.insert(name, (dir, log));
             } else {
                 let why = "it is a future log, and its partition is not assigned to this broker";
-                put_aside(&dir, log, why);
+                keep_as_stray(&dir, log, why);
             }
         }
     }
@@ -296,16 +303,16 @@ impl Hosting {
 
 /// Checks that a log that was found on disk belongs to `topic`. Returns `Some(None)` if it belongs to another
 /// topic and was turned into a stray directory, and `None` if the disk failed.
-fn claim(dir: &Dir, mut found: Found, topic: &Topic) -> Option<Option<Found>> {
+fn claim(dir: &Dir, mut found: LoadedLog, topic: &Topic) -> Option<Option<LoadedLog>> {
     let name = found.log.partition().clone();
     let id = found.log.topic_id();
     if id == TopicId::ZERO {
         tracing::warn!("{name} has lost its partition.metadata: it is assigned to topic id {}", topic.id);
-        dir.check(found.log.adopt(topic.id))?;
+        dir.ok_or_fail(found.log.adopt(topic.id))?;
     } else if id != topic.id {
         // A topic of the same name was deleted while this broker was down.
         let why = format!("it has the topic id {id}, but the topic of this name has the id {}", topic.id);
-        put_aside(dir, found.log, &why);
+        keep_as_stray(dir, found.log, &why);
         return Some(None);
     }
     Some(Some(found))
@@ -313,9 +320,9 @@ fn claim(dir: &Dir, mut found: Found, topic: &Topic) -> Option<Option<Found>> {
 
 /// Renames a log that does not belong here to a stray directory. It may have the only copy of the data, so
 /// deleting it is left to an operator.
-pub(super) fn put_aside(dir: &Dir, log: Log, why: &str) {
+pub(super) fn keep_as_stray(dir: &Dir, log: Log, why: &str) {
     let from = log.reader().path();
-    if let Some(to) = dir.check(dir.storage.stray_log(log)) {
+    if let Some(to) = dir.ok_or_fail(dir.storage.stray_log(log)) {
         tracing::warn!(
             "{} is a stray log: {why}. It was renamed to {}. Delete that directory if its data is not \
              needed. To restore it, stop the broker, give the directory its old name, and start with the \

@@ -7,36 +7,51 @@ use ottla_metadata::Partition as Assigned;
 use ottla_replica_core::{Event, LeaderTerm};
 
 use super::Hosting;
-use crate::{Held, Replica};
+use crate::{PendingLeader, Replica};
 
 impl Hosting {
     pub(super) fn term(&self, replica: &Replica, assigned: &Assigned, settings: &TopicConfig) -> LeaderTerm {
         LeaderTerm::of(assigned, self.brokers.clone(), self.rules(settings, replica.name.partition))
     }
 
-    pub(super) fn lead_or_hold(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
+    pub(super) fn lead_or_await_remote_check(
+        &mut self,
+        replica: &Arc<Replica>,
+        assigned: &Assigned,
+        term: LeaderTerm,
+    ) {
         let has_backup =
             replica.is_backed_up() && self.parts.registry.config().remote.backup_interval_ms >= 0;
         let may_be_tiered = replica.tiering().is_some()
-            || (self.described.contains(&replica.topic_id) && replica.ignores_bucket());
+            || (self.untiered_with_remote_data.contains(&replica.topic_id) && replica.ignores_bucket());
         let has_remote = (has_backup || may_be_tiered) && replica.remote().is_some();
         let is_added = self.changes.added.contains(&replica.id());
-        let Some(doubt) = replica.with(|owned| owned.partition.hold_for(&term, has_remote, is_added)) else {
+        let Some(check_reason) =
+            replica.with(|owned| owned.partition.remote_check_reason(&term, has_remote, is_added))
+        else {
             return self.lead(replica, assigned, term);
         };
-        let held = Held { replica: Arc::clone(replica), leader_epoch: term.leader_epoch, doubt };
-        if !held.lasts() {
-            replica.on(Event::Hold { leader_epoch: term.leader_epoch, recovering: term.recovering });
-            self.changes.held.push(held);
+        let pending_leader =
+            PendingLeader { replica: Arc::clone(replica), leader_epoch: term.leader_epoch, check_reason };
+        if !pending_leader.is_still_pending() {
+            replica.on(Event::BecomePendingLeader {
+                leader_epoch: term.leader_epoch,
+                recovering: term.recovering,
+            });
+            self.changes.pending_leader.push(pending_leader);
         }
     }
 
     /// Lets a pending leader serve clients, unless its leader epoch has ended or its disk hangs.
-    pub(crate) fn release(&mut self, held: &Held) {
-        let Held { replica, leader_epoch, .. } = held;
+    pub(crate) fn release(&mut self, pending_leader: &PendingLeader) {
+        let PendingLeader { replica, leader_epoch, .. } = pending_leader;
         let image = self.parts.registry.image();
         let Some(assigned) = image.partition_by_id(replica.topic_id, replica.name.partition) else { return };
-        if self.closed || !held.lasts() || assigned.leader_epoch != *leader_epoch || replica.is_stuck() {
+        if self.closed
+            || !pending_leader.is_still_pending()
+            || assigned.leader_epoch != *leader_epoch
+            || replica.is_stuck()
+        {
             return;
         }
         self.lead(replica, assigned, self.term(replica, assigned, &replica.settings()));
@@ -49,12 +64,12 @@ impl Hosting {
         if replica.on(Event::Lead(term)) {
             self.changes.proposing.push(replica.id());
         }
-        let is_stored = replica.confirm_store() && replica.restore_stop_markers();
-        if !is_stored && !replica.place().dir.is_offline() {
+        let is_stored = replica.persist_loss_flag() && replica.restore_cutover_markers();
+        if !is_stored && !replica.location().dir.is_offline() {
             self.changes.unstored.push(Arc::clone(replica));
         }
         if awaits_scrub {
-            replica.place().dir.request_scrub(replica.id());
+            replica.location().dir.request_scrub(replica.id());
         }
         if assigned.replicas.len() > 1 {
             self.parts.in_sync.add_leader(replica);

@@ -11,7 +11,7 @@ use ottla_types::TopicPartition;
 use super::Hosting;
 use crate::{
     HostedTopic,
-    log_dirs::{Dir, startup::Found},
+    log_dirs::{Dir, startup::LoadedLog},
     settings::log_config,
 };
 
@@ -22,7 +22,7 @@ const MANY: usize = 64;
 const THREADS: usize = 4;
 
 /// A log to create.
-struct Planned {
+struct PlannedLog {
     name: TopicPartition,
     dir: Arc<Dir>,
 }
@@ -41,7 +41,7 @@ impl Hosting {
         if planned.len() < MANY {
             return planned.iter().for_each(|planned| self.forget_choice(&planned.dir));
         }
-        let create = |Planned { name, dir }: &Planned| {
+        let create = |PlannedLog { name, dir }: &PlannedLog| {
             if dir.is_offline() {
                 return None;
             }
@@ -49,18 +49,18 @@ impl Hosting {
         };
         let threads = thread::available_parallelism().map_or(1, NonZero::get).min(THREADS);
         let logs = in_parallel(planned.iter().collect(), threads, create);
-        for (Planned { name, dir }, log) in planned.iter().zip(logs) {
+        for (PlannedLog { name, dir }, log) in planned.iter().zip(logs) {
             let Some(log) = log else {
                 self.forget_choice(dir);
                 continue;
             };
             self.preferred.remove(name);
-            let found = Found { log, producers: Default::default() };
+            let found = LoadedLog { log, producers: Default::default() };
             self.logs.found.insert(name.clone(), (Arc::clone(dir), found));
         }
     }
 
-    fn plan(&mut self, topic: &Topic, hosted: Option<&HostedTopic>) -> Vec<Planned> {
+    fn plan(&mut self, topic: &Topic, hosted: Option<&HostedTopic>) -> Vec<PlannedLog> {
         let node = self.parts.registry.node;
         let is_new = |number, assigned: &Assigned| {
             assigned.is_replica(node) && hosted.is_none_or(|topic| topic.partition(number).is_none())
@@ -75,7 +75,7 @@ impl Hosting {
             if !self.logs.has(&name)
                 && let Some(dir) = self.choose_dir(&name, assigned.directory_of(node).unwrap_or_default())
             {
-                planned.push(Planned { name, dir });
+                planned.push(PlannedLog { name, dir });
             }
         }
         planned

@@ -6,17 +6,17 @@
 use std::sync::Arc;
 
 use ottla_metadata::TopicsDelta;
-use ottla_replica_core::hosting::Removal;
+use ottla_replica_core::hosting::RemovalReason;
 use ottla_storage::Log;
 
-use super::{Hosting, create::put_aside};
-use crate::{HostedTopic, Replica, log_dirs::Dir, replication::fetcher::Following};
+use super::{Hosting, create::keep_as_stray};
+use crate::{HostedTopic, Replica, log_dirs::Dir, replication::fetcher::FollowedLeader};
 
-fn dispose(why: Removal, dir: &Dir, log: Log) {
+fn dispose(why: RemovalReason, dir: &Dir, log: Log) {
     if why.deletes_log() {
         dir.remove(log);
     } else {
-        put_aside(dir, log, "the metadata lacks this replica, but shows no deletion or reassignment");
+        keep_as_stray(dir, log, "the metadata lacks this replica, but shows no deletion or reassignment");
     }
 }
 
@@ -30,7 +30,7 @@ impl Hosting {
         for before in delta.deleted.iter().chain(delta.changed.iter().map(|(before, _)| before)) {
             let Some(hosted) = registry.topic_by_id(before.id) else { continue };
             let removal =
-                |replica: &Arc<Replica>| Removal::of(registry.node, replica.id(), Some(before), &image);
+                |replica: &Arc<Replica>| RemovalReason::of(registry.node, replica.id(), Some(before), &image);
             let stays = |replica: &Arc<Replica>| removal(replica).is_none();
             if hosted.replicas().all(stays) {
                 continue;
@@ -52,17 +52,17 @@ impl Hosting {
         registry.replace(remaining);
         for (replica, why) in removed {
             self.remove(&replica, why);
-            self.changes.following.push((replica, Following::NONE));
+            self.changes.following.push((replica, FollowedLeader::NONE));
         }
     }
 
     /// Shuts a replica down, and deletes its log or keeps it as a stray directory. If its disk hangs, this is
     /// postponed.
-    pub(super) fn remove(&mut self, replica: &Arc<Replica>, why: Removal) {
+    pub(super) fn remove(&mut self, replica: &Arc<Replica>, why: RemovalReason) {
         let copy_hangs =
             || replica.with(|owned| owned.future.as_ref().is_some_and(|future| future.dir.hangs()));
         if replica.is_stuck() || copy_hangs() {
-            return self.unremoved.push((Arc::clone(replica), why));
+            return self.pending_removals.push((Arc::clone(replica), why));
         }
         if let Some(future) = replica.with(|owned| owned.future.take())
             && let Some(log) = future.take()
@@ -70,7 +70,7 @@ impl Hosting {
             dispose(why, &future.dir, log);
         }
         if let Some(log) = replica.retire(why.error()) {
-            dispose(why, &replica.place().dir, log);
+            dispose(why, &replica.location().dir, log);
         }
     }
 }

@@ -21,24 +21,24 @@ pub(crate) trait SyncTarget: Send + Sync {
 }
 
 /// Replicas (`T`) to sync, and the amount of data since the last checkpoint.
-pub(crate) struct Agenda<T: ?Sized> {
+pub(crate) struct UpkeepSchedule<T: ?Sized> {
     alarm: Arc<Alarm>,
     syncs: Mutex<BTreeMap<(Millis, TopicPartitionId), Weak<T>>>,
     /// Bytes appended since the last checkpoint. Recovery after a crash must verify them, even if they are
     /// synced.
-    unchecked: AtomicU64,
+    bytes_since_checkpoint: AtomicU64,
     checkpoint_bytes: u64,
 }
 
-impl<T: ?Sized> Agenda<T> {
+impl<T: ?Sized> UpkeepSchedule<T> {
     /// `alarm` wakes the upkeep thread. A checkpoint is due after `checkpoint_bytes` of appends.
     pub(crate) fn new(alarm: Arc<Alarm>, checkpoint_bytes: u64) -> Self {
-        Self { alarm, syncs: Mutex::default(), unchecked: AtomicU64::new(0), checkpoint_bytes }
+        Self { alarm, syncs: Mutex::default(), bytes_since_checkpoint: AtomicU64::new(0), checkpoint_bytes }
     }
 
     /// Counts an append.
     pub(crate) fn appended(&self, bytes: usize) {
-        let before = self.unchecked.fetch_add(bytes as u64, Ordering::Relaxed);
+        let before = self.bytes_since_checkpoint.fetch_add(bytes as u64, Ordering::Relaxed);
         if before < self.checkpoint_bytes && before + bytes as u64 >= self.checkpoint_bytes {
             self.alarm.ring();
         }
@@ -46,12 +46,12 @@ impl<T: ?Sized> Agenda<T> {
 
     /// True if so much was appended that a checkpoint is due.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.unchecked.load(Ordering::Relaxed) >= self.checkpoint_bytes
+        self.bytes_since_checkpoint.load(Ordering::Relaxed) >= self.checkpoint_bytes
     }
 
     /// Records that a checkpoint begins.
     pub(crate) fn begin_checkpoint(&self) {
-        self.unchecked.store(0, Ordering::Relaxed);
+        self.bytes_since_checkpoint.store(0, Ordering::Relaxed);
     }
 
     /// Plans to sync a replica at the time `at`. The caller ensures that a replica has at most one planned
@@ -84,11 +84,11 @@ impl<T: ?Sized> Agenda<T> {
 
 /// A flag that is set while the store of a log directory may lack the current loss state of a replica.
 #[derive(Default)]
-pub(crate) struct Unstored(AtomicBool);
+pub(crate) struct StoreRetryFlag(AtomicBool);
 
-impl Unstored {
+impl StoreRetryFlag {
     /// Schedules a retry unless `is_stored` is true.
-    pub(crate) fn note(&self, is_stored: bool) {
+    pub(crate) fn retry_unless(&self, is_stored: bool) {
         self.0.fetch_or(!is_stored, Ordering::AcqRel);
     }
 
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn returns_due_syncs_in_the_order_of_their_times() {
-        let agenda = Agenda::new(Arc::default(), 100);
+        let agenda = UpkeepSchedule::new(Arc::default(), 100);
         let replicas = [30, 10, 20].map(Arc::new);
         for (partition, replica) in (0..).zip(&replicas) {
             agenda.plan_sync(
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn wakes_upkeep_when_a_checkpoint_is_due() {
         let alarm: Arc<Alarm> = Arc::default();
-        let agenda = Agenda::<i64>::new(Arc::clone(&alarm), 100);
+        let agenda = UpkeepSchedule::<i64>::new(Arc::clone(&alarm), 100);
         agenda.appended(60);
         assert!(!agenda.needs_checkpoint());
         agenda.appended(60);

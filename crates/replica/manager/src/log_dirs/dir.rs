@@ -16,18 +16,18 @@ use std::{
 use ottla_config::{AcksAllFsync, BrokerConfig};
 use ottla_metadata::directory;
 use ottla_metrics::Counter;
-use ottla_service::{Alarm, Worker};
-use ottla_storage::{Fault, Log, LogConfig, LogDir};
+use ottla_service::{Alarm, BackgroundThread};
+use ottla_storage::{Log, LogConfig, LogDir, StorageError};
 use ottla_types::{Clock, ErrorCode, Offset, TopicId, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::{
-    deferred_work::{Agenda, SyncTarget, Unstored},
+    deferred_work::{StoreRetryFlag, SyncTarget, UpkeepSchedule},
     free_space::DiskSpace,
-    hang_detection::{Activity, DiskState},
-    refill_requests,
+    hang_detection::{DiskActivity, DiskState},
+    resync_requests,
     slow_calls::DiskCall,
     syncer::Syncer,
 };
@@ -41,14 +41,14 @@ pub(crate) struct Dir {
     pub(crate) syncer: Syncer,
     pub(crate) acks_all_fsync: AcksAllFsync,
     /// Work that appends leave to the upkeep thread.
-    pub(crate) agenda: Agenda<dyn SyncTarget>,
-    pub(crate) activity: Activity,
+    pub(crate) agenda: UpkeepSchedule<dyn SyncTarget>,
+    pub(crate) activity: DiskActivity,
     pub(crate) threads: Threads,
-    pub(crate) counts: Counts,
+    pub(crate) counts: ScrubMetrics,
     /// The memory budget for producer state, which all directories share.
     pub(crate) producer_memory: ProducerMemory,
-    pub(crate) refills: refill_requests::Requests,
-    pub(crate) unstored: Unstored,
+    pub(crate) resyncs: resync_requests::ResyncNotifications,
+    pub(crate) unstored: StoreRetryFlag,
     /// Replicas whose reads have failed, with the base offset of the segment.
     suspects: Mutex<BTreeSet<(TopicPartitionId, Offset)>>,
     /// Leaders whose reassignment waits for a scrub.
@@ -59,31 +59,31 @@ pub(crate) struct Dir {
 /// The threads of one directory. They block on its disk, so they must not serve other directories.
 #[derive(Default)]
 pub(crate) struct Threads {
-    pub(crate) upkeep: Worker,
-    pub(crate) flusher: Worker,
-    pub(crate) scrub: Worker,
-    pub(crate) retention: Worker,
-    probe: Worker,
+    pub(crate) upkeep: BackgroundThread,
+    pub(crate) flusher: BackgroundThread,
+    pub(crate) scrub: BackgroundThread,
+    pub(crate) retention: BackgroundThread,
+    probe: BackgroundThread,
 }
 
 impl Threads {
     pub(crate) fn stop(&self) {
         [&self.upkeep, &self.flusher, &self.scrub, &self.retention, &self.probe]
             .into_iter()
-            .for_each(Worker::stop);
+            .for_each(BackgroundThread::stop);
     }
 }
 
 /// Metrics of scrubbing and repairs. See [`DirStatus`](crate::DirStatus).
 #[derive(Default)]
-pub(crate) struct Counts {
+pub(crate) struct ScrubMetrics {
     pub(crate) scrubbed: Counter,
     pub(crate) passes: Counter,
     /// The progress of the current scrub pass from 0 to 1, as the bits of an `f64`.
     pub(crate) progress: AtomicU64,
     pub(crate) found: Counter,
     pub(crate) repaired: Counter,
-    pub(crate) damaged: AtomicUsize,
+    pub(crate) corrupt: AtomicUsize,
 }
 
 /// The state of a directory that is shared with its sync thread.
@@ -105,7 +105,7 @@ impl Dir {
         options: &ReplicaOptions,
         clock: Arc<dyn Clock>,
         alarm: &Arc<Alarm>,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, StorageError> {
         let path = storage.path().to_path_buf();
         let threads = Threads::default();
         let health = Arc::new(Health {
@@ -117,22 +117,22 @@ impl Dir {
             upkeep: Arc::clone(&threads.upkeep.alarm),
         });
         let shared = Arc::clone(&health);
-        let activity = Activity::default();
+        let activity = DiskActivity::default();
         let slow = Arc::clone(&activity.slow);
         let syncer =
-            Syncer::start(&format!("log-sync-{number}"), &storage, slow, move |fault| shared.fail(fault))
-                .map_err(|source| Fault::Io { op: "start the sync thread for", path, source })?;
+            Syncer::start(&format!("log-sync-{number}"), &storage, slow, move |error| shared.fail(error))
+                .map_err(|source| StorageError::Io { op: "start the sync thread for", path, source })?;
         Ok(Self {
             number,
             storage,
             syncer,
             acks_all_fsync: options.config.dirs.acks_all_fsync,
-            agenda: Agenda::new(Arc::clone(&threads.upkeep.alarm), options.checkpoint_bytes),
+            agenda: UpkeepSchedule::new(Arc::clone(&threads.upkeep.alarm), options.checkpoint_bytes),
             activity,
             threads,
-            counts: Counts::default(),
+            counts: ScrubMetrics::default(),
             producer_memory: ProducerMemory::new(options, clock),
-            refills: Default::default(),
+            resyncs: Default::default(),
             unstored: Default::default(),
             suspects: Mutex::default(),
             scrub_requests: Mutex::default(),
@@ -142,7 +142,7 @@ impl Dir {
 
     /// True from the hang of the disk until its replicas are in service again.
     pub(crate) fn hangs(&self) -> bool {
-        self.activity.state() > DiskState::Stalls
+        self.activity.state() > DiskState::Stalled
     }
 
     /// Begins a probe of the disk, and returns its number. `None` if no thread can be started.
@@ -164,7 +164,7 @@ impl Dir {
     }
 
     /// Asks the scrubber thread to verify a segment whose read has failed.
-    pub(crate) fn suspect(&self, id: TopicPartitionId, segment: Offset) {
+    pub(crate) fn report_failed_read(&self, id: TopicPartitionId, segment: Offset) {
         if self.suspects.lock().insert((id, segment)) {
             self.threads.scrub.alarm.ring();
         }
@@ -182,13 +182,13 @@ impl Dir {
     /// Tells the scrubber thread that the loss state of a replica has changed. The replica must already be in
     /// the registry.
     pub(crate) fn loss_changed(&self, id: TopicPartitionId) {
-        self.refills.changed.lock().insert(id);
+        self.resyncs.changed.lock().insert(id);
         self.threads.scrub.alarm.ring();
     }
 
     /// Records that the directory has a new [`OldLog`](ottla_storage::OldLog).
     pub(crate) fn old_log_added(&self) {
-        self.refills.is_listed.store(false, Ordering::Release);
+        self.resyncs.is_listed.store(false, Ordering::Release);
     }
 
     pub(crate) fn is_offline(&self) -> bool {
@@ -201,24 +201,24 @@ impl Dir {
 
     /// Takes the directory offline: nothing more is written to it, and no append in it is acknowledged. It
     /// stays online, however, if the error is a full disk, a corrupt segment, or a lack of file descriptors.
-    pub(crate) fn fail(&self, fault: &Fault) {
-        self.health.fail(fault);
+    pub(crate) fn fail(&self, error: &StorageError) {
+        self.health.fail(error);
     }
 
     /// Takes the directory offline, even for an error that [`fail`](Self::fail) would tolerate.
-    pub(crate) fn go_offline(&self, fault: &Fault) {
-        self.health.go_offline(fault);
+    pub(crate) fn go_offline(&self, error: &StorageError) {
+        self.health.go_offline(error);
     }
 
     /// Returns the value of a disk operation. On an error, the directory [fails](Self::fail).
     #[must_use]
-    pub(crate) fn check<T>(&self, result: Result<T, Fault>) -> Option<T> {
-        result.inspect_err(|fault| self.fail(fault)).ok()
+    pub(crate) fn ok_or_fail<T>(&self, result: Result<T, StorageError>) -> Option<T> {
+        result.inspect_err(|error| self.fail(error)).ok()
     }
 
     /// Handles the result of a disk operation whose caller continues in any case.
-    pub(crate) fn fail_on_error<T>(&self, result: Result<T, Fault>) {
-        let _ = self.check(result);
+    pub(crate) fn fail_on_error<T>(&self, result: Result<T, StorageError>) {
+        let _ = self.ok_or_fail(result);
     }
 
     /// Creates a log. On an error, the directory [fails](Self::fail), unless the cause is an existing file
@@ -228,14 +228,14 @@ impl Dir {
         name: &TopicPartition,
         topic: TopicId,
         config: Arc<LogConfig>,
-    ) -> Result<Log, Fault> {
+    ) -> Result<Log, StorageError> {
         let created =
             self.activity.slow.measure(DiskCall::Create, || self.storage.create_log(name, topic, config));
-        created.inspect_err(|fault| match fault {
-            Fault::Exists { .. } => {
-                tracing::error!("{name} is not created: {fault}: move it away, and restart the broker");
+        created.inspect_err(|error| match error {
+            StorageError::Exists { .. } => {
+                tracing::error!("{name} is not created: {error}: move it away, and restart the broker");
             }
-            fault => self.fail(fault),
+            error => self.fail(error),
         })
     }
 
@@ -255,22 +255,22 @@ impl Dir {
 }
 
 impl Health {
-    fn fail(&self, fault: &Fault) {
-        if fault.is_out_of_descriptors() {
-            return log_out_of_descriptors(fault);
+    fn fail(&self, error: &StorageError) {
+        if error.is_out_of_descriptors() {
+            return log_out_of_descriptors(error);
         }
-        if fault.is_disk_full() {
+        if error.is_disk_full() {
             self.space.write_failed();
             return self.upkeep.ring();
         }
-        if fault.unreadable_segment().is_none() {
-            self.go_offline(fault);
+        if error.unreadable_segment().is_none() {
+            self.go_offline(error);
         }
     }
 
-    fn go_offline(&self, fault: &Fault) {
+    fn go_offline(&self, error: &StorageError) {
         if !self.offline.swap(true, Ordering::AcqRel) {
-            tracing::error!("Log dir {} goes offline: {fault}", self.path.display());
+            tracing::error!("Log dir {} goes offline: {error}", self.path.display());
             self.watchdog.ring();
         }
     }
@@ -278,11 +278,11 @@ impl Health {
 
 /// Logs each time that the number of refused requests has doubled. Clients retry at once, so one line per
 /// request would flood the log.
-fn log_out_of_descriptors(fault: &Fault) {
+fn log_out_of_descriptors(error: &StorageError) {
     static REFUSED: AtomicU64 = AtomicU64::new(0);
     let refused = REFUSED.fetch_add(1, Ordering::Relaxed) + 1;
     if refused.is_power_of_two() {
-        tracing::warn!("Requests refused because file descriptors ran out: {refused} so far; {fault}");
+        tracing::warn!("Requests refused because file descriptors ran out: {refused} so far; {error}");
     }
 }
 

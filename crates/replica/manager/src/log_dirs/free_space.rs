@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 /// The appends that a log directory accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub(crate) enum Accepts {
+pub(crate) enum AllowedAppends {
     All,
     /// Only appends by coordinators and followers, so that consumers can still commit offsets and replicas
     /// stay in sync for longer.
-    Needed,
+    InternalOnly,
     Nothing,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct DiskSpace {
 impl Default for DiskSpace {
     fn default() -> Self {
         let (reserved, lacked_inodes, measured) = Default::default();
-        Self { accepts: AtomicU8::new(Accepts::All as u8), reserved, lacked_inodes, measured }
+        Self { accepts: AtomicU8::new(AllowedAppends::All as u8), reserved, lacked_inodes, measured }
     }
 }
 
@@ -35,7 +35,7 @@ impl DiskSpace {
     /// True if the log directory accepts an append. `needed` is true for appends by coordinators and
     /// followers.
     pub(crate) fn accepts(&self, needed: bool) -> bool {
-        let most = if needed { Accepts::Needed } else { Accepts::All };
+        let most = if needed { AllowedAppends::InternalOnly } else { AllowedAppends::All };
         self.accepts.load(Ordering::Relaxed) <= most as u8
     }
 
@@ -48,10 +48,10 @@ impl DiskSpace {
 
     /// Records that a write failed because the disk is full.
     pub(crate) fn write_failed(&self) {
-        self.accepts.fetch_max(Accepts::Needed as u8, Ordering::Relaxed);
+        self.accepts.fetch_max(AllowedAppends::InternalOnly as u8, Ordering::Relaxed);
     }
 
-    pub(crate) fn set(&self, accepts: Accepts, reserved: bool) {
+    pub(crate) fn set(&self, accepts: AllowedAppends, reserved: bool) {
         self.accepts.store(accepts as u8, Ordering::Relaxed);
         self.reserved.store(reserved, Ordering::Relaxed);
     }

@@ -9,9 +9,9 @@ use std::{
     },
 };
 
-use ottla_records::Stamped;
+use ottla_records::StampedBatch;
 use ottla_replica_core::{Partition, hosting::first_difference};
-use ottla_storage::{Fault, Log, LogReader, ReadError};
+use ottla_storage::{Log, LogReader, ReadError, StorageError};
 use ottla_types::Offset;
 use parking_lot::Mutex;
 
@@ -34,15 +34,15 @@ pub(crate) struct FutureLog {
     /// Offset to which the copy must still be truncated, because the first attempt failed.
     truncate_at: AtomicI64,
     /// True once the controller was asked to assign the replica to the new directory.
-    pub(crate) asked: AtomicBool,
+    pub(crate) assignment_requested: AtomicBool,
     /// True once the controller has assigned the replica to the new directory.
     pub(crate) assigned: AtomicBool,
 }
 
 /// A failed copy, classified by the side that failed: reading the original or writing the future log.
-pub(crate) enum CopyError {
+pub(crate) enum FutureLogError {
     Read(ReadError),
-    Write(Fault),
+    Write(StorageError),
 }
 
 impl FutureLog {
@@ -52,14 +52,14 @@ impl FutureLog {
             reader: log.reader(),
             log: Mutex::new(Some(log)),
             truncate_at: AtomicI64::new(NONE),
-            asked: AtomicBool::new(false),
+            assignment_requested: AtomicBool::new(false),
             assigned: AtomicBool::new(false),
         })
     }
 
     /// Copies the next batches of `source`, about `max_bytes`. Holds the copy's lock, but no lock of
     /// `source`.
-    pub(crate) fn copy(&self, source: &Arc<LogReader>, max_bytes: usize) -> Result<usize, CopyError> {
+    pub(crate) fn copy(&self, source: &Arc<LogReader>, max_bytes: usize) -> Result<usize, FutureLogError> {
         self.log.lock().as_mut().map_or(Ok(0), |log| {
             self.finish_truncation(log)?;
             copy(log, source, max_bytes)
@@ -71,16 +71,16 @@ impl FutureLog {
     pub(crate) fn truncate_to(&self, end: Offset) {
         if let Some(log) = &mut *self.log.lock() {
             self.truncate_at.fetch_min(end, Ordering::AcqRel);
-            if let Err(CopyError::Write(fault)) = self.finish_truncation(log) {
-                self.dir.fail(&fault);
+            if let Err(FutureLogError::Write(error)) = self.finish_truncation(log) {
+                self.dir.fail(&error);
             }
         }
     }
 
-    fn finish_truncation(&self, log: &mut Log) -> Result<(), CopyError> {
+    fn finish_truncation(&self, log: &mut Log) -> Result<(), FutureLogError> {
         let end = self.truncate_at.load(Ordering::Acquire);
         if end != NONE {
-            log.truncate_to(end).map_err(CopyError::Write)?;
+            log.truncate_to(end).map_err(FutureLogError::Write)?;
             self.truncate_at.store(NONE, Ordering::Release);
         }
         Ok(())
@@ -110,24 +110,24 @@ impl FutureLog {
         let log = slot.as_mut()?;
         if let Err(error) = self.finish_truncation(log).and_then(|()| complete(log, old, partition)) {
             match error {
-                CopyError::Read(ReadError::Fault(fault)) => from.fail(&fault),
-                CopyError::Write(fault) => self.dir.fail(&fault),
-                CopyError::Read(ReadError::OutOfRange { .. }) => {}
+                FutureLogError::Read(ReadError::StorageError(error)) => from.fail(&error),
+                FutureLogError::Write(error) => self.dir.fail(&error),
+                FutureLogError::Read(ReadError::OutOfRange { .. }) => {}
             }
             return None;
         }
         // The log start offset of the copy must be durable before the old log is removed.
-        self.dir.check(self.dir.storage.sync_store())?;
+        self.dir.ok_or_fail(self.dir.storage.sync_store())?;
         // If the old directory fails now, the move can continue, because the copy is complete.
-        let aside = from.check(from.storage.put_aside(old));
+        let aside = from.ok_or_fail(from.storage.rename_for_replacement(old));
         if aside.is_none() && !from.is_offline() {
             // The disk is full, or file descriptors ran out. Promoting the copy anyway would leave two logs
             // for the partition at the next startup.
             return None;
         }
-        if self.dir.check(self.dir.storage.promote(log)).is_none() {
+        if self.dir.ok_or_fail(self.dir.storage.promote(log)).is_none() {
             if let Some(aside) = &aside {
-                from.fail_on_error(from.storage.put_back(old, aside));
+                from.fail_on_error(from.storage.revert_replacement(old, aside));
             }
             return None;
         }
@@ -135,15 +135,15 @@ impl FutureLog {
     }
 }
 
-fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usize, CopyError> {
+fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usize, FutureLogError> {
     let start = source.log_start();
     let end = source.log_end();
     let from = log.log_end().max(start);
     let mut bytes = 0;
-    let mut batches: Vec<Stamped> = Vec::new();
+    let mut batches: Vec<StampedBatch> = Vec::new();
     if from < end {
         for batch in source.batches_from(from) {
-            let batch = batch.map_err(CopyError::Read)?;
+            let batch = batch.map_err(FutureLogError::Read)?;
             bytes += batch.bytes.len();
             batches.push(batch.stamped());
             if bytes >= max_bytes {
@@ -158,18 +158,20 @@ fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usiz
     // is the first chunk and the log does not start at 0.
     let behind = log.log_end() < start || (log.log_start() == log.log_end() && log.log_end() != first);
     if behind {
-        log.truncate_fully_and_start_at(first).map_err(CopyError::Write)?;
+        log.truncate_fully_and_start_at(first).map_err(FutureLogError::Write)?;
     }
     if !batches.is_empty() {
-        log.append(&batches).map_err(CopyError::Write)?;
+        log.append(&batches).map_err(FutureLogError::Write)?;
     }
-    log.follow_start(source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
+    log.follow_start(source)
+        .map_err(|error| FutureLogError::Read(error.into()))?
+        .map_err(FutureLogError::Write)?;
     Ok(bytes)
 }
 
 /// Copies the remaining batches of `old`, along with its leader epochs, data loss flag, high watermark and
 /// producer state.
-fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyError> {
+fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), FutureLogError> {
     let source = old.reader();
     while log.log_end() < source.log_end() || log.log_start() < source.log_start() {
         let before = (log.log_end(), log.log_start());
@@ -181,7 +183,7 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
     let end = source.log_end();
     let log_end = log.log_end();
     if log_end != end {
-        return Err(CopyError::Read(ReadError::OutOfRange {
+        return Err(FutureLogError::Read(ReadError::OutOfRange {
             offset: log_end,
             log_start: source.log_start(),
             log_end: end,
@@ -190,20 +192,22 @@ fn complete(log: &mut Log, old: &Log, partition: &Partition) -> Result<(), CopyE
     for (epoch, start) in old.epochs() {
         log.assign_epoch(epoch, start);
     }
-    log.follow_start(&source).map_err(|fault| CopyError::Read(fault.into()))?.map_err(CopyError::Write)?;
-    log.set_loss(partition.loss()).map_err(CopyError::Write)?;
+    log.follow_start(&source)
+        .map_err(|error| FutureLogError::Read(error.into()))?
+        .map_err(FutureLogError::Write)?;
+    log.set_loss(partition.loss()).map_err(FutureLogError::Write)?;
     let aborted = source.aborted(source.log_start()..Offset::MAX, source.aborted_end());
-    for step in aborted.map_err(|fault| CopyError::Read(fault.into()))?.chunks(ABORTED_STEP) {
-        log.store_aborted(step).map_err(CopyError::Write)?;
+    for step in aborted.map_err(|error| FutureLogError::Read(error.into()))?.chunks(ABORTED_STEP) {
+        log.store_aborted(step).map_err(FutureLogError::Write)?;
     }
     log.update_config(Arc::clone(old.config()));
     log.set_high_watermark(partition.high_watermark());
     log.set_producer_snapshot(end, producer_state::snapshot_of(partition));
-    log.flush().map(drop).map_err(CopyError::Write)
+    log.flush().map(drop).map_err(FutureLogError::Write)
 }
 
 /// Truncates a future log that was found at startup to the prefix that it shares with the original.
-pub(crate) fn truncate_to_match(copy: &mut Log, log: &Log) -> Result<(), Fault> {
+pub(crate) fn truncate_to_match(copy: &mut Log, log: &Log) -> Result<(), StorageError> {
     if log.reader().cleaned_to().is_some() {
         // The log may have been compacted while the directory of the copy was offline. The copy could then
         // bring back keys whose tombstones are gone.
@@ -271,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn syncs_whole_copy_before_the_old_log_is_put_aside() {
+    fn syncs_entire_copy_before_the_old_log_is_put_aside() {
         let places = [(); 2].map(|()| tempfile::tempdir().expect("a dir"));
         let [here, there] = places.each_ref().map(|place| dir(place.path()));
         let name = TopicPartition::new("t", 0);

@@ -1,7 +1,7 @@
 //! Detects disks that stall or hang (docs/adr/0027).
 //!
 //! A call to a hung disk does not return, so the caller cannot report the problem itself. Instead, callers
-//! count their running writes and syncs in an [`Activity`], and the watchdog thread polls it to estimate the
+//! count their running writes and syncs in an [`DiskActivity`], and the watchdog thread polls it to estimate the
 //! age of the oldest one. Reads can be slow on a healthy disk, so they only mark the disk as in use. While it
 //! is in use, the watchdog also has a small probe written and synced at intervals, and times that.
 
@@ -31,26 +31,26 @@ const WAIT: Duration = Duration::from_millis(50);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskState {
     /// Operations complete in time.
-    Answers,
+    Healthy,
     /// A write has been running for over a second. Jobs that visit many partitions skip the locked ones.
-    Stalls,
+    Stalled,
     /// The disk responds again after a hang, but its replicas have not yet applied the metadata changes that
     /// they missed.
-    Returns,
+    Recovering,
     /// An operation has been running for longer than `ottla.log.dir.hang.timeout.ms`. New reads fail
     /// immediately.
-    Hangs,
+    Hung,
 }
 
 /// Tracks the running operations on the disk of one log directory.
 #[derive(Default)]
-pub(crate) struct Activity {
+pub(crate) struct DiskActivity {
     state: AtomicU8,
-    /// Running operations, counted in two generations. New ones count in the element at index `turn`. The
-    /// watchdog switches `turn` whenever the other element is 0, so the time since the last switch
+    /// Running operations, counted in two generations. New ones count in the element at index `generation`. The
+    /// watchdog switches `generation` whenever the other element is 0, so the time since the last switch
     /// approximates the age of the oldest operation.
     running: [AtomicUsize; 2],
-    turn: AtomicUsize,
+    generation: AtomicUsize,
     /// True if an operation has begun since the last probe.
     is_used: AtomicBool,
     /// True while the disk hangs and an error would help producers, because they can write elsewhere.
@@ -67,10 +67,10 @@ struct Probes {
     done: u64,
 }
 
-impl Activity {
+impl DiskActivity {
     pub(crate) fn state(&self) -> DiskState {
-        use DiskState::{Answers, Hangs, Returns, Stalls};
-        [Answers, Stalls, Returns, Hangs][usize::from(self.state.load(Ordering::Acquire))]
+        use DiskState::{Healthy, Hung, Recovering, Stalled};
+        [Healthy, Stalled, Recovering, Hung][usize::from(self.state.load(Ordering::Acquire))]
     }
 
     pub(crate) fn set_state(&self, state: DiskState) {
@@ -78,19 +78,19 @@ impl Activity {
     }
 
     /// Runs a short write that a client or a leader waits for. If it takes long, the disk counts as stalled.
-    pub(crate) fn run<R>(&self, work: impl FnOnce() -> R) -> R {
+    pub(crate) fn run_write<R>(&self, work: impl FnOnce() -> R) -> R {
         self.awaited(DiskCall::Write, || on_disk(work))
     }
 
-    /// Same as [`run`](Self::run) for a sync, which always waits for the disk.
+    /// Same as [`run_write`](Self::run_write) for a sync, which always waits for the disk.
     pub(crate) fn sync<R>(&self, work: impl FnOnce() -> R) -> R {
         self.awaited(DiskCall::Sync, || block_in_place(work))
     }
 
     fn awaited<R>(&self, call: DiskCall, work: impl FnOnce() -> R) -> R {
-        let running = &self.running[self.turn.load(Ordering::Relaxed)];
+        let running = &self.running[self.generation.load(Ordering::Relaxed)];
         running.fetch_add(1, Ordering::Relaxed);
-        self.note_use();
+        self.mark_in_use();
         let result = self.slow.measure(call, work);
         running.fetch_sub(1, Ordering::Relaxed);
         result
@@ -98,19 +98,19 @@ impl Activity {
 
     /// Runs a read, which may take long even on a healthy disk. Its duration is therefore no sign of a hang,
     /// and only the probe can detect one.
-    pub(crate) fn scan<R>(&self, work: impl FnOnce() -> R) -> R {
-        self.note_use();
+    pub(crate) fn run_read<R>(&self, work: impl FnOnce() -> R) -> R {
+        self.mark_in_use();
         self.slow.measure(DiskCall::Read, || on_disk(work))
     }
 
-    /// Same as [`scan`](Self::scan) for a read of a whole log, whose duration says nothing about the disk.
+    /// Same as [`run_read`](Self::run_read) for a read of a whole log, whose duration says nothing about the disk.
     pub(crate) fn run_long<R>(&self, work: impl FnOnce() -> R) -> R {
-        self.note_use();
+        self.mark_in_use();
         block_in_place(work)
     }
 
     /// Marks the disk as in use, so that the watchdog probes it.
-    pub(crate) fn note_use(&self) {
+    pub(crate) fn mark_in_use(&self) {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
@@ -142,7 +142,7 @@ impl Activity {
 
 /// The watchdog's estimates of how long the operations on one disk have been running, in milliseconds.
 #[derive(Debug, Default)]
-pub(crate) struct Ages {
+pub(crate) struct HangDetector {
     /// Lower bound for the age of the oldest running operation.
     operation: i64,
     /// Time for which a probe has been running.
@@ -152,13 +152,13 @@ pub(crate) struct Ages {
     since_probe: i64,
 }
 
-impl Ages {
+impl HangDetector {
     /// Updates the estimates, `passed` milliseconds after the previous check. Returns true if a new probe is
     /// due.
-    pub(crate) fn update(&mut self, activity: &Activity, passed: i64) -> bool {
-        let older = activity.turn.load(Ordering::Relaxed) ^ 1;
+    pub(crate) fn update(&mut self, activity: &DiskActivity, passed: i64) -> bool {
+        let older = activity.generation.load(Ordering::Relaxed) ^ 1;
         if activity.running[older].load(Ordering::Relaxed) == 0 {
-            activity.turn.store(older, Ordering::Relaxed);
+            activity.generation.store(older, Ordering::Relaxed);
             self.operation = 0;
         } else {
             self.operation += passed;
@@ -181,14 +181,14 @@ impl Ages {
     }
 
     /// Returns the next state of the disk.
-    pub(crate) fn judge(&self, before: DiskState, timeout_ms: i64) -> DiskState {
+    pub(crate) fn next_state(&self, before: DiskState, timeout_ms: i64) -> DiskState {
         let oldest = self.operation.max(self.probe);
         match before {
-            DiskState::Hangs if oldest == 0 => DiskState::Returns,
-            DiskState::Hangs | DiskState::Returns => before,
-            _ if oldest >= timeout_ms => DiskState::Hangs,
-            _ if self.operation >= STALL_MS => DiskState::Stalls,
-            _ => DiskState::Answers,
+            DiskState::Hung if oldest == 0 => DiskState::Recovering,
+            DiskState::Hung | DiskState::Recovering => before,
+            _ if oldest >= timeout_ms => DiskState::Hung,
+            _ if self.operation >= STALL_MS => DiskState::Stalled,
+            _ => DiskState::Healthy,
         }
     }
 }
@@ -198,10 +198,10 @@ mod tests {
     use super::{DiskState::*, *};
 
     /// Returns the state of the disk after each of the next `seconds` seconds.
-    fn states(ages: &mut Ages, activity: &Activity, seconds: usize) -> Vec<DiskState> {
+    fn states(ages: &mut HangDetector, activity: &DiskActivity, seconds: usize) -> Vec<DiskState> {
         let look = |_| {
             ages.update(activity, 1_000);
-            activity.set_state(ages.judge(activity.state(), 3_000));
+            activity.set_state(ages.next_state(activity.state(), 3_000));
             activity.state()
         };
         (0..seconds).map(look).collect()
@@ -209,31 +209,31 @@ mod tests {
 
     #[test]
     fn hangs_when_one_operation_does_not_end() {
-        let mut ages = Ages::default();
-        let activity = Activity::default();
-        activity.run(|| {
-            assert_eq!(states(&mut ages, &activity, 2), [Answers, Stalls]);
-            activity.run(|| ());
-            assert_eq!(states(&mut ages, &activity, 2), [Stalls, Hangs]);
+        let mut ages = HangDetector::default();
+        let activity = DiskActivity::default();
+        activity.run_write(|| {
+            assert_eq!(states(&mut ages, &activity, 2), [Healthy, Stalled]);
+            activity.run_write(|| ());
+            assert_eq!(states(&mut ages, &activity, 2), [Stalled, Hung]);
         });
-        assert_eq!(states(&mut ages, &activity, 2), [Returns, Returns]);
+        assert_eq!(states(&mut ages, &activity, 2), [Recovering, Recovering]);
     }
 
     #[test]
     fn hangs_without_a_stall_when_only_the_probe_waits() {
-        let mut ages = Ages::default();
-        let activity = Activity::default();
+        let mut ages = HangDetector::default();
+        let activity = DiskActivity::default();
         activity.ask_for_probe();
-        activity.probe_if_asked(|| assert_eq!(states(&mut ages, &activity, 3), [Answers, Answers, Hangs]));
-        assert_eq!(states(&mut ages, &activity, 1), [Returns]);
+        activity.probe_if_asked(|| assert_eq!(states(&mut ages, &activity, 3), [Healthy, Healthy, Hung]));
+        assert_eq!(states(&mut ages, &activity, 1), [Recovering]);
     }
 
     #[test]
     fn probes_only_a_disk_that_is_in_use() {
-        let mut ages = Ages::default();
-        let activity = Activity::default();
+        let mut ages = HangDetector::default();
+        let activity = DiskActivity::default();
         assert!(!ages.update(&activity, 60_000));
-        activity.run(|| ());
+        activity.run_write(|| ());
         assert!(ages.update(&activity, 500));
     }
 }

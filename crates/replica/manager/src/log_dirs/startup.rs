@@ -5,10 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use ottla_config::Holding;
+use ottla_config::StateReservation;
 use ottla_records::{Batch, BatchHeader};
 use ottla_service::Alarm;
-use ottla_storage::{Fault, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
+use ottla_storage::{Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader, StorageError};
 use ottla_storage_core::ProducerTable;
 use ottla_types::{Clock, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
@@ -21,30 +21,30 @@ use crate::{
 };
 
 /// A log that was loaded at startup, with its producer state.
-pub(crate) struct Found {
+pub(crate) struct LoadedLog {
     pub(crate) log: Log,
     pub(crate) producers: ProducerTable,
 }
 
 /// The logs of all directories, by partition.
 #[derive(Default)]
-pub(crate) struct Logs {
-    pub(crate) found: HashMap<TopicPartition, (Arc<Dir>, Found)>,
+pub(crate) struct LoadedLogs {
+    pub(crate) found: HashMap<TopicPartition, (Arc<Dir>, LoadedLog)>,
     /// Additional logs of partitions that are already in `found`. The first metadata image decides which log
     /// is kept.
-    pub(crate) duplicates: Vec<(Arc<Dir>, Found)>,
+    pub(crate) duplicates: Vec<(Arc<Dir>, LoadedLog)>,
     /// Future logs of unfinished moves between directories (KIP-113).
     pub(crate) futures: HashMap<TopicPartition, (Arc<Dir>, Log)>,
     /// Partitions whose logs cannot be opened.
-    pub(crate) damaged: HashSet<TopicPartition>,
+    pub(crate) corrupt: HashSet<TopicPartition>,
     /// Logs that used to have records, but no longer exist in any directory.
     pub(crate) missing: HashMap<TopicPartition, (Arc<Dir>, MissingLog)>,
 }
 
-impl Logs {
+impl LoadedLogs {
     /// True if the partition has a log, even a corrupt one or only a future log.
     pub(crate) fn has(&self, name: &TopicPartition) -> bool {
-        self.found.contains_key(name) || self.futures.contains_key(name) || self.damaged.contains(name)
+        self.found.contains_key(name) || self.futures.contains_key(name) || self.corrupt.contains(name)
     }
 
     /// True if any log has lost records that were on disk.
@@ -61,9 +61,9 @@ pub(crate) fn load(
     options: &ReplicaOptions,
     clock: &Arc<dyn Clock>,
     alarm: &Arc<Alarm>,
-) -> Result<(Vec<Arc<Dir>>, Logs), Fault> {
+) -> Result<(Vec<Arc<Dir>>, LoadedLogs), StorageError> {
     let mut dirs = Vec::new();
-    let mut logs = Logs::default();
+    let mut logs = LoadedLogs::default();
     let count = storages.len();
     let mut failed = 0;
     let mut missing = Vec::new();
@@ -72,23 +72,23 @@ pub(crate) fn load(
     for (number, storage) in storages.into_iter().enumerate() {
         let dir = Arc::new(Dir::open(number, storage, options, Arc::clone(clock), alarm)?);
         dirs.push(Arc::clone(&dir));
-        let finder = Finder::new(log_config(&options.config.topic_defaults, 0), &memory, &holdings);
-        if let Err(fault) = dir.storage.load(&finder) {
+        let finder = LogCollector::new(log_config(&options.config.topic_defaults, 0), &memory, &holdings);
+        if let Err(error) = dir.storage.load(&finder) {
             failed += 1;
-            if failed == count || fault.is_out_of_descriptors() {
-                return Err(fault);
+            if failed == count || error.is_out_of_descriptors() {
+                return Err(error);
             }
             // Whatever the error is, the directory must not stay in service without its logs.
-            dir.go_offline(&fault);
+            dir.go_offline(&error);
             continue;
         }
         for found in std::mem::take(&mut *finder.found.lock()) {
             let name = found.log.partition().clone();
             logs.duplicates.extend(logs.found.insert(name, (Arc::clone(&dir), found)));
         }
-        logs.damaged.extend(finder.damaged.into_inner());
+        logs.corrupt.extend(finder.corrupt.into_inner());
         missing.extend(finder.missing.into_inner().into_iter().map(|log| (Arc::clone(&dir), log)));
-        for Found { log, .. } in std::mem::take(&mut *finder.futures.lock()) {
+        for LoadedLog { log, .. } in std::mem::take(&mut *finder.futures.lock()) {
             if logs.futures.contains_key(log.partition()) {
                 let path = log.reader().path();
                 tracing::warn!("Removing a duplicate future log of {}: {}", log.partition(), path.display());
@@ -100,7 +100,7 @@ pub(crate) fn load(
     }
     for (dir, log) in missing {
         let moved = logs.found.get(&log.partition).map(|(_, found)| found.log.log_end());
-        if moved.is_some_and(|end| end >= log.synced) || logs.damaged.contains(&log.partition) {
+        if moved.is_some_and(|end| end >= log.synced) || logs.corrupt.contains(&log.partition) {
             // Nothing is lost: the whole log has moved to another directory.
             dir.fail_on_error(dir.storage.forget_missing(&log.partition));
         } else {
@@ -111,9 +111,9 @@ pub(crate) fn load(
 }
 
 /// Salvages a closed log, which opens it without its missing records, and logs what is discarded.
-pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<Found>, Fault> {
+pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<LoadedLog>, StorageError> {
     let finder =
-        Finder::new(Arc::clone(closed.config()), &dir.producer_memory.for_loading(), &Arc::default());
+        LogCollector::new(Arc::clone(closed.config()), &dir.producer_memory.for_loading(), &Arc::default());
     closed.salvage(finder.load_into(&finder.found), &mut |price| {
         tracing::warn!("{} is salvaged after an unclean election, which {price}", closed.partition());
         true
@@ -122,32 +122,36 @@ pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<Found>, Fault> {
 }
 
 /// Collects the logs of one directory. Several threads call it concurrently.
-struct Finder {
+struct LogCollector {
     config: Arc<LogConfig>,
-    found: Arc<Mutex<Vec<Found>>>,
-    futures: Arc<Mutex<Vec<Found>>>,
-    damaged: Mutex<Vec<TopicPartition>>,
+    found: Arc<Mutex<Vec<LoadedLog>>>,
+    futures: Arc<Mutex<Vec<LoadedLog>>>,
+    corrupt: Mutex<Vec<TopicPartition>>,
     missing: Mutex<Vec<MissingLog>>,
     memory: ProducerMemory,
     /// Keeps the producer state of all loaded logs counted against the memory limit.
-    holdings: Arc<Mutex<Vec<Holding>>>,
+    holdings: Arc<Mutex<Vec<StateReservation>>>,
 }
 
-impl Finder {
-    fn new(config: Arc<LogConfig>, memory: &ProducerMemory, holdings: &Arc<Mutex<Vec<Holding>>>) -> Self {
+impl LogCollector {
+    fn new(
+        config: Arc<LogConfig>,
+        memory: &ProducerMemory,
+        holdings: &Arc<Mutex<Vec<StateReservation>>>,
+    ) -> Self {
         Self {
             config,
             found: Arc::default(),
             futures: Arc::default(),
-            damaged: Mutex::default(),
+            corrupt: Mutex::default(),
             missing: Mutex::default(),
             memory: memory.clone(),
             holdings: Arc::clone(holdings),
         }
     }
 
-    fn load_into(&self, found: &Arc<Mutex<Vec<Found>>>) -> Box<dyn PartitionLoader> {
-        Box::new(OneLog {
+    fn load_into(&self, found: &Arc<Mutex<Vec<LoadedLog>>>) -> Box<dyn PartitionLoader> {
+        Box::new(ProducerStateLoader {
             config: Arc::clone(&self.config),
             producers: ProducerTable::default(),
             memory: self.memory.clone(),
@@ -158,7 +162,7 @@ impl Finder {
     }
 }
 
-impl Loader for Finder {
+impl Loader for LogCollector {
     fn begin(&self, _: &TopicPartition, _: TopicId) -> Box<dyn PartitionLoader> {
         self.load_into(&self.found)
     }
@@ -171,28 +175,28 @@ impl Loader for Finder {
         self.missing.lock().push(log);
     }
 
-    fn failed(&self, partition: &TopicPartition, fault: Fault) -> Result<(), Fault> {
-        if !fault.is_damage() {
-            return Err(fault);
+    fn failed(&self, partition: &TopicPartition, error: StorageError) -> Result<(), StorageError> {
+        if !error.is_corruption() {
+            return Err(error);
         }
         tracing::error!(
-            "{partition} stays offline on this broker, and its directory is left unchanged: {fault}"
+            "{partition} stays offline on this broker, and its directory is left unchanged: {error}"
         );
-        self.damaged.lock().push(partition.clone());
+        self.corrupt.lock().push(partition.clone());
         Ok(())
     }
 }
 
-struct OneLog {
+struct ProducerStateLoader {
     config: Arc<LogConfig>,
     producers: ProducerTable,
     memory: ProducerMemory,
-    holding: Holding,
-    holdings: Arc<Mutex<Vec<Holding>>>,
-    found: Arc<Mutex<Vec<Found>>>,
+    holding: StateReservation,
+    holdings: Arc<Mutex<Vec<StateReservation>>>,
+    found: Arc<Mutex<Vec<LoadedLog>>>,
 }
 
-impl PartitionLoader for OneLog {
+impl PartitionLoader for ProducerStateLoader {
     fn config(&self) -> Arc<LogConfig> {
         Arc::clone(&self.config)
     }
@@ -212,6 +216,6 @@ impl PartitionLoader for OneLog {
         if self.holding.bytes() > 0 {
             self.holdings.lock().push(self.holding);
         }
-        self.found.lock().push(Found { log, producers: self.producers });
+        self.found.lock().push(LoadedLog { log, producers: self.producers });
     }
 }

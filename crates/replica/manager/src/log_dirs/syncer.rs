@@ -12,12 +12,12 @@ use std::{
 };
 
 use ottla_service::Thread;
-use ottla_storage::{Fault, LogDir, LogReader};
+use ottla_storage::{LogDir, LogReader, StorageError};
 use ottla_types::{Clock, ErrorCode, Offset};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::slow_calls::{DiskCall, SlowCalls};
-use crate::purgatory::ticket::Pending;
+use crate::purgatory::pending_ack::AckState;
 
 /// Number of threads that each log directory starts with.
 const MIN_THREADS: usize = 4;
@@ -30,7 +30,7 @@ const TIME_PER_THREAD: Duration = Duration::from_micros(125);
 /// An acknowledgement that waits for the disk.
 struct Job {
     up_to: Offset,
-    pending: Arc<Pending>,
+    pending: Arc<AckState>,
 }
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ struct SyncState {
     name: String,
     clock: Arc<dyn Clock>,
     max_threads: usize,
-    failed: Box<dyn Fn(&Fault) + Send + Sync>,
+    failed: Box<dyn Fn(&StorageError) + Send + Sync>,
     slow: Arc<SlowCalls>,
     queue: Mutex<Queue>,
     arrived: Condvar,
@@ -78,7 +78,7 @@ impl Syncer {
         name: &str,
         dir: &LogDir,
         slow: Arc<SlowCalls>,
-        failed: impl Fn(&Fault) + Send + Sync + 'static,
+        failed: impl Fn(&StorageError) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let shared = Arc::new(SyncState {
             name: name.to_owned(),
@@ -97,10 +97,10 @@ impl Syncer {
     }
 
     /// Completes a step of `pending` once all records before `up_to` are synced.
-    pub(crate) fn sync(&self, log: Arc<LogReader>, up_to: Offset, pending: Arc<Pending>) {
+    pub(crate) fn sync(&self, log: Arc<LogReader>, up_to: Offset, pending: Arc<AckState>) {
         let mut queue = self.shared.queue.lock();
         if queue.stopped {
-            return pending.fail(ErrorCode::KAFKA_STORAGE_ERROR);
+            return pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         let job = Job { up_to, pending };
         if let Some(jobs) = queue.jobs.get_mut(&address(&log)) {
@@ -122,7 +122,7 @@ impl Syncer {
         let queue = self.shared.queue.lock();
         let taken = queue.taken.get(&address(log)).into_iter().flat_map(|jobs| jobs.iter());
         let queued = queue.jobs.get(&address(log)).into_iter().flatten();
-        taken.chain(queued).for_each(|job| job.pending.fail(ErrorCode::KAFKA_STORAGE_ERROR));
+        taken.chain(queued).for_each(|job| job.pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR));
     }
 
     /// Completes the queued jobs, then ends the threads.
@@ -184,7 +184,7 @@ impl SyncState {
             self.slow.add(DiskCall::Sync, took);
         }
         for Job { pending, .. } in jobs {
-            if is_synced { pending.step() } else { pending.fail(ErrorCode::KAFKA_STORAGE_ERROR) }
+            if is_synced { pending.step() } else { pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR) }
         }
         is_due.then_some(took)
     }
@@ -196,7 +196,7 @@ impl SyncState {
             if queue.busy() <= self.allowed_threads(queue)
                 && let Some(log) = queue.due.pop_front()
             {
-                self.call_for_help(queue);
+                self.wake_or_add_thread(queue);
                 let jobs = queue.jobs.get_mut(&address(&log)).map(std::mem::take);
                 let jobs = Arc::from(jobs.unwrap_or_default());
                 queue.taken.insert(address(&log), Arc::clone(&jobs));
@@ -213,7 +213,7 @@ impl SyncState {
     /// Wakes or starts one more thread if logs are still waiting. That thread then does the same.
     ///
     /// Only sync threads call this, so that a Tokio worker never spends time on starting a thread.
-    fn call_for_help(self: &Arc<Self>, queue: &mut Queue) {
+    fn wake_or_add_thread(self: &Arc<Self>, queue: &mut Queue) {
         if queue.due.is_empty() || queue.stopped || queue.busy() >= self.allowed_threads(queue) {
             return;
         }

@@ -19,19 +19,19 @@ use std::{
 };
 
 use ottla_metrics::Gauge;
-use ottla_service::{Alarm, Worker};
-use ottla_storage::{Fault, SealedSegment};
-use ottla_storage_core::compaction::{Dirtiness, LogFacts, SegmentFacts, assess};
+use ottla_service::{Alarm, BackgroundThread};
+use ottla_storage::{SealedSegment, StorageError};
+use ottla_storage_core::compaction::{DirtyRange, LogSummary, SegmentSummary, assess};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 
 pub use self::status::CleanerStatus;
-use self::{run::Run, status::LastCleaning, throttle::Pace};
+use self::{run::CleanerRun, status::LastCleaning, throttle::CleanerThrottle};
 use crate::{
     DiskState, HostedTopic, Replica,
     log_dirs::Dirs,
-    partition::{Owned, Place},
-    registry::Registry,
+    partition::{LogLocation, ReplicaState},
+    registry::ReplicaRegistry,
     settings::cleaning_limits,
 };
 
@@ -39,30 +39,30 @@ use crate::{
 const RETRY_MS: i64 = 300_000;
 
 /// A log whose cleaning ran out of disk space is retried immediately once this many more bytes are free.
-const MORE_ROOM: u64 = 1 << 20;
+const RETRY_FREE_BYTES: u64 = 1 << 20;
 
 /// A thread that has been busy for this long without interruption no longer yields to client traffic.
 /// Producers are then writing more than a throttled cleaner can compact, and the disk would fill.
-const PATIENCE: Duration = Duration::from_secs(600);
+const MAX_THROTTLED_TIME: Duration = Duration::from_secs(600);
 
 /// The log cleaner.
 pub(crate) struct Cleaner {
-    registry: Arc<Registry>,
+    registry: Arc<ReplicaRegistry>,
     dirs: Arc<Dirs>,
     /// Logs to clean, each with its dirty ratio. The dirtiest is last.
     due: Mutex<Vec<(f64, TopicPartitionId)>>,
     /// Never locked during disk I/O, because the metrics need this lock.
-    backlog: Mutex<Backlog>,
-    pace: Pace,
+    backlog: Mutex<CleanerState>,
+    pace: CleanerThrottle,
     /// Total size in bytes of the offset maps of all threads.
     maps: Gauge,
     /// `None` after [`stop`](Self::stop).
-    threads: Mutex<Option<Vec<Worker>>>,
+    threads: Mutex<Option<Vec<BackgroundThread>>>,
 }
 
 /// A failed cleaning, with the state of its log directory when the cleaning began.
 #[derive(Clone, Copy)]
-struct Failure {
+struct FailedCleaning {
     /// Time of the next attempt, unless the state of the directory changes earlier.
     retry: Millis,
     /// Number of completed repairs in the directory.
@@ -71,59 +71,64 @@ struct Failure {
     space: Option<(u64, Offset)>,
 }
 
-impl Failure {
-    fn lasts(&self, place: &Place, now: Millis) -> bool {
+impl FailedCleaning {
+    fn blocks_retry(&self, place: &LogLocation, now: Millis) -> bool {
         let dir = &place.dir;
         let free = place.dir.space().measured().map_or(0, |(_, free)| free);
         // A newly sealed segment is a reason to retry, because it may shrink even if older ones cannot.
         let has_changed =
-            |(before, sealed)| free >= before + MORE_ROOM || place.reader.sealed_end() != sealed;
+            |(before, sealed)| free >= before + RETRY_FREE_BYTES || place.reader.sealed_end() != sealed;
         self.retry > now && dir.counts.repaired.get() == self.repairs && !self.space.is_some_and(has_changed)
     }
 }
 
 /// Results of the last search for logs to clean, and of the last cleanings.
-struct Backlog {
+struct CleanerState {
     /// Time at which `due` was filled.
     listed: Millis,
     /// Logs that could not be cleaned.
-    failed: HashMap<TopicPartitionId, Failure>,
+    failed: HashMap<TopicPartitionId, FailedCleaning>,
     /// Highest dirty ratio of any log at the time when `due` was filled.
     max_ratio: f64,
     last: LastCleaning,
 }
 
 /// A log that a thread has claimed, with its segments at the start of the cleaning.
-struct Taken {
-    place: Arc<Place>,
+struct LogToClean {
+    place: Arc<LogLocation>,
     /// The sealed segments up to the end of the dirty part.
     segments: Vec<SealedSegment>,
-    dirtiness: Dirtiness,
+    dirtiness: DirtyRange,
     /// Set to true to abort the cleaning, when the log begins to move to another log directory.
-    ends: Arc<AtomicBool>,
+    abort: Arc<AtomicBool>,
 }
 
-impl Taken {
+impl LogToClean {
     /// Claims a log, unless another thread is cleaning it or it is moving to another log directory. The lock
     /// is held until the segments are listed, because a truncation in between would invalidate the dirty
     /// range.
     fn new(replica: &Replica, now: Millis) -> Option<Self> {
-        replica.with_unless(DiskState::Stalls, |owned| {
+        replica.with_unless(DiskState::Stalled, |owned| {
             let dirtiness = dirtiness(replica, now).filter(|found| found.due && is_free(owned))?;
             let ends = Arc::clone(owned.cleaning.insert(Arc::default()));
-            let place = Arc::clone(&replica.place());
-            Some(Self { segments: place.reader.sealed_segments(dirtiness.end), place, dirtiness, ends })
+            let place = Arc::clone(&replica.location());
+            Some(Self {
+                segments: place.reader.sealed_segments(dirtiness.end),
+                place,
+                dirtiness,
+                abort: ends,
+            })
         })?
     }
 }
 
-fn is_free(owned: &Owned) -> bool {
-    owned.cleaning.is_none() && owned.future.is_none() && !owned.lacks_producers
+fn is_free(owned: &ReplicaState) -> bool {
+    owned.cleaning.is_none() && owned.future.is_none() && !owned.producer_state_incomplete
 }
 
 impl Cleaner {
-    pub(crate) fn new(registry: Arc<Registry>, dirs: Arc<Dirs>) -> Self {
-        let backlog = Backlog {
+    pub(crate) fn new(registry: Arc<ReplicaRegistry>, dirs: Arc<Dirs>) -> Self {
+        let backlog = CleanerState {
             listed: registry.clock.ticks(),
             failed: HashMap::new(),
             max_ratio: 0.0,
@@ -131,7 +136,7 @@ impl Cleaner {
         };
         let threads = Mutex::new(Some(Vec::new()));
         let backlog = Mutex::new(backlog);
-        let pace = Pace::default();
+        let pace = CleanerThrottle::default();
         Self { registry, dirs, due: Mutex::default(), backlog, pace, maps: Gauge::default(), threads }
     }
 
@@ -153,7 +158,7 @@ impl Cleaner {
     pub(crate) fn stop(&self) {
         // The lock is released before the wait, because a thread that starts another one needs the lock.
         let threads = self.threads.lock().take();
-        threads.iter().flatten().for_each(Worker::stop);
+        threads.iter().flatten().for_each(BackgroundThread::stop);
     }
 
     /// Starts another thread if there are fewer than `count`.
@@ -161,7 +166,7 @@ impl Cleaner {
         let mut threads = self.threads.lock();
         let Some(threads) = threads.as_mut().filter(|threads| threads.len() < count) else { return Ok(()) };
         let number = threads.len();
-        let worker = Worker::default();
+        let worker = BackgroundThread::default();
         let cleaner = Arc::clone(self);
         let alarm = Arc::clone(&worker.alarm);
         worker.start(&format!("log-cleaner-{number}"), move || cleaner.run(number, &alarm))?;
@@ -199,7 +204,7 @@ impl Cleaner {
     /// last idle.
     pub(crate) fn clean_dirtiest(&self, alarm: &Alarm, busy_since: Duration) -> bool {
         let Some((replica, log)) = self.take_dirtiest() else { return false };
-        let run = Run {
+        let run = CleanerRun {
             replica: &replica,
             log: &log,
             registry: &self.registry,
@@ -207,13 +212,13 @@ impl Cleaner {
             maps: &self.maps,
             map_bytes: Default::default(),
             alarm,
-            yields_until: busy_since + PATIENCE,
+            yields_until: busy_since + MAX_THROTTLED_TIME,
             transfer: Default::default(),
             skipped: Default::default(),
         };
         let started = self.registry.clock.monotonic();
         let dir = &log.place.dir;
-        dir.activity.note_use();
+        dir.activity.mark_in_use();
         let repairs = dir.counts.repaired.get();
         let space = dir.storage.space().ok().map(|(_, free)| (free, log.place.reader.sealed_end()));
         match run.clean() {
@@ -222,11 +227,11 @@ impl Cleaner {
                 self.backlog.lock().last = LastCleaning::new(&cleaned, time);
             }
             Ok(None) => {}
-            Err(fault) => {
-                if let Some(wait) = report(&replica, &log.place, &fault) {
+            Err(error) => {
+                if let Some(wait) = report(&replica, &log.place, &error) {
                     let retry = self.registry.clock.ticks().plus(wait);
-                    let space = if is_full(&fault) { space } else { None };
-                    self.backlog.lock().failed.insert(replica.id(), Failure { retry, repairs, space });
+                    let space = if is_full(&error) { space } else { None };
+                    self.backlog.lock().failed.insert(replica.id(), FailedCleaning { retry, repairs, space });
                 }
             }
         }
@@ -234,14 +239,14 @@ impl Cleaner {
         true
     }
 
-    fn take_dirtiest(&self) -> Option<(Arc<Replica>, Taken)> {
+    fn take_dirtiest(&self) -> Option<(Arc<Replica>, LogToClean)> {
         let now = self.registry.clock.ticks();
         let wall = self.registry.clock.earliest();
         let is_old = now.since(self.backlog.lock().listed) >= self.registry.config().cleaner.backoff_ms;
         let lists = is_old || self.due.lock().is_empty();
         if lists {
             // No lock is held during these writes, because a disk may begin to hang.
-            for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Answers) {
+            for dir in self.dirs.online().filter(|dir| dir.activity.state() == DiskState::Healthy) {
                 dir.fail_on_error(dir.storage.write_cleaned_offsets());
             }
         }
@@ -251,7 +256,7 @@ impl Cleaner {
         }
         while let Some((_, id)) = due.pop() {
             let Some(replica) = self.registry.by_id(id) else { continue };
-            if let Some(log) = Taken::new(&replica, wall) {
+            if let Some(log) = LogToClean::new(&replica, wall) {
                 return Some((replica, log));
             }
         }
@@ -264,8 +269,9 @@ impl Cleaner {
         let failed = {
             let failed = &mut self.backlog.lock().failed;
             let by_id = |id| self.registry.by_id(id);
-            failed
-                .retain(|id, failure| by_id(*id).is_some_and(|replica| failure.lasts(&replica.place(), now)));
+            failed.retain(|id, failure| {
+                by_id(*id).is_some_and(|replica| failure.blocks_retry(&replica.location(), now))
+            });
             failed.clone()
         };
         let topics = self.registry.topics();
@@ -277,7 +283,7 @@ impl Cleaner {
             max_ratio = f64::max(max_ratio, found.ratio);
             let wanted = found.due
                 && !failed.contains_key(&id)
-                && replica.with_unless(DiskState::Stalls, |owned| is_free(owned)) == Some(true);
+                && replica.with_unless(DiskState::Stalled, |owned| is_free(owned)) == Some(true);
             wanted.then_some((found.ratio, id))
         };
         let mut due: Vec<_> = replicas.filter_map(due).collect();
@@ -296,8 +302,8 @@ fn is_compacted(topic: &HostedTopic) -> bool {
 
 /// Computes the dirty range and ratio of a replica's log. `None` if there is nothing to clean, or if the
 /// topic is no longer compacted.
-fn dirtiness(replica: &Replica, now: Millis) -> Option<Dirtiness> {
-    let place = replica.place();
+fn dirtiness(replica: &Replica, now: Millis) -> Option<DirtyRange> {
+    let place = replica.location();
     let view = replica.view();
     let settings = replica.settings.load();
     let cleaned_to = place.reader.cleaned_to();
@@ -306,18 +312,18 @@ fn dirtiness(replica: &Replica, now: Millis) -> Option<Dirtiness> {
     if is_clean
         || !settings.cleanup_compact
         || !replica.is_in_service()
-        || replica.disk_state() != DiskState::Answers
+        || replica.disk_state() != DiskState::Healthy
     {
         return None;
     }
-    let facts = |segment: ottla_storage::SegmentInfo| SegmentFacts {
+    let summarize = |segment: ottla_storage::SegmentInfo| SegmentSummary {
         base: segment.base_offset,
         size: segment.size,
         first_timestamp: segment.first_timestamp,
         max_timestamp: segment.max_timestamp,
     };
-    let segments: Vec<SegmentFacts> = place.reader.segments().into_iter().map(facts).collect();
-    let log = LogFacts {
+    let segments: Vec<SegmentSummary> = place.reader.segments().into_iter().map(summarize).collect();
+    let log = LogSummary {
         segments: &segments,
         log_start: view.log_start,
         log_end: view.log_end,
@@ -328,38 +334,40 @@ fn dirtiness(replica: &Replica, now: Millis) -> Option<Dirtiness> {
 }
 
 /// Logs why a log was not cleaned. Returns the time until the next attempt, in ms.
-fn report(replica: &Replica, place: &Place, fault: &Fault) -> Option<i64> {
+fn report(replica: &Replica, place: &LogLocation, error: &StorageError) -> Option<i64> {
     let name = &replica.name;
     if place.reader.is_removed() || place.dir.is_offline() {
         return None;
     }
-    match fault {
-        _ if fault.unreadable_segment().is_some() => {
-            tracing::error!("{name} is not compacted until it is repaired: {fault}");
-            replica.fail(fault);
+    match error {
+        _ if error.unreadable_segment().is_some() => {
+            tracing::error!("{name} is not compacted until it is repaired: {error}");
+            replica.handle_storage_error(error);
             Some(i64::MAX / 2)
         }
-        _ if matches!(fault, Fault::Damaged { .. } | Fault::Broken { .. }) || lacks_memory(fault) => {
-            tracing::error!("{name} will not be compacted until the broker restarts: {fault}");
+        _ if matches!(error, StorageError::Corrupt { .. } | StorageError::EarlierWriteFailed { .. })
+            || lacks_memory(error) =>
+        {
+            tracing::error!("{name} will not be compacted until the broker restarts: {error}");
             Some(i64::MAX / 2)
         }
         // A failed sync is harmless here, because it affects only the new segment, which is discarded.
-        _ if is_full(fault) => {
-            tracing::warn!("{name} cannot be compacted now because its disk is full: {fault}");
+        _ if is_full(error) => {
+            tracing::warn!("{name} cannot be compacted now because its disk is full: {error}");
             Some(RETRY_MS)
         }
         _ => {
-            place.dir.fail(fault);
+            place.dir.fail(error);
             Some(RETRY_MS)
         }
     }
 }
 
-fn lacks_memory(fault: &Fault) -> bool {
-    matches!(fault, Fault::Io { source, .. } if source.kind() == io::ErrorKind::OutOfMemory)
+fn lacks_memory(error: &StorageError) -> bool {
+    matches!(error, StorageError::Io { source, .. } if source.kind() == io::ErrorKind::OutOfMemory)
 }
 
-fn is_full(fault: &Fault) -> bool {
+fn is_full(error: &StorageError) -> bool {
     const FULL: [io::ErrorKind; 2] = [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded];
-    matches!(fault, Fault::Io { source, .. } if FULL.contains(&source.kind()))
+    matches!(error, StorageError::Io { source, .. } if FULL.contains(&source.kind()))
 }

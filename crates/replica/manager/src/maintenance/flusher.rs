@@ -10,7 +10,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use ottla_storage::in_parallel;
 
-use crate::{log_dirs::Dir, registry::Registry};
+use crate::{log_dirs::Dir, registry::ReplicaRegistry};
 
 /// Time between two passes. The kernel writes dirty pages of about this age anyway, so a sync has little to
 /// do.
@@ -28,7 +28,7 @@ const MAX_UNWRITTEN: usize = 64 << 20;
 const UNWRITTEN_DIVISOR: usize = 8;
 
 /// Starts the flusher thread of a log directory.
-pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<Registry>) -> io::Result<()> {
+pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<ReplicaRegistry>) -> io::Result<()> {
     let own = Arc::clone(dir);
     let alarm = Arc::clone(&dir.threads.flusher.alarm);
     let config = registry.config();
@@ -50,10 +50,10 @@ pub(crate) fn start(dir: &Arc<Dir>, registry: Arc<Registry>) -> io::Result<()> {
 }
 
 /// Syncs the logs that are due, until `is_stopped` returns true.
-pub(crate) fn flush(dir: &Dir, registry: &Registry, is_stopped: &(dyn Fn() -> bool + Sync)) {
+pub(crate) fn flush(dir: &Dir, registry: &ReplicaRegistry, is_stopped: &(dyn Fn() -> bool + Sync)) {
     let mut due = Vec::new();
     registry.each_in(dir, |replica| {
-        if replica.place().reader.is_sync_due(MIN_BYTES) {
+        if replica.location().reader.is_sync_due(MIN_BYTES) {
             due.push(Arc::clone(replica));
         }
     });
@@ -61,9 +61,9 @@ pub(crate) fn flush(dir: &Dir, registry: &Registry, is_stopped: &(dyn Fn() -> bo
         if is_stopped() || !replica.is_in_service() {
             return;
         }
-        let place = Arc::clone(&replica.place());
+        let place = Arc::clone(&replica.location());
         match place.reader.sync_up_to(place.reader.log_end()) {
-            Err(fault) if !place.reader.is_removed() => place.dir.fail(&fault),
+            Err(error) if !place.reader.is_removed() => place.dir.fail(&error),
             _ => {}
         }
     });

@@ -15,11 +15,11 @@ use std::{
 };
 
 use ottla_service::Alarm;
-use ottla_storage::DetachedHead;
+use ottla_storage::DetachedSegments;
 use ottla_types::{Millis, Offset, TopicPartitionId, millis};
 use parking_lot::Mutex;
 
-use crate::{DiskState, log_dirs::Dir, partition::retention::Due, registry::Registry};
+use crate::{DiskState, log_dirs::Dir, partition::retention::RetentionAction, registry::ReplicaRegistry};
 
 /// The pause after a check is at least this many times as long as the check.
 const PAUSE_FACTOR: u32 = 100;
@@ -29,7 +29,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 
 /// Deletes the old segments of one log directory.
 pub(crate) struct Retention {
-    registry: Arc<Registry>,
+    registry: Arc<ReplicaRegistry>,
     dir: Arc<Dir>,
     checks: Mutex<Checks>,
     files: Mutex<DeletedFiles>,
@@ -42,14 +42,14 @@ pub(crate) struct Retention {
 #[derive(Default)]
 struct DeletedFiles {
     /// Segments by the time of their removal, and then by the order of their arrival.
-    segments: BTreeMap<(Millis, u64), DetachedHead>,
+    segments: BTreeMap<(Millis, u64), DetachedSegments>,
     /// Number of segments that were ever added.
     added: u64,
 }
 
 impl DeletedFiles {
     /// Adds files that must be removed at the time `at`.
-    fn add(&mut self, at: Millis, head: DetachedHead) {
+    fn add(&mut self, at: Millis, head: DetachedSegments) {
         for segment in head.by_segment() {
             self.segments.insert((at, self.added), segment);
             self.added += 1;
@@ -82,7 +82,7 @@ impl Checks {
 }
 
 impl Retention {
-    pub(crate) fn new(registry: Arc<Registry>, dir: Arc<Dir>) -> Self {
+    pub(crate) fn new(registry: Arc<ReplicaRegistry>, dir: Arc<Dir>) -> Self {
         let now = registry.clock.ticks();
         let next = now.plus(registry.config().dirs.log_initial_task_delay_ms);
         Self {
@@ -112,7 +112,7 @@ impl Retention {
     }
 
     /// Schedules a check as soon as possible, because the disk is full or uploads were verified.
-    pub(crate) fn make_room(&self) {
+    pub(crate) fn check_soon(&self) {
         let mut checks = self.checks.lock();
         checks.next = checks.next.min(checks.earliest);
         drop(checks);
@@ -147,14 +147,16 @@ impl Retention {
         let before = std::mem::take(&mut *warned);
         self.registry.each_in(&self.dir, |replica| {
             match replica
-                .with_unless(DiskState::Stalls, |owned| replica.check_retention(owned, wall))
+                .with_unless(DiskState::Stalled, |owned| replica.check_retention(owned, wall))
                 .flatten()
             {
-                Some(Due::Delete(_) | Due::Offload(_)) => due.push(Arc::clone(replica)),
+                Some(RetentionAction::Delete(_) | RetentionAction::Offload(_)) => {
+                    due.push(Arc::clone(replica))
+                }
                 // `wall` is only a lower bound while the clock is uncertain, so current timestamps can appear
                 // to be in the future.
-                Some(Due::Future(segment)) if segment.newest <= clock.wall() => {}
-                Some(Due::Future(segment)) => {
+                Some(RetentionAction::FutureTimestamp(segment)) if segment.newest <= clock.wall() => {}
+                Some(RetentionAction::FutureTimestamp(segment)) => {
                     if before.get(&replica.id()) != Some(&segment.base) {
                         replica.warn_of_future(&segment, wall);
                     }

@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use super::retention::Retention;
 use crate::{
     DiskState, ReplicaOptions,
+    components::Components,
     disk_failures::{failover, full_disk, store_retry},
     hosting::Hosting,
     log_dirs::Dir,
-    parts::Parts,
 };
 
 /// Longest time between two runs, in ms. Jobs without a timer run this often.
@@ -47,18 +47,18 @@ struct Timers {
 }
 
 /// Runs the periodic jobs of one log directory.
-pub(crate) struct Upkeep {
-    parts: Parts,
+pub(crate) struct DirScheduler {
+    parts: Components,
     dir: Arc<Dir>,
     hosting: Arc<Mutex<Hosting>>,
     timers: Mutex<Timers>,
     pub(crate) retention: Arc<Retention>,
 }
 
-impl Upkeep {
+impl DirScheduler {
     pub(crate) fn new(
         options: &ReplicaOptions,
-        parts: Parts,
+        parts: Components,
         dir: Arc<Dir>,
         hosting: Arc<Mutex<Hosting>>,
     ) -> Self {
@@ -91,7 +91,7 @@ impl Upkeep {
     pub(crate) fn run(&self, now: Millis) -> Duration {
         let dir = &self.dir;
         let agenda = &self.dir.agenda;
-        if dir.activity.state() == DiskState::Returns {
+        if dir.activity.state() == DiskState::Recovering {
             self.hosting.lock().resume(dir);
         }
         if dir.is_offline() || dir.hangs() {
@@ -103,7 +103,7 @@ impl Upkeep {
         store_retry::retry(dir, &self.parts.registry);
         self.check_disk_space();
         if let Some(mut hosting) = self.hosting.try_lock() {
-            hosting.create_refused();
+            hosting.retry_pending_creations();
         }
         self.parts.in_sync.check_lag(dir, now);
         self.parts.leaderless.warn_if_due(now);
@@ -113,7 +113,7 @@ impl Upkeep {
                 timers.checkpoint.next = now;
             }
             let Timers { checkpoint, high_watermarks, producers, early_producers } = &mut *timers;
-            let is_short = dir.producer_memory.shared.is_short_for(StateKind::Producers);
+            let is_short = dir.producer_memory.shared.is_under_pressure_for(StateKind::Producers);
             let is_early = is_short && early_producers.is_due(now);
             (checkpoint.is_due(now), high_watermarks.is_due(now), producers.is_due(now) || is_early)
         };
@@ -147,7 +147,7 @@ impl Upkeep {
             failover::follow_disk_space(&self.parts, &self.dir);
         }
         let Some(full) = full else { return };
-        self.retention.make_room();
+        self.retention.check_soon();
         if full.is_new {
             full_disk::report(&self.dir, &full, &self.parts.registry, self.hosting.lock().unhosted());
         }

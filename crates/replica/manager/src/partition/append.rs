@@ -13,22 +13,22 @@ pub(crate) mod transactions;
 use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
-use ottla_config::{AcksAllFsync, Creator, SchemaRegistryConfig, TopicConfig, mirror::TopicMirror};
-use ottla_net::blocking::Computations;
+use ottla_config::{AcksAllFsync, SchemaRegistryConfig, StateCreator, TopicConfig, mirror::TopicMirror};
+use ottla_net::blocking::ComputationLimiter;
 use ottla_records::{
-    BatchHeader, ProduceRules, Validated, compression,
-    validate::{self, Inspector, Refusal, TargetCompression, check_inspected},
+    BatchHeader, ProduceRules, ValidatedBatch, compression,
+    validate::{self, BatchRejection, Inspector, TargetCompression, check_inspected},
 };
 use ottla_replica_core::{Admitted, AppendRefusal, Effects};
-use ottla_storage::{Log, Pin};
+use ottla_storage::{BufferPin, Log};
 use ottla_storage_core::{BatchInfo, Origin, TransactionEnd};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tracing::debug;
 
-use super::{Locked, Owned, Withdrawal};
-use crate::{DiskState, Replica, Ticket, log_dirs::Dir, purgatory::ticket::Pending};
+use super::{IneligibleReason, Locked, ReplicaState};
+use crate::{DiskState, PendingAck, Replica, log_dirs::Dir, purgatory::pending_ack::AckState};
 
 /// Maximum decompressed size of a batch in bytes. Larger batches are refused.
 const MAX_UNCOMPRESSED: u64 = 1 << 30;
@@ -40,7 +40,7 @@ const USUAL_RATIO: u64 = 16;
 const LONG_COMPRESSION: u64 = 64 << 10;
 
 /// Runs the expensive validations, so that they do not block a Tokio worker.
-static LONG_CHECKS: Computations = Computations::new();
+static LONG_CHECKS: ComputationLimiter = ComputationLimiter::new();
 
 /// Options of an append.
 #[derive(Clone, Copy, Debug)]
@@ -75,7 +75,7 @@ impl AppendOptions<'_> {
 pub struct FrameRef {
     bytes: usize,
     /// One pin for each log directory that caches records of the buffer, with the directory's number.
-    pins: Mutex<SmallVec<[(usize, Pin); 1]>>,
+    pins: Mutex<SmallVec<[(usize, BufferPin); 1]>>,
 }
 
 impl FrameRef {
@@ -86,7 +86,7 @@ impl FrameRef {
         Self { bytes, pins: Mutex::default() }
     }
 
-    pub(crate) fn pin(&self, dir: &Dir) -> Pin {
+    pub(crate) fn pin(&self, dir: &Dir) -> BufferPin {
         let mut pins = self.pins.lock();
         if let Some((_, pin)) = pins.iter().find(|(number, _)| *number == dir.number) {
             return pin.clone();
@@ -99,7 +99,7 @@ impl FrameRef {
 
 /// Result of an append, or of a duplicate that the log already has.
 #[derive(Debug)]
-pub struct Appended {
+pub struct AppendResult {
     /// Offset of the batch's first record.
     pub base_offset: Offset,
     /// Offset of the batch's last record.
@@ -110,7 +110,7 @@ pub struct Appended {
     /// First offset of the log.
     pub log_start: Offset,
     /// Tells when the append may be acknowledged.
-    pub ticket: Ticket,
+    pub pending_ack: PendingAck,
 }
 
 /// Reason why a batch was not appended.
@@ -154,7 +154,7 @@ impl ProduceRefusal {
         Self { message, lacks_memory: true, ..Self::code(ErrorCode::NOT_ENOUGH_REPLICAS) }
     }
 
-    fn of_batch(refusal: Refusal, log_start: Offset) -> Self {
+    fn of_batch(refusal: BatchRejection, log_start: Offset) -> Self {
         // Kafka reports the log start offset only with errors of individual records.
         let whole = matches!(
             refusal.code,
@@ -172,7 +172,7 @@ impl ProduceRefusal {
     }
 }
 
-impl Owned {
+impl ReplicaState {
     /// Decides whether to append a batch, according to the partition's rules and the memory that is left for
     /// new producers of `client`.
     fn admit(
@@ -180,7 +180,7 @@ impl Owned {
         batch: &BatchInfo,
         options: &AppendOptions<'_>,
         settings: &TopicConfig,
-        client: Option<&Creator<'_>>,
+        client: Option<&StateCreator<'_>>,
         now: Millis,
     ) -> Result<Admitted, ProduceRefusal> {
         let has_room = || client.is_none_or(|client| self.has_room_for(batch.producer_id, client, now));
@@ -206,9 +206,9 @@ impl Replica {
         self: &Arc<Self>,
         records: &Bytes,
         options: &AppendOptions<'_>,
-        client: Option<&Creator<'_>>,
+        client: Option<&StateCreator<'_>>,
         inspector: Option<&mut (dyn Inspector + '_)>,
-    ) -> Result<Appended, ProduceRefusal> {
+    ) -> Result<AppendResult, ProduceRefusal> {
         self.append_if_at(records, options, client, None, inspector)
     }
 
@@ -223,10 +223,10 @@ impl Replica {
         batch: &Bytes,
         epoch: LeaderEpoch,
         offset: Offset,
-    ) -> Result<Ticket, ErrorCode> {
+    ) -> Result<PendingAck, ErrorCode> {
         let options = AppendOptions::coordinator(Origin::Client, Some(epoch));
         self.append_if_at(batch, &options, None, Some(offset), None)
-            .map(|it| it.ticket)
+            .map(|it| it.pending_ack)
             .map_err(|refusal| refusal.code)
     }
 
@@ -234,34 +234,34 @@ impl Replica {
         self: &Arc<Self>,
         records: &Bytes,
         options: &AppendOptions<'_>,
-        client: Option<&Creator<'_>>,
+        client: Option<&StateCreator<'_>>,
         log_end: Option<Offset>,
         inspector: Option<&mut (dyn Inspector + '_)>,
-    ) -> Result<Appended, ProduceRefusal> {
+    ) -> Result<AppendResult, ProduceRefusal> {
         let settings = self.settings.load();
         let wall = self.clock.wall();
         let (validated, unless_stored) = self.inspect(records, &settings, options, wall, inspector)?;
         let end = if validated.header().is_control() { TransactionEnd::of(&validated.batch) } else { None };
-        let mut facts = BatchInfo::from(validated.header());
+        let mut batch_info = BatchInfo::from(validated.header());
         if self.is_offline() {
             return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
         }
         // Tiered storage must be able to record an upload even on a full disk, because only then can it
         // delete the local segment.
-        let is_needed = !options.origin.is_client() || self.is_catalog();
-        if !self.place().dir.space().accepts(is_needed) {
-            return Err(disk_full(&self.place().dir));
+        let is_needed = !options.origin.is_client() || self.is_remote_log_metadata();
+        if !self.location().dir.space().accepts(is_needed) {
+            return Err(disk_full(&self.location().dir));
         }
         let now = self.clock.ticks();
         let bytes = validated.batch.bytes.len();
-        let written = self.in_turn_unless(DiskState::Hangs, |owned| {
+        let written = self.with_guard_unless(DiskState::Hung, |owned| {
             if options.leader_epoch.is_some_and(|epoch| owned.partition.leads() != Some(epoch)) {
                 return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             if log_end.is_some_and(|end| end != owned.partition.log_end()) {
                 return Err(ProduceRefusal::code(ErrorCode::OFFSET_OUT_OF_RANGE));
             }
-            let admitted = owned.admit(&facts, options, &settings, client, now);
+            let admitted = owned.admit(&batch_info, options, &settings, client, now);
             if let Some(refusal) = unless_stored
                 && !may_be_stored(&admitted)
             {
@@ -269,61 +269,61 @@ impl Replica {
             }
             let (log_append_time, wakeup, new_records) = match admitted? {
                 Admitted::Append { base_offset, leader_epoch } => {
-                    facts.base_offset = base_offset;
-                    facts.last_offset += base_offset - validated.header().base_offset;
+                    batch_info.base_offset = base_offset;
+                    batch_info.last_offset += base_offset - validated.header().base_offset;
                     let write =
                         |log: &mut Log| self.write(log, &validated, (base_offset, leader_epoch), options);
-                    Self::beside_readers(owned, write)
+                    Self::with_state_unlocked(owned, write)
                         .unwrap_or_else(|| Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER)))?;
                     if self.syncs_at_once() {
                         // Readers must not see the record before this sync. A failure is reported below.
-                        owned.owes_sync = true;
+                        owned.needs_sync = true;
                         let _ = self.sync_if_due(owned, &settings, 0, now);
                     }
                     owned.count_appended(bytes);
                     let mut effects = Effects::default();
-                    owned.partition.appended((now, wall), &facts, options.origin, end, &mut effects);
+                    owned.partition.appended((now, wall), &batch_info, options.origin, end, &mut effects);
                     (
                         validated.log_append_time,
                         self.publish(owned, &effects),
-                        facts.last_offset - base_offset + 1,
+                        batch_info.last_offset - base_offset + 1,
                     )
                 }
                 // The stored batch is corrupt, and the producer may have the only intact copy. An
                 // acknowledgement would make it drop that copy.
-                Admitted::Duplicate { last_offset, .. } if self.is_damaged_at(last_offset) => {
+                Admitted::Duplicate { last_offset, .. } if self.is_corrupt_at(last_offset) => {
                     return Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR));
                 }
                 Admitted::Duplicate { base_offset, last_offset, timestamp } => {
-                    facts = BatchInfo { base_offset, last_offset, ..facts };
+                    batch_info = BatchInfo { base_offset, last_offset, ..batch_info };
                     (timestamp.0, Default::default(), 0)
                 }
             };
             // A duplicate may be the retry of a batch whose sync has failed.
             let synced = self.sync_if_due(owned, &settings, new_records, now);
-            let end = facts.last_offset + 1;
+            let end = batch_info.last_offset + 1;
             if options.acks != -1 {
-                self.unconfirmed_end.store(owned.partition.log_end(), Ordering::Relaxed);
+                self.weakly_acked_end.store(owned.partition.log_end(), Ordering::Relaxed);
             }
-            let appended = Appended {
-                base_offset: facts.base_offset,
-                last_offset: facts.last_offset,
+            let appended = AppendResult {
+                base_offset: batch_info.base_offset,
+                last_offset: batch_info.last_offset,
                 log_append_time,
                 log_start: owned.partition.log_start(),
-                ticket: match options.acks {
-                    _ if synced.is_none() => Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR),
+                pending_ack: match options.acks {
+                    _ if synced.is_none() => PendingAck::failed(ErrorCode::KAFKA_STORAGE_ERROR),
                     // The producer must retry this duplicate until all in-sync replicas have synced it.
-                    -1 if self.place().dir.acks_all_fsync == AcksAllFsync::Always
+                    -1 if self.location().dir.acks_all_fsync == AcksAllFsync::Always
                         && owned.partition.is_unconfirmed(end) =>
                     {
-                        Ticket::failed(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+                        PendingAck::failed(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND)
                     }
-                    -1 => self.ticket(owned, end),
+                    -1 => self.pending_ack(owned, end),
                     // Another broker may have become the leader while the write hung.
-                    _ if self.is_withdrawn_for(Withdrawal::Hang) => {
-                        Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR)
+                    _ if self.is_ineligible_for(IneligibleReason::Hang) => {
+                        PendingAck::failed(ErrorCode::KAFKA_STORAGE_ERROR)
                     }
-                    _ => Ticket::DONE,
+                    _ => PendingAck::DONE,
                 },
             };
             Ok((appended, wakeup))
@@ -331,62 +331,63 @@ impl Replica {
         let (appended, wakeup) =
             written.unwrap_or(Err(ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR)))?;
         self.wake(wakeup);
-        self.place().dir.agenda.appended(bytes);
+        self.location().dir.agenda.appended(bytes);
         Ok(appended)
     }
 
-    fn is_damaged_at(&self, offset: Offset) -> bool {
-        self.place().reader.damage().iter().any(|damage| damage.offsets.contains(&offset))
+    fn is_corrupt_at(&self, offset: Offset) -> bool {
+        self.location().reader.corruption().iter().any(|corruption| corruption.offsets.contains(&offset))
     }
 
-    /// Returns a [`Ticket`] for all records in the log of a partition that this broker leads in `epoch`. Once
+    /// Returns a [`PendingAck`] for all records in the log of a partition that this broker leads in `epoch`. Once
     /// it is ready, the next leader will have these records, too. Until then, a leader change can lose the
     /// newest of them.
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.
-    pub fn durable_to_end(&self, epoch: LeaderEpoch) -> Result<Ticket, ErrorCode> {
-        let ticket = |owned: &mut Owned| {
+    pub fn durable_to_end(&self, epoch: LeaderEpoch) -> Result<PendingAck, ErrorCode> {
+        let pending_ack = |owned: &mut ReplicaState| {
             if owned.partition.leads() != Some(epoch) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
             let end = owned.partition.log_end();
-            Ok(self.ticket(owned, end))
+            Ok(self.pending_ack(owned, end))
         };
-        self.with_unless(DiskState::Hangs, ticket).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
+        self.with_unless(DiskState::Hung, pending_ack).unwrap_or(Err(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Calls [`ottla_replica_core::Partition::commits_alone`]. False if the disk hangs.
     pub fn commits_alone(&self, epoch: LeaderEpoch) -> bool {
-        self.with_unless(DiskState::Hangs, |owned| owned.partition.commits_alone(epoch)).unwrap_or(false)
+        self.with_unless(DiskState::Hung, |owned| owned.partition.commits_alone(epoch)).unwrap_or(false)
     }
 
-    /// Returns a [`Ticket`] that is ready when the readable records before `end` are as durable as with
+    /// Returns a [`PendingAck`] that is ready when the readable records before `end` are as durable as with
     /// acks=all. If that requires a sync on this broker, consumers can read the records earlier.
-    pub fn durable_before(&self, end: Offset) -> Ticket {
-        if self.place().reader.recovery_point() >= end {
-            return Ticket::DONE;
+    pub fn durable_before(&self, end: Offset) -> PendingAck {
+        if self.location().reader.recovery_point() >= end {
+            return PendingAck::DONE;
         }
-        let ticket = |owned: &mut Owned| self.ticket(owned, end.min(owned.partition.high_watermark()));
-        self.with_unless(DiskState::Hangs, ticket)
-            .unwrap_or_else(|| Ticket::failed(ErrorCode::KAFKA_STORAGE_ERROR))
+        let pending_ack =
+            |owned: &mut ReplicaState| self.pending_ack(owned, end.min(owned.partition.high_watermark()));
+        self.with_unless(DiskState::Hung, pending_ack)
+            .unwrap_or_else(|| PendingAck::failed(ErrorCode::KAFKA_STORAGE_ERROR))
     }
 
     /// Returns the pending acks=all acknowledgement of all records before `end`.
-    fn ticket(&self, owned: &mut Owned, end: Offset) -> Ticket {
+    fn pending_ack(&self, owned: &mut ReplicaState, end: Offset) -> PendingAck {
         let replicated = owned.partition.high_watermark() >= end;
-        let place = self.place();
+        let place = self.location();
         let sync = match place.dir.acks_all_fsync {
-            AcksAllFsync::Alone => replicated && owned.partition.is_alone(),
+            AcksAllFsync::Alone => replicated && owned.partition.needs_local_sync(),
             AcksAllFsync::Always => true,
             AcksAllFsync::Never => false,
         };
         let sync = sync && place.reader.recovery_point() < end;
         let steps = u8::from(!replicated) + u8::from(sync);
         if steps == 0 {
-            return Ticket::DONE;
+            return PendingAck::DONE;
         }
-        let pending = Pending::new(steps);
+        let pending = AckState::new(steps);
         if replicated {
             pending.set_replicated();
         } else {
@@ -395,11 +396,11 @@ impl Replica {
         if sync {
             place.dir.syncer.sync(Arc::clone(&place.reader), end, Arc::clone(&pending));
         }
-        Ticket(Some(pending))
+        PendingAck(Some(pending))
     }
 
     /// True for a partition of `__remote_log_metadata`.
-    fn is_catalog(&self) -> bool {
+    fn is_remote_log_metadata(&self) -> bool {
         &*self.name.topic == ottla_types::REMOTE_METADATA_TOPIC
     }
 
@@ -407,7 +408,7 @@ impl Replica {
     /// `__remote_log_metadata`, because brokers delete segments on the basis of its records, and to
     /// `_schemas`, because the id of a lost schema would later be given to a different one.
     pub(crate) fn syncs_at_once(&self) -> bool {
-        self.is_catalog() || &*self.name.topic == SchemaRegistryConfig::TOPIC
+        self.is_remote_log_metadata() || &*self.name.topic == SchemaRegistryConfig::TOPIC
     }
 
     /// Applies `flush.messages` and `flush.ms`, which limit the number and the age of unsynced records.
@@ -421,10 +422,11 @@ impl Replica {
         now: Millis,
     ) -> Option<()> {
         owned.unsynced_records += records;
-        if owned.owes_sync || owned.unsynced_records >= settings.flush_messages {
-            let synced = Self::beside_readers(owned, |log| self.place().dir.activity.sync(|| log.flush()));
-            synced.transpose().inspect_err(|fault| self.fail(fault)).ok()?;
-            owned.owes_sync = false;
+        if owned.needs_sync || owned.unsynced_records >= settings.flush_messages {
+            let synced =
+                Self::with_state_unlocked(owned, |log| self.location().dir.activity.sync(|| log.flush()));
+            synced.transpose().inspect_err(|error| self.handle_storage_error(error)).ok()?;
+            owned.needs_sync = false;
             owned.unsynced_records = 0;
         } else if records > 0 && settings.flush_ms != i64::MAX {
             self.plan_sync(now.plus(settings.flush_ms));
@@ -435,19 +437,19 @@ impl Replica {
     fn write(
         &self,
         log: &mut Log,
-        validated: &Validated,
+        validated: &ValidatedBatch,
         (base_offset, leader_epoch): (Offset, LeaderEpoch),
         options: &AppendOptions<'_>,
     ) -> Result<(), ProduceRefusal> {
         let stamped = [validated.stamp(base_offset, leader_epoch)];
-        let place = self.place();
-        let written = place.dir.activity.run(|| match options.frame {
+        let place = self.location();
+        let written = place.dir.activity.run_write(|| match options.frame {
             Some(frame) if !validated.recompressed => log.append_pinned(&stamped, &frame.pin(&place.dir)),
             _ => log.append(&stamped),
         });
-        written.map(drop).map_err(|fault| {
-            place.dir.fail(&fault);
-            if fault.is_disk_full() {
+        written.map(drop).map_err(|error| {
+            place.dir.fail(&error);
+            if error.is_disk_full() {
                 disk_full(&place.dir)
             } else {
                 ProduceRefusal::code(ErrorCode::KAFKA_STORAGE_ERROR)
@@ -467,7 +469,7 @@ impl Replica {
         options: &AppendOptions<'_>,
         wall: Millis,
         inspector: Option<&mut (dyn Inspector + '_)>,
-    ) -> Result<(Validated, Option<ProduceRefusal>), ProduceRefusal> {
+    ) -> Result<(ValidatedBatch, Option<ProduceRefusal>), ProduceRefusal> {
         let is_inspected = inspector.is_some();
         let refusal = match self.validate(records, settings, options, wall, inspector) {
             Ok(validated) => return Ok((validated, None)),
@@ -496,7 +498,7 @@ impl Replica {
         options: &AppendOptions<'_>,
         wall: Millis,
         mut inspector: Option<&mut (dyn Inspector + '_)>,
-    ) -> Result<Validated, Refusal> {
+    ) -> Result<ValidatedBatch, BatchRejection> {
         check(records, self.rules(settings, options, wall), inspector.as_deref_mut()).or_else(|refusal| {
             let step_ms = self.clock.uncorrected().since(wall);
             if refusal.code != ErrorCode::INVALID_TIMESTAMP || step_ms <= 0 {
@@ -566,7 +568,7 @@ fn check(
     records: &Bytes,
     rules: ProduceRules<'_>,
     mut inspector: Option<&mut (dyn Inspector + '_)>,
-) -> Result<Validated, Refusal> {
+) -> Result<ValidatedBatch, BatchRejection> {
     let has_long_inspection = inspector.as_ref().is_some_and(|inspector| {
         BatchHeader::parse(records).is_ok_and(|header| inspector.expects_long_work(&header))
     });

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use ottla_replica_core::Effects;
 use ottla_types::{ErrorCode, Offset};
 
-use super::{Owned, Wakeup};
-use crate::{Replica, Ticket, purgatory::ticket::Pending};
+use super::{ReplicaState, Wakeup};
+use crate::{PendingAck, Replica, purgatory::pending_ack::AckState};
 
 /// Deletes records. See `ReplicaManager::delete_records`.
-pub(crate) fn delete_records(deletions: &[(&Replica, Offset)]) -> Vec<Result<Ticket, ErrorCode>> {
+pub(crate) fn delete_records(deletions: &[(&Replica, Offset)]) -> Vec<Result<PendingAck, ErrorCode>> {
     let mut results: Vec<_> =
         deletions.iter().map(|(replica, before)| replica.delete_records(*before)).collect();
     // All log start offsets were advanced first, so that one sync covers all partitions of a log directory.
@@ -23,11 +23,11 @@ pub(crate) fn delete_records(deletions: &[(&Replica, Offset)]) -> Vec<Result<Tic
 
 impl Replica {
     /// Advances the log start offset to `before`, without a sync.
-    fn delete_records(&self, before: Offset) -> Result<Ticket, ErrorCode> {
+    fn delete_records(&self, before: Offset) -> Result<PendingAck, ErrorCode> {
         if self.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let (ticket, wakeup) = self.with(|owned| {
+        let (pending_ack, wakeup) = self.with(|owned| {
             let to = owned.partition.start_after_deletion(before);
             let settings = self.settings.load();
             let only_compacts = settings.cleanup_compact && !settings.cleanup_delete;
@@ -41,21 +41,21 @@ impl Replica {
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
             if owned.partition.low_watermark() >= to {
-                return Ok((Ticket::DONE, wakeup));
+                return Ok((PendingAck::DONE, wakeup));
             }
-            let pending = Pending::new(1);
+            let pending = AckState::new(1);
             // Drop the entries of requests that have timed out, which only this list still refers to.
             owned.deletions.retain(|(_, waiting)| Arc::strong_count(waiting) > 1);
             owned.deletions.push((to, Arc::clone(&pending)));
-            Ok((Ticket(Some(pending)), wakeup))
+            Ok((PendingAck(Some(pending)), wakeup))
         })?;
         self.wake(wakeup);
-        Ok(ticket)
+        Ok(pending_ack)
     }
 
     /// Syncs the new log start offsets of all logs in the replica's log directory. False if the disk fails.
     pub(crate) fn sync_log_start(&self) -> bool {
-        self.on_disk(|| self.place().dir.storage.sync_store()).is_some()
+        self.on_disk(|| self.location().dir.storage.sync_store()).is_some()
     }
 
     /// Returns the lowest log start offset of the replicas that a deletion waits for; -1 on a follower.
@@ -66,14 +66,14 @@ impl Replica {
 
     /// Advances the log start offset to `to`, unless it is already there. The caller passes the result to
     /// [`wake`](Self::wake) after it has released the lock.
-    pub(crate) fn advance_log_start(&self, owned: &mut Owned, to: Offset) -> Wakeup {
+    pub(crate) fn advance_log_start(&self, owned: &mut ReplicaState, to: Offset) -> Wakeup {
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
         self.perform(owned, &mut effects);
         self.publish(owned, &effects)
     }
 
     /// Completes the deletions that all replicas have performed.
-    pub(crate) fn complete_deletions(&self, owned: &mut Owned) {
+    pub(crate) fn complete_deletions(&self, owned: &mut ReplicaState) {
         if owned.deletions.is_empty() {
             return;
         }

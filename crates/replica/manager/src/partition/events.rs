@@ -5,12 +5,12 @@ use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::AcksAllFsync;
 use ottla_net::blocking;
-use ottla_replica_core::{Effects, Event, FollowerFetch, Partition, ReplicaLog, Role, View};
+use ottla_replica_core::{Effects, Event, FollowerFetch, Partition, PartitionView, ReplicaLog, Role};
 use ottla_storage::Log;
-use ottla_storage_core::{ProducerTable, RemoteHead};
+use ottla_storage_core::{ProducerTable, RemotePrefix};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, Offset, SHARE_STATE_TOPIC};
 
-use super::{Owned, Replica, wakeup::Wakeup};
+use super::{Replica, ReplicaState, wakeup::Wakeup};
 use crate::{log_dirs::future_log::FutureLog, producer_state};
 
 impl Replica {
@@ -27,7 +27,7 @@ impl Replica {
     /// This does not take the `turn` lock, because a fetch changes neither the log nor the decision to admit
     /// a batch. A fetch that arrives during an append is ordered before that append.
     pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
-        let mut owned = blocking::lock(&self.owned);
+        let mut owned = blocking::lock(&self.state);
         if owned.partition.leads() != Some(epoch) {
             return false;
         }
@@ -38,7 +38,7 @@ impl Replica {
     }
 
     /// Returns the requests to wake once the lock is released, and whether the leader proposes an ISR change.
-    fn apply(&self, owned: &mut Owned, event: Event) -> (Wakeup, bool) {
+    fn apply(&self, owned: &mut ReplicaState, event: Event) -> (Wakeup, bool) {
         let mut effects = Effects::default();
         if matches!(event, Event::Lead(_)) && owned.partition.loss().is_some() {
             // Leading clears the data loss flag. Nothing may be committed until that is durable, or the next
@@ -81,7 +81,7 @@ impl Replica {
 
     /// Takes the replica out of service for a clean shutdown. Returns its log and future log, unless they are
     /// offline.
-    pub(crate) fn end(&self) -> impl Iterator<Item = Log> + use<> {
+    pub(crate) fn shut_down(&self) -> impl Iterator<Item = Log> + use<> {
         let offline = self.is_offline();
         let high_watermark = self.view().high_watermark;
         let future = self.with(|owned| {
@@ -100,32 +100,32 @@ impl Replica {
     }
 
     /// Changes the log as `effects` requires, and reports the changes back to the core.
-    pub(crate) fn perform(&self, owned: &mut Owned, effects: &mut Effects) {
+    pub(crate) fn perform(&self, owned: &mut ReplicaState, effects: &mut Effects) {
         let Some(log) = &mut owned.log else { return };
         let future = owned.future.as_deref();
         let mut log = DiskLog {
             replica: self,
             log,
             future,
-            lacks_producers: &mut owned.lacks_producers,
-            lacks_room: &mut owned.lacks_room,
+            lacks_producers: &mut owned.producer_state_incomplete,
+            lacks_room: &mut owned.lacks_resync_space,
             is_stored: true,
         };
         owned.partition.perform(&mut log, effects);
         if !log.is_stored {
             owned.partition.await_store();
-            self.place().dir.unstored.note(false);
+            self.location().dir.unstored.retry_unless(false);
         }
     }
 
     /// Publishes a new view and completes acknowledgements. The caller passes the result to
     /// [`wake`](Self::wake), after it has released the lock.
-    pub(crate) fn publish(&self, owned: &mut Owned, effects: &Effects) -> Wakeup {
-        if !effects.moved {
+    pub(crate) fn publish(&self, owned: &mut ReplicaState, effects: &Effects) -> Wakeup {
+        if !effects.view_changed {
             return Wakeup::default();
         }
-        owned.count_producers(&self.place().dir.producer_memory);
-        let mut view = View::of(&owned.partition);
+        owned.count_producers(&self.location().dir.producer_memory);
+        let mut view = PartitionView::of(&owned.partition);
         let before = {
             let mut published = self.view.lock();
             view.downloads = published.downloads;
@@ -148,11 +148,11 @@ impl Replica {
         wakeup
     }
 
-    fn acknowledge(&self, owned: &mut Owned) {
+    fn acknowledge(&self, owned: &mut ReplicaState) {
         while let Some((end, pending)) = owned.acks.take_replicated(&owned.partition) {
             pending.set_replicated();
-            let place = self.place();
-            if owned.partition.is_alone() && place.dir.acks_all_fsync == AcksAllFsync::Alone {
+            let place = self.location();
+            if owned.partition.needs_local_sync() && place.dir.acks_all_fsync == AcksAllFsync::Alone {
                 // The followers have left since the append, or may leave. So this broker must sync the
                 // records.
                 place.dir.syncer.sync(Arc::clone(&place.reader), end, pending);
@@ -175,10 +175,10 @@ struct DiskLog<'a> {
 }
 
 impl ReplicaLog for DiskLog<'_> {
-    fn set_aside(&mut self, _: &Partition) -> Option<()> {
+    fn move_to_stray(&mut self, _: &Partition) -> Option<()> {
         let name = &self.replica.name;
-        let dir = &self.replica.place().dir;
-        match dir.activity.run_long(|| self.log.set_aside()) {
+        let dir = &self.replica.location().dir;
+        match dir.activity.run_long(|| self.log.move_segments_to_stray()) {
             Ok(stray) => {
                 if let Some(path) = stray {
                     tracing::info!("{name} keeps its old log in {} during the resync", path.display());
@@ -187,10 +187,10 @@ impl ReplicaLog for DiskLog<'_> {
                 *self.lacks_room = false;
                 return Some(());
             }
-            Err(fault) if !fault.is_disk_full() => self.replica.fail(&fault),
+            Err(error) if !error.is_disk_full() => self.replica.handle_storage_error(&error),
             Err(_) if std::mem::replace(self.lacks_room, true) => {}
-            Err(fault) => tracing::error!(
-                "{name} cannot resync while keeping its old log: {fault}. Free disk space. If the other \
+            Err(error) => tracing::error!(
+                "{name} cannot resync while keeping its old log: {error}. Free disk space. If the other \
                  replicas are healthy, you can also stop the broker and remove {}",
                 self.log.reader().path().display()
             ),
@@ -200,7 +200,8 @@ impl ReplicaLog for DiskLog<'_> {
 
     fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Option<()> {
         let name = &self.replica.name;
-        let done = self.replica.place().dir.activity.run_long(|| self.log.restamp(from, epoch));
+        let done =
+            self.replica.location().dir.activity.run_long(|| self.log.rewrite_leader_epoch(from, epoch));
         let remedy = "Remove the cause, restart the broker, and repeat the election";
         done.inspect_err(|error| {
             tracing::error!("{name} cannot lead with its salvaged log: {error}. {remedy}")
@@ -215,9 +216,9 @@ impl ReplicaLog for DiskLog<'_> {
         if partition.gap().is_some() && end < before {
             // Only a mirror truncates a salvaged log. The records are preserved, because its source may have
             // deleted them.
-            let dir = &self.replica.place().dir;
+            let dir = &self.replica.location().dir;
             let kept = dir.activity.run_long(|| self.log.keep_segments(end..Offset::MAX));
-            let path = kept.inspect_err(|fault| self.replica.fail(fault)).ok()?;
+            let path = kept.inspect_err(|error| self.replica.handle_storage_error(error)).ok()?;
             tracing::warn!(
                 "{name} ends at its gap at offset {end}. The later records are preserved in {}",
                 path.display()
@@ -238,7 +239,7 @@ impl ReplicaLog for DiskLog<'_> {
         Some(if is_same { known.clone() } else { self.replica.replay(self.log, self.lacks_producers) })
     }
 
-    fn start_over_at(&mut self, partition: &Partition, at: Offset) -> Option<()> {
+    fn reset_to(&mut self, partition: &Partition, at: Offset) -> Option<()> {
         tracing::info!("{}: deletes all records and continues at offset {at}", self.replica.name);
         self.future.iter().for_each(|future| future.truncate_to(0));
         // Store the data loss flag first, so that a crash cannot leave an empty log that looks complete.
@@ -246,7 +247,7 @@ impl ReplicaLog for DiskLog<'_> {
         self.replica.on_disk(|| self.log.truncate_fully_and_start_at(at))
     }
 
-    fn start_from(&mut self, _: &Partition, head: &RemoteHead) -> Option<()> {
+    fn start_from(&mut self, _: &Partition, head: &RemotePrefix) -> Option<()> {
         let at = head.local_start;
         tracing::info!(
             "{}: continues at offset {at}, after the records in remote storage",
@@ -272,7 +273,7 @@ impl ReplicaLog for DiskLog<'_> {
 
     fn store_loss(&mut self, partition: &Partition) {
         self.is_stored &= self.replica.on_disk(|| self.log.set_loss(partition.loss())).is_some();
-        self.replica.place().dir.loss_changed(self.replica.id());
+        self.replica.location().dir.loss_changed(self.replica.id());
         let name = &self.replica.name;
         match (partition.loss(), partition.role()) {
             (Some(_), _) => {}

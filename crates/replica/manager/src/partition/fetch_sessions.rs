@@ -1,7 +1,7 @@
 //! Lists the changed replicas of each fetch session, so that a Fetch reads only those (docs/adr/0055).
 //!
 //! A session may hold thousands of partitions, few of which change between two requests. A request therefore
-//! subscribes the session's [`Changes`] to each replica that it reads, and the replica reports there whenever
+//! subscribes the session's [`SessionChanges`] to each replica that it reads, and the replica reports there whenever
 //! it has published a new view. Once a replica has reported new records and no request is waiting anymore, it
 //! drops the subscription, so an append costs nothing for sessions that have not read the previous one.
 //!
@@ -17,18 +17,18 @@ use std::sync::{
 
 use parking_lot::Mutex;
 
-use crate::{LongPoll, Replica, purgatory::long_poll::Waiting};
+use crate::{LongPoll, Replica, purgatory::long_poll::LongPollList};
 
 /// The partitions of one session that changed since its last read. The session gives each partition a slot,
 /// and must [`close`](Self::close) this value at its end.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub struct SessionChanges {
     /// True if every append counts as a change. For consumers, only changes to the visible records do.
     for_follower: bool,
     state: Mutex<State>,
     /// Counts the changes that can complete a long poll.
     appends: AtomicU64,
-    waiting: Waiting,
+    waiting: LongPollList,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ struct State {
 
 #[derive(Debug, Default)]
 struct Slot {
-    /// The replica whose [`Watchers`] have this slot.
+    /// The replica whose [`SessionSubscribers`] have this slot.
     reporter: Weak<Replica>,
     is_changed: bool,
 }
@@ -57,14 +57,14 @@ impl State {
     }
 }
 
-/// The counters of a [`Changes`] at the time of one [`Changes::take`], for detecting later changes.
+/// The counters of a [`SessionChanges`] at the time of one [`SessionChanges::take`], for detecting later changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct ChangeCursor {
     appends: u64,
     round: u64,
 }
 
-impl Changes {
+impl SessionChanges {
     /// Creates the list for the session of a follower, or of a consumer.
     #[must_use]
     pub fn new(for_follower: bool) -> Arc<Self> {
@@ -84,21 +84,21 @@ impl Changes {
     }
 
     /// Returns the slots that have changed since the last call. Their replicas may have dropped the
-    /// subscription, so call [`Replica::report_to`] for each before reading it.
+    /// subscription, so call [`Replica::subscribe`] for each before reading it.
     #[must_use]
-    pub fn take(&self) -> (Vec<usize>, Mark) {
+    pub fn take(&self) -> (Vec<usize>, ChangeCursor) {
         let appends = self.appends.load(Ordering::Acquire);
         let mut state = self.state.lock();
         let changed = std::mem::take(&mut state.changed);
         changed.iter().for_each(|slot| state.slots[*slot].is_changed = false);
         state.round += 1;
-        (changed, Mark { appends, round: state.round })
+        (changed, ChangeCursor { appends, round: state.round })
     }
 
     /// Registers `poll` for later appends to any of the replicas. Returns false if there was an append since
     /// `mark`, in which case the caller must check the replicas again instead of waiting.
     #[must_use]
-    pub fn watch(&self, poll: &LongPoll, mark: Mark) -> bool {
+    pub fn watch(&self, poll: &LongPoll, mark: ChangeCursor) -> bool {
         self.waiting.register(poll.waiter());
         fence(Ordering::SeqCst);
         self.appends.load(Ordering::Acquire) == mark.appends
@@ -144,14 +144,14 @@ impl Changes {
 
 /// The sessions that a replica reports to, each with the replica's slot.
 #[derive(Debug, Default)]
-pub(crate) struct Watchers {
-    /// Taken before the lock of a [`Changes`].
-    list: Mutex<Vec<(Arc<Changes>, usize)>>,
+pub(crate) struct SessionSubscribers {
+    /// Taken before the lock of a [`SessionChanges`].
+    list: Mutex<Vec<(Arc<SessionChanges>, usize)>>,
     /// Length of the list, readable without the lock.
     count: AtomicUsize,
 }
 
-impl Watchers {
+impl SessionSubscribers {
     /// Reports a change to all sessions. `bytes` is the size of the new records that they can read; `None`
     /// for changes that no poll waits for. The caller has published the new view before.
     pub(crate) fn changed(&self, replica: &Replica, bytes: Option<usize>) {
@@ -178,7 +178,13 @@ impl Watchers {
         self.count.store(list.len(), Ordering::Relaxed);
     }
 
-    pub(crate) fn add(&self, replica: &Arc<Replica>, changes: &Arc<Changes>, slot: usize, mark: Mark) {
+    pub(crate) fn add(
+        &self,
+        replica: &Arc<Replica>,
+        changes: &Arc<SessionChanges>,
+        slot: usize,
+        mark: ChangeCursor,
+    ) {
         let mut list = self.list.lock();
         let mut state = changes.state.lock();
         if state.round == mark.round && !std::ptr::eq(state.slot(slot).reporter.as_ptr(), &**replica) {
@@ -194,7 +200,7 @@ impl Watchers {
         fence(Ordering::SeqCst);
     }
 
-    fn remove(&self, changes: &Changes, slot: usize) {
+    fn remove(&self, changes: &SessionChanges, slot: usize) {
         let mut list = self.list.lock();
         list.retain(|(held, number)| *number != slot || !std::ptr::eq(&**held, changes));
         if list.is_empty() {

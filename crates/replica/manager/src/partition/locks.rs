@@ -1,51 +1,58 @@
 //! The two locks of a replica (docs/adr/0052).
 //!
 //! Readers should not have to wait while an append blocks on the disk, so a replica has a writer lock
-//! (`turn`) in addition to its state lock (`owned`). Every change takes the writer lock first and then the
+//! (`writer_lock`) in addition to its state lock (`state`). Every change takes the writer lock first and then the
 //! state lock. An append releases the state lock during its disk I/O, but keeps the writer lock so that no
 //! other change can interleave. Readers take only the state lock.
 
-use ottla_net::{blocking, writers};
+use ottla_net::{blocking, disk_writers};
 use ottla_storage::Log;
 use ottla_types::ErrorCode;
 use parking_lot::MutexGuard;
 
-use super::{Owned, Replica};
+use super::{Replica, ReplicaState};
 use crate::DiskState;
 
 /// The guard of the state lock, for a caller that also holds the writer lock.
-pub(crate) type Locked<'a> = MutexGuard<'a, Owned>;
+pub(crate) type Locked<'a> = MutexGuard<'a, ReplicaState>;
 
 impl Replica {
     /// Calls `f` under both locks.
-    pub(crate) fn with<T>(&self, f: impl FnOnce(&mut Owned) -> T) -> T {
-        self.in_turn(|owned| f(owned))
+    pub(crate) fn with<T>(&self, f: impl FnOnce(&mut ReplicaState) -> T) -> T {
+        self.with_guard(|owned| f(owned))
     }
 
     /// Same as [`with`](Self::with). Returns `None` instead of waiting while the disk is in `state` or worse.
-    pub(crate) fn with_unless<T>(&self, state: DiskState, f: impl FnOnce(&mut Owned) -> T) -> Option<T> {
-        self.in_turn_unless(state, |owned| f(owned))
+    pub(crate) fn with_unless<T>(
+        &self,
+        state: DiskState,
+        f: impl FnOnce(&mut ReplicaState) -> T,
+    ) -> Option<T> {
+        self.with_guard_unless(state, |owned| f(owned))
     }
 
-    /// Same as [`with`](Self::with), for callers of [`beside_readers`](Self::beside_readers).
-    pub(crate) fn in_turn<T>(&self, f: impl FnOnce(&mut Locked<'_>) -> T) -> T {
-        let _turn = blocking::lock(&self.turn);
-        writers::writing_to(self.address(), || f(&mut self.owned.lock()))
+    /// Same as [`with`](Self::with), for callers of [`with_state_unlocked`](Self::with_state_unlocked).
+    pub(crate) fn with_guard<T>(&self, f: impl FnOnce(&mut Locked<'_>) -> T) -> T {
+        let _turn = blocking::lock(&self.writer_lock);
+        disk_writers::writing_to(self.address(), || f(&mut self.state.lock()))
     }
 
-    /// Same as [`with_unless`](Self::with_unless), for callers of [`beside_readers`](Self::beside_readers).
-    pub(crate) fn in_turn_unless<T>(
+    /// Same as [`with_unless`](Self::with_unless), for callers of [`with_state_unlocked`](Self::with_state_unlocked).
+    pub(crate) fn with_guard_unless<T>(
         &self,
         state: DiskState,
         f: impl FnOnce(&mut Locked<'_>) -> T,
     ) -> Option<T> {
-        let _turn = blocking::lock_unless(&self.turn, || self.has_reached(state))?;
-        Some(writers::writing_to(self.address(), || f(&mut self.owned.lock())))
+        let _turn = blocking::lock_unless(&self.writer_lock, || self.has_reached(state))?;
+        Some(disk_writers::writing_to(self.address(), || f(&mut self.state.lock())))
     }
 
     /// Calls `work` with the log, and releases the state lock meanwhile so that readers can proceed. `None`
     /// if the replica was removed.
-    pub(crate) fn beside_readers<T>(owned: &mut Locked<'_>, work: impl FnOnce(&mut Log) -> T) -> Option<T> {
+    pub(crate) fn with_state_unlocked<T>(
+        owned: &mut Locked<'_>,
+        work: impl FnOnce(&mut Log) -> T,
+    ) -> Option<T> {
         let mut log = owned.log.take()?;
         let result = MutexGuard::unlocked(owned, || work(&mut log));
         owned.log = Some(log);
@@ -54,23 +61,23 @@ impl Replica {
 
     /// Calls `f` under the state lock only, possibly during an append. `f` must use neither the log nor a
     /// disk.
-    pub(crate) fn peek<T>(&self, f: impl FnOnce(&Owned) -> T) -> T {
-        f(&blocking::lock(&self.owned))
+    pub(crate) fn peek<T>(&self, f: impl FnOnce(&ReplicaState) -> T) -> T {
+        f(&blocking::lock(&self.state))
     }
 
     /// Same as [`peek`](Self::peek). Returns `None` instead of waiting while the disk is in `state` or worse.
-    pub(crate) fn peek_unless<T>(&self, state: DiskState, f: impl FnOnce(&Owned) -> T) -> Option<T> {
-        blocking::lock_unless(&self.owned, || self.has_reached(state)).map(|owned| f(&owned))
+    pub(crate) fn peek_unless<T>(&self, state: DiskState, f: impl FnOnce(&ReplicaState) -> T) -> Option<T> {
+        blocking::lock_unless(&self.state, || self.has_reached(state)).map(|owned| f(&owned))
     }
 
     /// Fails the requests that wait for other replicas, unless the state is locked. The task that holds the
     /// writer lock is blocked and cannot respond, so its connection is closed.
     pub(crate) fn release_writers(&self, code: ErrorCode) {
-        if let Some(mut owned) = self.owned.try_lock() {
+        if let Some(mut owned) = self.state.try_lock() {
             owned.fail_waiting(code);
         }
-        if self.turn.is_locked() {
-            writers::disconnect(self.address());
+        if self.writer_lock.is_locked() {
+            disk_writers::disconnect(self.address());
         }
     }
 
@@ -81,13 +88,13 @@ impl Replica {
     /// True if the disk hangs. If the replica is locked, first waits until the lock is released or a hang is
     /// detected.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.disk_state() == DiskState::Hangs || self.with_unless(DiskState::Hangs, |_| ()).is_none()
+        self.disk_state() == DiskState::Hung || self.with_unless(DiskState::Hung, |_| ()).is_none()
     }
 
     /// True if the disk is in `state` or worse. Also marks the disk as in use, so that the watchdog probes it
     /// while the caller waits.
     fn has_reached(&self, state: DiskState) -> bool {
-        self.place().dir.activity.note_use();
+        self.location().dir.activity.mark_in_use();
         self.disk_state() >= state
     }
 }

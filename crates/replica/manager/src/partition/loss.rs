@@ -2,19 +2,19 @@
 //! (docs/adr/0024).
 
 use ottla_replica_core::Effects;
-use ottla_storage::Fault;
+use ottla_storage::StorageError;
 
-use super::{Owned, Replica};
+use super::{Replica, ReplicaState};
 
 impl Replica {
     /// Writes and syncs the data loss flag if the partition is waiting for that, which allows a leader to
     /// commit. If the result is false, the caller must schedule a retry, which also handles the error.
-    pub(crate) fn confirm_store(&self) -> bool {
+    pub(crate) fn persist_loss_flag(&self) -> bool {
         let wakeup = self.with(|owned| {
             let mut effects = Effects::default();
             if owned.partition.awaits_store() {
-                let dir = &self.place().dir;
-                dir.activity.run(|| store(owned).and_then(|()| dir.storage.sync_store())).ok()?;
+                let dir = &self.location().dir;
+                dir.activity.run_write(|| store(owned).and_then(|()| dir.storage.sync_store())).ok()?;
                 owned.partition.stored(self.clock.ticks(), &mut effects);
             }
             Some(self.publish(owned, &effects))
@@ -24,7 +24,7 @@ impl Replica {
 }
 
 /// Writes the partition's data loss flag to the RocksDB store, without a sync.
-pub(crate) fn store(owned: &mut Owned) -> Result<(), Fault> {
+pub(crate) fn store(owned: &mut ReplicaState) -> Result<(), StorageError> {
     let Some(log) = &mut owned.log else { return Ok(()) };
     log.set_loss(owned.partition.loss())
 }

@@ -27,17 +27,17 @@ pub enum OffsetQuery {
     /// The first record with the greatest timestamp (-3, KIP-734). As in Kafka, only local records count.
     MaxTimestamp,
     /// The last offset in remote storage (-5, KIP-1005).
-    LastCopied,
+    LatestTiered,
     /// The first offset of a tiered partition that is not in remote storage yet (-6, KIP-1023). As in Kafka,
     /// there is none if all records have been uploaded.
-    FirstUncopied,
+    EarliestPendingUpload,
     /// The first record with this timestamp in ms or a later one.
     At(i64),
 }
 
 /// The result of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FoundOffset {
+pub struct TimestampAndOffset {
     /// The offset.
     pub offset: Offset,
     /// Timestamp of the record; -1 if the query was for a position.
@@ -46,7 +46,7 @@ pub struct FoundOffset {
     pub leader_epoch: LeaderEpoch,
 }
 
-impl FoundOffset {
+impl TimestampAndOffset {
     /// No record matches.
     pub const NONE: Self = Self { offset: -1, timestamp: -1, leader_epoch: -1 };
 }

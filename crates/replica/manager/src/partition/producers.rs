@@ -10,11 +10,11 @@ use std::{
 };
 
 use ottla_replica_core::Effects;
-use ottla_storage::{Fault, Log};
+use ottla_storage::{Log, StorageError};
 use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_types::Offset;
 
-use super::{Owned, Place};
+use super::{LogLocation, ReplicaState};
 use crate::{
     Replica,
     producer_state::{self, ABORTED_STEP},
@@ -32,18 +32,18 @@ const CHEAP_SNAPSHOT: usize = 4 << 10;
 const GROWTH: usize = 20;
 
 /// Aborted transactions that are only in memory.
-struct Newest {
-    place: Arc<Place>,
+struct InMemoryAborted {
+    place: Arc<LogLocation>,
     /// The RocksDB store has the transactions whose markers are before this offset.
     end: Offset,
     newest: Vec<AbortedTransaction>,
 }
 
-impl Owned {
+impl ReplicaState {
     /// Hands a snapshot of the producer state to the log, for the next checkpoint.
     pub(crate) fn snapshot_producers(&mut self) {
         if let Some(log) = &mut self.log
-            && !self.lacks_producers
+            && !self.producer_state_incomplete
         {
             log.set_producer_snapshot(self.partition.log_end(), producer_state::snapshot_of(&self.partition));
             self.bytes_since_snapshot = 0;
@@ -52,13 +52,13 @@ impl Owned {
 
     /// Writes the next chunk of older aborted transactions to the RocksDB store. Returns true if there may be
     /// more.
-    fn store_aborted(&mut self) -> Result<bool, Fault> {
+    fn store_aborted(&mut self) -> Result<bool, StorageError> {
         let (Some(log), Some(producers)) = (&mut self.log, self.partition.producers_mut()) else {
             return Ok(false);
         };
         let all = producers.all_aborted();
         let end = log.reader().aborted_end();
-        if all.len() < 2 * KEPT_ABORTED || self.lacks_producers {
+        if all.len() < 2 * KEPT_ABORTED || self.producer_state_incomplete {
             return Ok(false);
         }
         let older = &all[..all.len() - KEPT_ABORTED];
@@ -75,13 +75,13 @@ impl Replica {
     /// Rebuilds the producer state from the log. If some batches cannot be read, sets `is_incomplete` and
     /// requests a repair.
     pub(crate) fn replay(&self, log: &Log, is_incomplete: &mut bool) -> ProducerTable {
-        let dir = &self.place().dir;
+        let dir = &self.location().dir;
         let (producers, error) = dir.activity.run_long(|| producer_state::replay(log, &dir.producer_memory));
         *is_incomplete = error.is_some();
         self.may_lack_aborts.store(*is_incomplete && producers.has_transactions(), Ordering::Release);
-        if let Some(fault) = error {
-            dir.fail(&fault);
-            dir.suspect(self.id(), fault.unreadable_segment().unwrap_or(Offset::MAX));
+        if let Some(error) = error {
+            dir.fail(&error);
+            dir.report_failed_read(self.id(), error.unreadable_segment().unwrap_or(Offset::MAX));
         }
         producers
     }
@@ -90,13 +90,16 @@ impl Replica {
     /// complete.
     pub(crate) fn complete_producers(&self) -> bool {
         let (is_complete, wakeup) = self.with(|owned| {
-            let log = if owned.lacks_producers { owned.log.as_ref() } else { None };
+            let log = if owned.producer_state_incomplete { owned.log.as_ref() } else { None };
             let Some(log) = log else {
                 return (true, Default::default());
             };
-            let producers = self.replay(log, &mut owned.lacks_producers);
+            let producers = self.replay(log, &mut owned.producer_state_incomplete);
             owned.partition.set_producers(producers);
-            (!owned.lacks_producers, self.publish(owned, &Effects { moved: true, ..Effects::default() }))
+            (
+                !owned.producer_state_incomplete,
+                self.publish(owned, &Effects { view_changed: true, ..Effects::default() }),
+            )
         });
         self.wake(wakeup);
         is_complete
@@ -105,9 +108,9 @@ impl Replica {
     /// Moves older aborted transactions from memory to the RocksDB store.
     pub(crate) fn store_aborted(&self) {
         loop {
-            match self.with(Owned::store_aborted) {
+            match self.with(ReplicaState::store_aborted) {
                 Ok(true) => {}
-                Err(fault) if !fault.is_disk_full() => return self.fail(&fault),
+                Err(error) if !error.is_disk_full() => return self.handle_storage_error(&error),
                 Ok(false) | Err(_) => return,
             }
         }
@@ -135,26 +138,31 @@ impl Replica {
     /// Same as [`aborted`](Self::aborted), for the holder of the lock.
     pub(crate) fn aborted_in(
         &self,
-        owned: &Owned,
+        owned: &ReplicaState,
         offsets: Range<Offset>,
     ) -> Option<Vec<AbortedTransaction>> {
         let newest = self.newest_aborted(owned, &offsets);
         self.with_stored_aborted(offsets, newest)
     }
 
-    fn newest_aborted(&self, owned: &Owned, offsets: &Range<Offset>) -> Newest {
-        let place = Arc::clone(&self.place());
+    fn newest_aborted(&self, owned: &ReplicaState, offsets: &Range<Offset>) -> InMemoryAborted {
+        let place = Arc::clone(&self.location());
         let end = place.reader.aborted_end();
         let newest = owned.partition.producers().aborted(offsets.start.max(end), offsets.end).collect();
-        Newest { place, end, newest }
+        InMemoryAborted { place, end, newest }
     }
 
-    fn with_stored_aborted(&self, offsets: Range<Offset>, newest: Newest) -> Option<Vec<AbortedTransaction>> {
-        let Newest { place, end, newest } = newest;
+    fn with_stored_aborted(
+        &self,
+        offsets: Range<Offset>,
+        newest: InMemoryAborted,
+    ) -> Option<Vec<AbortedTransaction>> {
+        let InMemoryAborted { place, end, newest } = newest;
         if offsets.start >= end {
             return Some(newest);
         }
-        let stored = place.dir.check(place.dir.activity.scan(|| place.reader.aborted(offsets, end)))?;
+        let stored =
+            place.dir.ok_or_fail(place.dir.activity.run_read(|| place.reader.aborted(offsets, end)))?;
         (!place.reader.is_removed()).then(|| [stored, newest].concat())
     }
 }

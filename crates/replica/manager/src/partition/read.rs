@@ -16,9 +16,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_net::{Part, blocking::block_in_place_if};
-use ottla_replica_core::{FetchPosition, View};
-use ottla_storage::{self as storage, Lease, Slice};
+use ottla_net::{FramePart, blocking::block_in_place_if};
+use ottla_replica_core::{FetchPosition, PartitionView};
+use ottla_storage::{self as storage, Lease, LogSlice};
 use ottla_storage_core::{AbortedTransaction, EpochEnd};
 use ottla_types::{ErrorCode, NodeId, Offset};
 use smallvec::SmallVec;
@@ -30,7 +30,7 @@ const LONG_READ: usize = 8 << 20;
 
 /// The kind of reader, which limits the visible records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadAs {
+pub enum FetchIsolation {
     /// A consumer with `read_uncommitted`. It reads below the high watermark.
     Uncommitted,
     /// A consumer with `read_committed`. It reads below the last stable offset.
@@ -39,10 +39,10 @@ pub enum ReadAs {
     Follower(NodeId),
 }
 
-impl ReadAs {
+impl FetchIsolation {
     /// Returns the first offset that the reader may not see.
     #[must_use]
-    pub fn bound(self, view: &View) -> Offset {
+    pub fn bound(self, view: &PartitionView) -> Offset {
         match self {
             Self::Uncommitted => view.high_watermark,
             Self::Committed => view.last_stable_offset,
@@ -61,18 +61,18 @@ pub struct ReadRequest {
     /// True if the first batch is returned even if it is larger than `max_bytes`.
     pub at_least_one_batch: bool,
     /// The kind of reader.
-    pub reader: ReadAs,
+    pub reader: FetchIsolation,
 }
 
 /// One partition of a Fetch response.
 #[derive(Clone, Debug)]
-pub struct Fetched {
+pub struct ReadResult {
     /// [`ErrorCode::NONE`], or an error that consumers know.
     pub error: ErrorCode,
     /// Offsets at the time of the read. Valid even after an error.
-    pub view: View,
+    pub view: PartitionView,
     /// Whole batches.
-    pub records: SmallVec<[Part; 2]>,
+    pub records: SmallVec<[FramePart; 2]>,
     /// Size of `records` in bytes.
     pub bytes: usize,
     /// All of `records` are before this offset. 0 without records.
@@ -88,13 +88,13 @@ pub struct Fetched {
     /// True if the records are being downloaded from remote storage. A long poll is woken when the download
     /// completes.
     pub is_loading: bool,
-    /// Duration of a backlog read, from which [`Replica::rest_after`] computes the throttling. `None` if the
+    /// Duration of a backlog read, from which [`Replica::pause_after`] computes the throttling. `None` if the
     /// read is not throttled.
-    pub busy: Option<Duration>,
+    pub backlog_read_time: Option<Duration>,
 }
 
-impl Fetched {
-    pub(crate) fn empty(view: View, error: ErrorCode) -> Self {
+impl ReadResult {
+    pub(crate) fn empty(view: PartitionView, error: ErrorCode) -> Self {
         let records = SmallVec::new();
         Self {
             error,
@@ -106,7 +106,7 @@ impl Fetched {
             names_local_start: false,
             aborted: None,
             is_loading: false,
-            busy: None,
+            backlog_read_time: None,
         }
     }
 
@@ -120,17 +120,17 @@ impl Fetched {
 impl Replica {
     /// Reads one partition of a Fetch request.
     #[must_use]
-    pub fn read(&self, request: &ReadRequest) -> Fetched {
+    pub fn read(&self, request: &ReadRequest) -> ReadResult {
         let view = self.view();
-        let refuse = |error| Fetched::empty(view, error);
+        let refuse = |error| ReadResult::empty(view, error);
         if self.is_offline()
-            || (request.reader == ReadAs::Committed && self.may_lack_aborts.load(Ordering::Acquire))
+            || (request.reader == FetchIsolation::Committed && self.may_lack_aborts.load(Ordering::Acquire))
         {
             return refuse(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         match view.check_fetch(&request.position, || self.divergence(&request.position)) {
             Ok(None) => {}
-            Ok(Some(end)) => return Fetched { diverging: Some(end), ..refuse(ErrorCode::NONE) },
+            Ok(Some(end)) => return ReadResult { diverging: Some(end), ..refuse(ErrorCode::NONE) },
             Err(code) => return refuse(code),
         }
         let from = request.position.from;
@@ -139,10 +139,10 @@ impl Replica {
             return self.read_remote(view, request);
         }
         let slice = if from >= bound {
-            Ok(Slice::default())
+            Ok(LogSlice::default())
         } else {
             let ReadRequest { max_bytes, at_least_one_batch, .. } = *request;
-            let cached = self.place().reader.read_cached(from, max_bytes, bound, at_least_one_batch);
+            let cached = self.location().reader.read_cached(from, max_bytes, bound, at_least_one_batch);
             let read = || self.read_log(|log| log.read(from, max_bytes, bound, at_least_one_batch));
             cached.map_or_else(|| block_in_place_if(max_bytes > LONG_READ, read), Ok)
         };
@@ -151,7 +151,10 @@ impl Replica {
             Err(code) => refuse(code),
         };
         let has_no_batch = request.at_least_one_batch && fetched.bytes == 0 && !fetched.is_final();
-        if has_no_batch && matches!(request.reader, ReadAs::Follower(_)) && view.needs_empty_batch(from) {
+        if has_no_batch
+            && matches!(request.reader, FetchIsolation::Follower(_))
+            && view.needs_empty_batch(from)
+        {
             self.append_empty_batch(&view);
         }
         // If the segment was offloaded during this read, its records are still readable remotely, but its
@@ -169,36 +172,40 @@ impl Replica {
     /// Computes the throttling pause after a backlog read. The caller must delay its response by the returned
     /// time.
     #[must_use]
-    pub fn rest_after(&self, fetched: &Fetched) -> Duration {
-        fetched.busy.map_or(Duration::ZERO, |busy| self.place().reader.background().rest_after(busy))
+    pub fn pause_after(&self, fetched: &ReadResult) -> Duration {
+        fetched
+            .backlog_read_time
+            .map_or(Duration::ZERO, |busy| self.location().reader.background().pause_after(busy))
     }
 
     fn divergence(&self, position: &FetchPosition) -> Option<EpochEnd> {
         self.peek(|owned| owned.partition.divergence(position))
     }
 
-    fn fetched(&self, view: View, request: &ReadRequest, slice: Slice) -> Fetched {
-        let aborted = (request.reader == ReadAs::Committed).then(|| {
+    fn fetched(&self, view: PartitionView, request: &ReadRequest, slice: LogSlice) -> ReadResult {
+        let aborted = (request.reader == FetchIsolation::Committed).then(|| {
             // Most logs have no aborted transactions, and then no lock is needed.
-            let has_none = slice.is_empty() || (!view.has_aborted && self.place().reader.aborted_end() == 0);
+            let has_none =
+                slice.is_empty() || (!view.has_aborted && self.location().reader.aborted_end() == 0);
             if has_none { Some(Vec::new()) } else { self.aborted(request.position.from..slice.end) }
         });
         if aborted == Some(None) {
-            return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
+            return ReadResult::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
         }
         // Catch-up reads by followers are not throttled, because they improve durability, and the same
         // response also carries current records.
-        let yields = !matches!(request.reader, ReadAs::Follower(_));
+        let yields = !matches!(request.reader, FetchIsolation::Follower(_));
         let busy = if yields { slice.backlog.as_ref().and_then(|backlog| backlog.busy) } else { None };
-        let lease =
-            slice.backlog.map(|backlog| Part::Bytes(Bytes::from_owner(UntilSent { _lease: backlog.lease })));
-        Fetched {
+        let lease = slice
+            .backlog
+            .map(|backlog| FramePart::Bytes(Bytes::from_owner(UntilSent { _lease: backlog.lease })));
+        ReadResult {
             records: slice.parts.into_iter().map(part).chain(lease).collect(),
-            busy,
+            backlog_read_time: busy,
             bytes: slice.bytes,
             end: slice.end,
             aborted: aborted.flatten(),
-            ..Fetched::empty(view, ErrorCode::NONE)
+            ..ReadResult::empty(view, ErrorCode::NONE)
         }
     }
 }
@@ -215,9 +222,9 @@ impl AsRef<[u8]> for UntilSent {
     }
 }
 
-fn part(part: storage::Part) -> Part {
+fn part(part: storage::SliceChunk) -> FramePart {
     match part {
-        storage::Part::Memory(bytes) => Part::Bytes(bytes),
-        storage::Part::File { file, offset, len } => Part::File { file, offset, len },
+        storage::SliceChunk::Memory(bytes) => FramePart::Bytes(bytes),
+        storage::SliceChunk::File { file, offset, len } => FramePart::File { file, offset, len },
     }
 }

@@ -4,9 +4,9 @@
 //! No call blocks on object storage. A call that needs a download starts it and returns [`Poll::Pending`].
 //! When the download completes, the replica's long polls are woken, and the caller tries again.
 
-mod copy;
-pub(crate) mod held;
+pub(crate) mod pending_leader;
 mod restore;
+mod upload;
 
 use std::{
     ops::Range,
@@ -16,19 +16,19 @@ use std::{
 
 use bytes::Bytes;
 use ottla_config::TopicTiering;
-use ottla_replica_core::View;
-use ottla_storage_core::{AbortedTransaction, LeaderEpochs, Lineage, RemoteHead};
+use ottla_replica_core::PartitionView;
+use ottla_storage_core::{AbortedTransaction, LeaderEpochs, Lineage, RemotePrefix};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, is_internal_topic};
 use smallvec::SmallVec;
 
-pub use self::copy::{LeaderLog, SegmentCopy};
-use crate::{FoundOffset, Replica};
+pub use self::upload::{LeaderLog, SegmentUpload};
+use crate::{Replica, TimestampAndOffset};
 
 /// Remote storage, as the replicas see it. Callers may be workers, and may hold a partition's lock.
 pub trait RemoteLogs: Send + Sync + 'static {
     /// Returns the offset up to which the bucket has all local records of the log. `None` while the remote
     /// segments of the partition are not known yet.
-    fn copied_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset>;
+    fn uploaded_end(&self, replica: &Replica, log: &Lineage) -> Option<Offset>;
 
     /// Returns the offset, at most `wanted`, up to which this broker has verified that the uploaded segments
     /// exist in the bucket that it uses. Starts to verify the others, after which retention runs again.
@@ -36,7 +36,7 @@ pub trait RemoteLogs: Send + Sync + 'static {
 
     /// True while retention must skip compacted logs, because consumers may not have returned yet after a
     /// restore.
-    fn spares_restored(&self) -> bool;
+    fn is_retention_paused_after_restore(&self) -> bool;
 
     /// Reads verified batches, from the one that contains the first offset.
     ///
@@ -58,8 +58,8 @@ pub trait RemoteLogs: Send + Sync + 'static {
         replica: &Replica,
         log: &Lineage,
         timestamp: i64,
-        room: &mut ottla_records::Room<'_>,
-    ) -> Poll<Result<Option<FoundOffset>, ErrorCode>>;
+        room: &mut ottla_records::ReserveMemory<'_>,
+    ) -> Poll<Result<Option<TimestampAndOffset>, ErrorCode>>;
 
     /// Returns the leader epochs and producer state before `end`, for a follower whose local log will begin
     /// there. `epoch` is the leader's epoch of the record before `end`. The caller must fill in `log_start`
@@ -67,8 +67,12 @@ pub trait RemoteLogs: Send + Sync + 'static {
     ///
     /// # Errors
     /// As for [`read`](Self::read).
-    fn head(&self, replica: &Replica, end: Offset, epoch: LeaderEpoch)
-    -> Poll<Result<RemoteHead, ErrorCode>>;
+    fn head(
+        &self,
+        replica: &Replica,
+        end: Offset,
+        epoch: LeaderEpoch,
+    ) -> Poll<Result<RemotePrefix, ErrorCode>>;
 }
 
 /// The broker's remote storage, which all replicas share. Never set if tiered storage is disabled.
@@ -116,7 +120,7 @@ impl Replica {
     /// True if the topic's settings neither keep records in the bucket nor ask for their deletion.
     #[must_use]
     pub fn ignores_bucket(&self) -> bool {
-        self.tiering().is_none() && !self.is_backed_up() && !self.settings.load().drops_remote
+        self.tiering().is_none() && !self.is_backed_up() && !self.settings.load().deletes_remote_on_disable
     }
 
     pub(crate) fn remote(&self) -> Option<Arc<dyn RemoteLogs>> {
@@ -127,16 +131,20 @@ impl Replica {
     /// tiering is disabled.
     pub(crate) fn drop_remote_if_switched_off(&self, was_tiered: bool) {
         let view = self.view();
-        if view.drops_remote(self.settings.load().drops_remote, was_tiered, self.remote().is_some()) {
+        if view.drops_remote(
+            self.settings.load().deletes_remote_on_disable,
+            was_tiered,
+            self.remote().is_some(),
+        ) {
             self.wake(self.with(|owned| self.advance_log_start(owned, view.local_start)));
         }
     }
 
     /// True if the segment with `offset` has been deleted locally since the view `seen`.
-    pub(crate) fn is_offloaded(&self, offset: Offset, seen: &View) -> bool {
+    pub(crate) fn is_offloaded(&self, offset: Offset, seen: &PartitionView) -> bool {
         // The log changes before the view does, but both under the lock, so taking the lock waits for the new
         // view.
-        let on_disk = self.place().reader.log_start();
+        let on_disk = self.location().reader.log_start();
         let published = || self.with(|owned| owned.partition.local_start());
         (seen.local_start..on_disk).contains(&offset) && published() > offset
     }
@@ -147,9 +155,9 @@ impl Replica {
         self.lineage_of(&self.view())
     }
 
-    pub(crate) fn lineage_of(&self, view: &View) -> Lineage {
-        let View { log_start, local_start, log_end, .. } = *view;
-        let epochs = LeaderEpochs::new(self.place().reader.epochs());
+    pub(crate) fn lineage_of(&self, view: &PartitionView) -> Lineage {
+        let PartitionView { log_start, local_start, log_end, .. } = *view;
+        let epochs = LeaderEpochs::new(self.location().reader.epochs());
         Lineage { epochs, log_start, local_start, log_end }
     }
 }

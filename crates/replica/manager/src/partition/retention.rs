@@ -4,35 +4,35 @@ use std::sync::{Arc, atomic::Ordering};
 
 use ottla_config::TopicConfig;
 use ottla_replica_core::{Effects, Event};
-use ottla_storage::{DetachedHead, LogReader, SegmentInfo};
+use ottla_storage::{DetachedSegments, LogReader, SegmentInfo};
 use ottla_storage_core::{
     Lineage,
-    retention::{Expired, RetentionLimits, StoredLog, StoredSegment},
+    retention::{ExpiredSegments, RetentionLimits, RetentionLog, RetentionSegment},
 };
 use ottla_types::{Millis, Offset};
 
-use super::{Owned, Replica, Wakeup};
+use super::{Replica, ReplicaState, Wakeup};
 use crate::{DiskState, log_dirs::Dir, producer_state};
 
 /// The result of a retention check.
 #[derive(Clone, Copy)]
-pub(crate) enum Due {
+pub(crate) enum RetentionAction {
     /// Records expire.
-    Delete(Expired),
+    Delete(ExpiredSegments),
     /// Segments are deleted locally, but their records stay readable in remote storage.
-    Offload(Expired),
+    Offload(ExpiredSegments),
     /// This segment cannot expire, because it has a timestamp in the future.
-    Future(StoredSegment),
+    FutureTimestamp(RetentionSegment),
 }
 
 impl Replica {
     /// Returns the sizes and ages of the segments. `None` if the log is not in service.
-    pub(crate) fn stored_segments(&self, owned: &Owned, now: Millis) -> Option<Vec<StoredSegment>> {
-        if owned.log.is_none() || self.is_offline() || self.disk_state() != DiskState::Answers {
+    pub(crate) fn stored_segments(&self, owned: &ReplicaState, now: Millis) -> Option<Vec<RetentionSegment>> {
+        if owned.log.is_none() || self.is_offline() || self.disk_state() != DiskState::Healthy {
             return None;
         }
         let settings = self.settings.load();
-        let place = self.place();
+        let place = self.location();
         let needs_age = limits(&settings).ms >= 0 || settings.tiering.is_some();
         let segments = place.reader.segments();
         let active = segments.last().map_or(0, |segment| segment.base_offset);
@@ -40,56 +40,59 @@ impl Replica {
     }
 
     /// Applies the rules of retention to the log. `None` if there is nothing to do or to report.
-    pub(crate) fn check_retention(&self, owned: &Owned, now: Millis) -> Option<Due> {
+    pub(crate) fn check_retention(&self, owned: &ReplicaState, now: Millis) -> Option<RetentionAction> {
         let mut segments = self.stored_segments(owned, now)?;
-        if self.tiering().is_some_and(|tiering| tiering.copies && tiering.local_retention_ms >= 0) {
+        if self.tiering().is_some_and(|tiering| tiering.uploads_enabled && tiering.local_retention_ms >= 0) {
             // Local retention expires no records, so it can use the file's modification time instead of
             // letting a timestamp in the future fill the disk (KAFKA-20609).
             for segment in segments.iter_mut().filter(|segment| segment.newest > now) {
-                segment.newest = self.place().reader.last_write(segment.base).unwrap_or(segment.newest);
+                segment.newest = self.location().reader.last_write(segment.base).unwrap_or(segment.newest);
             }
         }
         let partition = &owned.partition;
         let log = partition.stored_log(&segments);
         let settings = self.settings.load();
-        let is_spared = settings.cleanup_compact && self.remote().is_some_and(|it| it.spares_restored());
+        let is_spared = settings.cleanup_compact
+            && self.remote().is_some_and(|it| it.is_retention_paused_after_restore());
         let mut limits = if is_spared { RetentionLimits::NONE } else { limits(&settings) };
-        let due = match self.tiering().filter(|tiering| tiering.copies) {
+        let due = match self.tiering().filter(|tiering| tiering.uploads_enabled) {
             Some(tiering) => {
                 limits =
                     RetentionLimits { ms: tiering.local_retention_ms, bytes: tiering.local_retention_bytes };
-                self.offloaded(&log, &partition.lineage(), limits, now).map(Due::Offload)
+                self.offloaded(&log, &partition.lineage(), limits, now).map(RetentionAction::Offload)
             }
             // If the log start offset stays the same, segments are only deleted locally, and no record
             // expires.
             None => log.expired(limits, now).map(|expired| match expired.log_start > log.log_start {
-                true => Due::Delete(expired),
-                false => Due::Offload(expired),
+                true => RetentionAction::Delete(expired),
+                false => RetentionAction::Offload(expired),
             }),
         };
-        due.or_else(|| log.waits_for_future(limits, now).copied().map(Due::Future))
+        due.or_else(|| {
+            log.blocked_by_future_timestamp(limits, now).copied().map(RetentionAction::FutureTimestamp)
+        })
     }
 
     /// Returns the segments to offload: those that are past the local retention limits and whose uploads this
     /// broker has verified.
     fn offloaded(
         &self,
-        log: &StoredLog<'_>,
+        log: &RetentionLog<'_>,
         lineage: &Lineage,
         limits: RetentionLimits,
         now: Millis,
-    ) -> Option<Expired> {
+    ) -> Option<ExpiredSegments> {
         let remote = self.remote()?;
-        let due = log.offloaded(limits, now, remote.copied_end(self, lineage).unwrap_or(0))?;
+        let due = log.offloaded(limits, now, remote.uploaded_end(self, lineage).unwrap_or(0))?;
         log.offloaded(limits, now, remote.verified_end(self, lineage, due.log_start))
     }
 
-    pub(crate) fn warn_of_future(&self, segment: &StoredSegment, now: Millis) {
+    pub(crate) fn warn_of_future(&self, segment: &RetentionSegment, now: Millis) {
         tracing::warn!(
             "{}: retention waits for a timestamp in the future: {} has a record that is {} s ahead. This segment and all \
              later ones stay. Correct the producer's clock, or lower message.timestamp.after.max.ms",
             self.name,
-            self.place().reader.segment_path(segment.base).display(),
+            self.location().reader.segment_path(segment.base).display(),
             segment.newest.since(now) / 1000
         );
     }
@@ -99,12 +102,16 @@ impl Replica {
         if self.tiering().is_some() {
             // After a power failure, the log must not end before its start. The sync runs outside the lock,
             // so that appends do not wait for it.
-            let reader = Arc::clone(&self.place().reader);
-            reader.sync_up_to(reader.sealed_end()).inspect_err(|fault| self.fail(fault)).ok()?;
+            let reader = Arc::clone(&self.location().reader);
+            reader
+                .sync_up_to(reader.sealed_end())
+                .inspect_err(|error| self.handle_storage_error(error))
+                .ok()?;
         }
         let wakeup = self.with(|owned| {
             let due = self.check_retention(owned, now)?;
-            let (Due::Delete(Expired { log_start, roll }) | Due::Offload(Expired { log_start, roll })) = due
+            let (RetentionAction::Delete(ExpiredSegments { log_start, roll })
+            | RetentionAction::Offload(ExpiredSegments { log_start, roll })) = due
             else {
                 return None;
             };
@@ -113,7 +120,7 @@ impl Replica {
                 self.on_disk(|| log.roll())?;
             }
             match due {
-                Due::Delete(_) => Some(self.advance_log_start(owned, log_start)),
+                RetentionAction::Delete(_) => Some(self.advance_log_start(owned, log_start)),
                 _ => self.offload(owned, log_start),
             }
         })?;
@@ -122,9 +129,9 @@ impl Replica {
     }
 
     /// Advances the local log start offset to `to`. The earlier records stay readable in remote storage.
-    fn offload(&self, owned: &mut Owned, to: Offset) -> Option<Wakeup> {
+    fn offload(&self, owned: &mut ReplicaState, to: Offset) -> Option<Wakeup> {
         let mut effects = Effects::default();
-        let is_synced = self.place().reader.recovery_point() >= to;
+        let is_synced = self.location().reader.recovery_point() >= to;
         // A future log has different segment boundaries and must start at one of them, so offloading waits
         // for the move.
         let must_wait = owned.future.is_some() || self.may_lack_aborts.load(Ordering::Acquire);
@@ -141,9 +148,9 @@ impl Replica {
 
     /// Removes the segments below the log start from the log. Returns the files that are left to remove.
     /// Does not take the partition's lock, because appends would then wait for syncs.
-    pub(crate) fn detach_expired(&self, dir: &Dir) -> Option<DetachedHead> {
-        let place = Arc::clone(&self.place());
-        let mut head = DetachedHead::default();
+    pub(crate) fn detach_expired(&self, dir: &Dir) -> Option<DetachedSegments> {
+        let place = Arc::clone(&self.location());
+        let mut head = DetachedSegments::default();
         if !self.is_in_service() || place.dir.number != dir.number {
             return None;
         }
@@ -175,7 +182,7 @@ fn stored(
     log: &LogReader,
     needs_age: bool,
     now: Millis,
-) -> StoredSegment {
+) -> RetentionSegment {
     let is_new = segment.size == 0 && segment.base_offset == active;
     let newest = match segment.max_timestamp {
         // Records of old clients have no timestamps, and compaction can remove all records of a segment. Both
@@ -183,5 +190,5 @@ fn stored(
         -1 if !is_new && needs_age => log.last_write(segment.base_offset).unwrap_or(now),
         timestamp => Millis(timestamp),
     };
-    StoredSegment { base: segment.base_offset, size: segment.size, newest }
+    RetentionSegment { base: segment.base_offset, size: segment.size, newest }
 }

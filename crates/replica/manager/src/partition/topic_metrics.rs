@@ -1,10 +1,10 @@
 //! Counts the traffic of topics, as Kafka does.
 
 use ottla_metrics::Flow;
-use ottla_records::validate::{Defect, Refusal};
+use ottla_records::validate::{BatchRejection, RejectionCause};
 use ottla_types::ErrorCode;
 
-use crate::{Appended, ProduceRefusal, ReadAs, Replica};
+use crate::{AppendResult, FetchIsolation, ProduceRefusal, Replica};
 
 /// Errors that clients cause, and temporary errors. Kafka does not count them as failed requests.
 const USUAL: [ErrorCode; 11] = [
@@ -23,7 +23,7 @@ const USUAL: [ErrorCode; 11] = [
 
 impl Replica {
     /// Counts an append of `bytes`.
-    pub(crate) fn count_append(&self, bytes: usize, result: &Result<Appended, ProduceRefusal>) {
+    pub(crate) fn count_append(&self, bytes: usize, result: &Result<AppendResult, ProduceRefusal>) {
         self.traffic.add(Flow::TotalProduceRequests, 1);
         match result {
             Ok(appended) => {
@@ -42,11 +42,15 @@ impl Replica {
     }
 
     /// Counts the cause of a failed validation.
-    pub(crate) fn count_invalid(&self, refusal: &Refusal) {
+    pub(crate) fn count_invalid(&self, refusal: &BatchRejection) {
         match refusal.defect {
-            Some(Defect::Checksum) => self.traffic.add(Flow::InvalidMessageCrcRecords, 1),
-            Some(Defect::OffsetOrSequence) => self.traffic.add(Flow::InvalidOffsetOrSequenceRecords, 1),
-            Some(Defect::MissingKeys(count)) => self.traffic.add(Flow::NoKeyCompactedTopicRecords, count),
+            Some(RejectionCause::Checksum) => self.traffic.add(Flow::InvalidMessageCrcRecords, 1),
+            Some(RejectionCause::OffsetOrSequence) => {
+                self.traffic.add(Flow::InvalidOffsetOrSequenceRecords, 1)
+            }
+            Some(RejectionCause::MissingKeys(count)) => {
+                self.traffic.add(Flow::NoKeyCompactedTopicRecords, count)
+            }
             None => {}
         }
     }
@@ -60,10 +64,10 @@ impl Replica {
     }
 
     /// Counts bytes that were sent in the response to a Fetch request.
-    pub fn count_sent(&self, reader: ReadAs, bytes: usize) {
+    pub fn count_sent(&self, reader: FetchIsolation, bytes: usize) {
         let flow = match reader {
-            ReadAs::Follower(_) => Flow::ReplicationBytesOut,
-            ReadAs::Uncommitted | ReadAs::Committed => Flow::BytesOut,
+            FetchIsolation::Follower(_) => Flow::ReplicationBytesOut,
+            FetchIsolation::Uncommitted | FetchIsolation::Committed => Flow::BytesOut,
         };
         self.traffic.add(flow, bytes);
     }

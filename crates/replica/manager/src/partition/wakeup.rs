@@ -5,10 +5,10 @@ use std::sync::{
     atomic::{Ordering, fence},
 };
 
-use ottla_replica_core::View;
+use ottla_replica_core::PartitionView;
 
-use super::{Replica, fetch_sessions::Watchers};
-use crate::{Changes, LongPoll, Mark, purgatory::long_poll::Waiting};
+use super::{Replica, fetch_sessions::SessionSubscribers};
+use crate::{ChangeCursor, LongPoll, SessionChanges, purgatory::long_poll::LongPollList};
 
 /// Everything that waits on one partition.
 #[derive(Debug, Default)]
@@ -29,8 +29,8 @@ impl Waiters {
 #[derive(Debug, Default)]
 struct Readers {
     /// Requests without a session.
-    polls: Waiting,
-    sessions: Watchers,
+    polls: LongPollList,
+    sessions: SessionSubscribers,
 }
 
 impl Readers {
@@ -82,7 +82,12 @@ impl Wakeup {
 
     /// Returns the wakeup for a new view. `appended` is the number of bytes after the old log end, and
     /// `uncommitted` the number after the old high watermark.
-    pub(super) fn between(before: &View, view: &View, appended: usize, uncommitted: usize) -> Self {
+    pub(super) fn between(
+        before: &PartitionView,
+        view: &PartitionView,
+        appended: usize,
+        uncommitted: usize,
+    ) -> Self {
         // Waiting requests may have the old leader epoch. They must fail at once, not at the next record.
         if (view.leader, view.leader_epoch) != (before.leader, before.leader_epoch) {
             return Self::ALL;
@@ -97,7 +102,7 @@ impl Wakeup {
         // A marker is small, but it makes all records readable that its transaction has held back.
         let ends_transaction = before.last_stable_offset < before.high_watermark
             && view.last_stable_offset > before.last_stable_offset;
-        let without_appends = View { log_end: view.log_end.min(before.log_end), ..*view };
+        let without_appends = PartitionView { log_end: view.log_end.min(before.log_end), ..*view };
         let consumers = if ends_transaction {
             Change::ANY
         } else if view.high_watermark > before.high_watermark {
@@ -131,14 +136,14 @@ impl Replica {
     }
 
     /// Subscribes a session's `slot` to later changes of this replica. `mark` is from the session's latest
-    /// [`Changes::take`]. Read the replica only after this call, because a change in between would otherwise
+    /// [`SessionChanges::take`]. Read the replica only after this call, because a change in between would otherwise
     /// be missed.
-    pub fn report_to(self: &Arc<Self>, changes: &Arc<Changes>, slot: usize, mark: Mark) {
+    pub fn subscribe(self: &Arc<Self>, changes: &Arc<SessionChanges>, slot: usize, mark: ChangeCursor) {
         self.sessions(changes.is_for_follower()).add(self, changes, slot, mark);
     }
 
     /// Returns the fetch sessions of followers, or those of consumers.
-    pub(crate) fn sessions(&self, followers: bool) -> &Watchers {
+    pub(crate) fn sessions(&self, followers: bool) -> &SessionSubscribers {
         &self.waiters.of(followers).sessions
     }
 }
@@ -148,10 +153,10 @@ impl LongPoll {
     /// false if the replica has already changed since `seen`: by new records, a download, a new leader, its
     /// removal or a failed log directory. The caller must then read again instead of waiting.
     #[must_use]
-    pub fn watch(&self, replica: &Replica, seen: &View, follower: bool) -> bool {
+    pub fn watch(&self, replica: &Replica, seen: &PartitionView, follower: bool) -> bool {
         replica.waiters.of(follower).polls.register(self.waiter());
         fence(Ordering::SeqCst);
-        let relevant = |view: &View| {
+        let relevant = |view: &PartitionView| {
             let end = if follower { view.log_end } else { view.high_watermark };
             let stable = (!follower).then_some(view.last_stable_offset);
             (end, stable, view.leader, view.leader_epoch, view.downloads)

@@ -18,7 +18,7 @@ use tokio::{
 };
 use uuid::Uuid;
 
-use crate::{ControllerLink, DiskState, Replica, partition::Withdrawal, registry::Registry};
+use crate::{ControllerClient, DiskState, Replica, partition::IneligibleReason, registry::ReplicaRegistry};
 
 /// Maximum number of replicas in a request, as in Kafka. More replicas wait for the next request.
 const MAX_REPLICAS: usize = 2_250;
@@ -27,14 +27,14 @@ const BACKOFF: Backoff = Backoff::from_millis(50, 10_000);
 
 /// Assignments that the controller does not know yet.
 #[derive(Default)]
-struct Pending {
+struct AssignmentQueue {
     /// For later requests.
     queued: ReplicaDirs,
     /// In the current request.
     sent: ReplicaDirs,
 }
 
-impl Pending {
+impl AssignmentQueue {
     /// Queues an assignment. False if the same one is already queued or in the current request.
     fn add(&mut self, id: TopicPartitionId, dir: Uuid) -> bool {
         if self.queued.get(&id).or(self.sent.get(&id)) == Some(&dir) {
@@ -80,8 +80,8 @@ impl Pending {
 
 /// Sends assignments to the controller, one request at a time.
 pub(crate) struct Assignments {
-    registry: Arc<Registry>,
-    pending: Mutex<Pending>,
+    registry: Arc<ReplicaRegistry>,
+    pending: Mutex<AssignmentQueue>,
     /// Number of assignments that the controller does not know yet.
     left: watch::Sender<usize>,
     /// Wakes the task when there is something to send.
@@ -90,14 +90,14 @@ pub(crate) struct Assignments {
 }
 
 impl Assignments {
-    pub(crate) fn new(registry: Arc<Registry>) -> Self {
+    pub(crate) fn new(registry: Arc<ReplicaRegistry>) -> Self {
         let pending = Mutex::default();
         let left = watch::Sender::new(0);
         Self { registry, pending, left, signal: Arc::default(), task: OnceLock::new() }
     }
 
     /// Starts the task that sends the requests.
-    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, controller: Arc<dyn ControllerLink>) {
+    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, controller: Arc<dyn ControllerClient>) {
         let work = run(Arc::downgrade(self), Arc::clone(&self.signal), controller);
         self.task.get_or_init(|| Task::start_on(runtime, "dir-assignments", work));
     }
@@ -122,7 +122,7 @@ impl Assignments {
         self.registry.image().feature_level(feature::METADATA_VERSION) >= directory::LEVEL
     }
 
-    fn update<T>(&self, f: impl FnOnce(&mut Pending) -> T) -> T {
+    fn update<T>(&self, f: impl FnOnce(&mut AssignmentQueue) -> T) -> T {
         let mut pending = self.pending.lock();
         let result = f(&mut pending);
         self.left.send_replace(pending.queued.len() + pending.sent.len());
@@ -139,7 +139,7 @@ impl Assignments {
     /// Reports the directory of a replica's log, or that the replica is ineligible.
     pub(crate) fn report(&self, replica: &Replica) {
         // The directory is read under the lock, so that the last report reflects the latest state.
-        let add = |pending: &mut Pending| {
+        let add = |pending: &mut AssignmentQueue| {
             replica.reported_dir().is_some_and(|dir| pending.add_again(replica.id(), dir))
         };
         if self.has_dirs() && self.update(add) {
@@ -148,10 +148,10 @@ impl Assignments {
     }
 
     /// Adds or removes a reason why a replica is ineligible, and reports any change.
-    pub(crate) fn set_withdrawn(&self, replica: &Replica, reason: Withdrawal, applies: bool) {
+    pub(crate) fn set_ineligible(&self, replica: &Replica, reason: IneligibleReason, applies: bool) {
         let before = match applies {
-            true => replica.withdrawals.fetch_or(reason as u8, Ordering::AcqRel),
-            false => replica.withdrawals.fetch_and(!(reason as u8), Ordering::AcqRel),
+            true => replica.ineligible_reasons.fetch_or(reason as u8, Ordering::AcqRel),
+            false => replica.ineligible_reasons.fetch_and(!(reason as u8), Ordering::AcqRel),
         };
         if (before & reason as u8 != 0) != applies {
             self.report(replica);
@@ -186,7 +186,7 @@ impl Assignments {
         let future = self
             .registry
             .by_id(id)
-            .and_then(|replica| replica.with_unless(DiskState::Stalls, |owned| owned.future.clone())?);
+            .and_then(|replica| replica.with_unless(DiskState::Stalled, |owned| owned.future.clone())?);
         if let Some(future) = future.filter(|future| future.dir.id() == Some(dir)) {
             future.assigned.store(true, Ordering::Release);
         }
@@ -229,7 +229,7 @@ impl Assignments {
 
 /// Sends requests until stopped. Holds no strong reference while it waits, because that would keep the log
 /// directories locked.
-async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Arc<dyn ControllerLink>) {
+async fn run(assignments: Weak<Assignments>, signal: Arc<Notify>, controller: Arc<dyn ControllerClient>) {
     let mut backoff = BACKOFF;
     loop {
         let Some(strong) = assignments.upgrade() else { return };
@@ -261,7 +261,7 @@ mod tests {
     #[test]
     fn skips_dirs_that_are_already_in_a_request() {
         let id = |partition| TopicPartitionId { topic: TopicId::METADATA, partition };
-        let mut pending = Pending::default();
+        let mut pending = AssignmentQueue::default();
         let a = Uuid::from_u128(1);
         let b = Uuid::from_u128(2);
         assert!(pending.add(id(0), a) && pending.add(id(1), a));

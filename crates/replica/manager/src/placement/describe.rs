@@ -8,7 +8,7 @@ use ottla_types::TopicPartition;
 use crate::{
     DiskCall, DiskState,
     log_dirs::{Dir, Dirs},
-    registry::Registry,
+    registry::ReplicaRegistry,
     settings::is_cordoned,
 };
 
@@ -60,7 +60,7 @@ pub struct DirStatus {
     /// Passes that the scrub has completed.
     pub scrub_passes: u64,
     /// Seconds for which the scrub, compaction and backlog reads have paused in favor of client traffic.
-    pub rested_seconds: f64,
+    pub throttled_seconds: f64,
     /// Number of corrupt ranges that were found.
     pub damage_found: u64,
     /// Number of corrupt ranges that were repaired or deleted.
@@ -82,10 +82,10 @@ impl DirStatus {
             scrub_progress: f64::from_bits(counts.progress.load(Ordering::Relaxed)),
             scrubbed_bytes: counts.scrubbed.get(),
             scrub_passes: counts.passes.get(),
-            rested_seconds: dir.storage.background().rested().as_secs_f64(),
+            throttled_seconds: dir.storage.background().throttled_time().as_secs_f64(),
             damage_found: counts.found.get(),
             damage_repaired: counts.repaired.get(),
-            damaged_replicas: counts.damaged.load(Ordering::Relaxed),
+            damaged_replicas: counts.corrupt.load(Ordering::Relaxed),
         }
     }
 }
@@ -93,7 +93,7 @@ impl DirStatus {
 /// Describes the online log directories, in the order of `log.dirs`. `wanted` selects the partitions.
 pub(crate) fn describe(
     dirs: &Dirs,
-    registry: &Registry,
+    registry: &ReplicaRegistry,
     wanted: impl Fn(&TopicPartition) -> bool,
 ) -> Vec<DescribedDir> {
     let config = registry.config();
@@ -102,7 +102,7 @@ pub(crate) fn describe(
     let mut described = Vec::with_capacity(dirs.opened().len());
     for dir in dirs.online().filter(|dir| !dir.hangs()) {
         let space =
-            dir.activity.scan(|| dir.storage.space()).inspect_err(|fault| tracing::warn!("{fault}")).ok();
+            dir.activity.run_read(|| dir.storage.space()).inspect_err(|error| tracing::warn!("{error}")).ok();
         positions[dir.number] = Some(described.len());
         described.push(DescribedDir {
             path: dir.path().to_path_buf(),
@@ -113,11 +113,11 @@ pub(crate) fn describe(
         });
     }
     registry.each(|replica| {
-        if !wanted(&replica.name) || replica.place().dir.hangs() {
+        if !wanted(&replica.name) || replica.location().dir.hangs() {
             return;
         }
         let view = replica.view();
-        let place = replica.place();
+        let place = replica.location();
         let mut add = |dir: usize, size, lag: i64, is_future| {
             if let Some(at) = positions[dir] {
                 let name = replica.name.clone();
@@ -125,7 +125,8 @@ pub(crate) fn describe(
             }
         };
         add(place.dir.number, place.reader.size(), view.high_watermark - view.log_end, false);
-        if let Some(future) = replica.with_unless(DiskState::Stalls, |owned| owned.future.clone()).flatten() {
+        if let Some(future) = replica.with_unless(DiskState::Stalled, |owned| owned.future.clone()).flatten()
+        {
             add(future.dir.number, future.reader.size(), view.log_end - future.reader.log_end(), true);
         }
     });

@@ -11,16 +11,16 @@ use std::{
 };
 
 use ottla_metadata::directory;
-use ottla_service::Worker;
+use ottla_service::BackgroundThread;
 use ottla_storage::ReadError;
 use parking_lot::Mutex;
 
 use super::assignments::Assignments;
 use crate::{
     DiskState, Replica,
-    log_dirs::future_log::{CHUNK, CopyError, FutureLog},
-    partition::Place,
-    registry::Registry,
+    log_dirs::future_log::{CHUNK, FutureLog, FutureLogError},
+    partition::LogLocation,
+    registry::ReplicaRegistry,
 };
 
 /// Wait between two attempts if nothing can be copied.
@@ -31,11 +31,11 @@ const MAX_PAUSE_MS: u64 = 60_000;
 const IDLE: Duration = Duration::from_secs(3_600);
 
 /// The replicas that are moving, and the thread that copies them.
-pub(crate) struct Moves {
-    registry: Arc<Registry>,
+pub(crate) struct ReplicaMover {
+    registry: Arc<ReplicaRegistry>,
     assignments: Arc<Assignments>,
     replicas: Mutex<Vec<Arc<Replica>>>,
-    worker: Worker,
+    worker: BackgroundThread,
 }
 
 /// Result of one step of a move.
@@ -46,9 +46,9 @@ enum Step {
     Finished,
 }
 
-impl Moves {
-    pub(crate) fn new(registry: Arc<Registry>, assignments: Arc<Assignments>) -> Self {
-        Self { registry, assignments, replicas: Mutex::default(), worker: Worker::default() }
+impl ReplicaMover {
+    pub(crate) fn new(registry: Arc<ReplicaRegistry>, assignments: Arc<Assignments>) -> Self {
+        Self { registry, assignments, replicas: Mutex::default(), worker: BackgroundThread::default() }
     }
 
     /// Returns the replicas that are currently moving.
@@ -95,8 +95,8 @@ impl Moves {
         }
         tracing::debug!("{}: the move to log dir {} is cancelled", replica.name, future.dir.path().display());
         // The controller may have assigned the new directory already, so report the current one.
-        if future.asked.load(Ordering::Acquire) {
-            let place = replica.place();
+        if future.assignment_requested.load(Ordering::Acquire) {
+            let place = replica.location();
             let dir = if place.dir.is_offline() { Some(directory::LOST) } else { place.dir.id() };
             if let Some(dir) = dir {
                 self.assignments.assign(replica.id(), dir);
@@ -136,12 +136,12 @@ impl Moves {
 
     /// Copies up to `chunk` bytes. If the copy has caught up, it replaces the log.
     fn advance(&self, replica: &Arc<Replica>, chunk: usize) -> Step {
-        if replica.disk_state() != DiskState::Answers {
+        if replica.disk_state() != DiskState::Healthy {
             return Step::Waiting;
         }
         let (future, cleaning) = replica.with(|owned| (owned.future.clone(), owned.cleaning.is_some()));
         let Some(future) = future else { return Step::Finished };
-        let place = Arc::clone(&replica.place());
+        let place = Arc::clone(&replica.location());
         if future.dir.is_offline() || place.dir.is_offline() {
             tracing::info!("{}: the move is cancelled, because a log dir is offline", replica.name);
             self.cancel(replica, false);
@@ -150,7 +150,7 @@ impl Moves {
         if future.dir.hangs() {
             return Step::Waiting;
         }
-        if replica.has_lost_records() || replica.is_withdrawn() {
+        if replica.has_lost_records() || replica.is_ineligible() {
             // A copy would hide the data loss from the next startup, and assigning its directory would make
             // the replica eligible again.
             return Step::Waiting;
@@ -165,9 +165,9 @@ impl Moves {
             Ok(_) if self.is_assigned(replica, &future) && replace(replica, &future) => {
                 return Step::Finished;
             }
-            Ok(_) | Err(CopyError::Read(ReadError::OutOfRange { .. })) => {}
-            Err(CopyError::Read(ReadError::Fault(fault))) => replica.fail(&fault),
-            Err(CopyError::Write(fault)) => future.dir.fail(&fault),
+            Ok(_) | Err(FutureLogError::Read(ReadError::OutOfRange { .. })) => {}
+            Err(FutureLogError::Read(ReadError::StorageError(error))) => replica.handle_storage_error(&error),
+            Err(FutureLogError::Write(error)) => future.dir.fail(&error),
         }
         Step::Waiting
     }
@@ -182,7 +182,7 @@ impl Moves {
         if future.assigned.load(Ordering::Acquire) || self.registry.assigned_dir(replica.id()) == Some(dir) {
             return true;
         }
-        future.asked.store(true, Ordering::Release);
+        future.assignment_requested.store(true, Ordering::Release);
         self.assignments.assign(replica.id(), dir);
         false
     }
@@ -192,25 +192,26 @@ impl Moves {
 fn replace(replica: &Replica, future: &Arc<FutureLog>) -> bool {
     // Most of both logs is synced before the lock is taken. If the old disk fails, the copy still replaces
     // the log.
-    let old = Arc::clone(&replica.place().reader);
+    let old = Arc::clone(&replica.location().reader);
     let _ = old.sync_up_to(old.log_end());
-    if future.dir.check(future.reader.sync_up_to(future.reader.log_end())).is_none() {
+    if future.dir.ok_or_fail(future.reader.sync_up_to(future.reader.log_end())).is_none() {
         return false;
     }
     replica.with(|owned| {
         let is_current = owned.future.as_ref().is_some_and(|current| Arc::ptr_eq(current, future));
         let (true, Some(old)) = (is_current, &owned.log) else { return true };
-        let from = Arc::clone(&replica.place().dir);
-        if from.hangs() || replica.is_withdrawn() {
+        let from = Arc::clone(&replica.location().dir);
+        if from.hangs() || replica.is_ineligible() {
             return false;
         }
         let Some((log, aside)) = future.replace(old, &from, &owned.partition) else { return false };
         let old = owned.log.replace(log);
         owned.future = None;
-        replica.set_place(Place { dir: Arc::clone(&future.dir), reader: Arc::clone(&future.reader) });
-        future.dir.unstored.note(!owned.partition.awaits_store());
+        replica
+            .set_location(LogLocation { dir: Arc::clone(&future.dir), reader: Arc::clone(&future.reader) });
+        future.dir.unstored.retry_unless(!owned.partition.awaits_store());
         if let (Some(old), Some(aside)) = (old, aside) {
-            from.fail_on_error(from.storage.remove_aside(old, aside));
+            from.fail_on_error(from.storage.remove_replaced(old, aside));
         }
         let from = from.path().display();
         let to = future.dir.path().display();

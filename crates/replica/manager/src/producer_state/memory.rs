@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{Holding, StateKind, StateMemory};
+use ottla_config::{ClientStateMemory, StateKind, StateReservation};
 use ottla_storage_core::ProducerTable;
 use ottla_types::Clock;
 
@@ -11,7 +11,7 @@ use crate::ReplicaOptions;
 /// Tracks the memory of producer tables, and expires idle producers early while memory is low.
 #[derive(Clone)]
 pub(crate) struct ProducerMemory {
-    pub(crate) shared: Arc<StateMemory>,
+    pub(crate) shared: Arc<ClientStateMemory>,
     /// Milliseconds for which a producer may retry a batch: `ottla.producer.id.expiration.min.ms`.
     retry_ms: i64,
     pub(crate) clock: Arc<dyn Clock>,
@@ -26,17 +26,17 @@ impl ProducerMemory {
     /// Returns a separate pool with the same limit, for tables that are being loaded. Their replicas add them
     /// to the real pool later.
     pub(crate) fn for_loading(&self) -> Self {
-        Self { shared: StateMemory::new(self.shared.limit()), ..self.clone() }
+        Self { shared: ClientStateMemory::new(self.shared.limit()), ..self.clone() }
     }
 
     /// Returns a handle that tracks the memory of one table, initially 0.
-    pub(crate) fn holding(&self) -> Holding {
+    pub(crate) fn holding(&self) -> StateReservation {
         self.shared.holding(StateKind::Producers)
     }
 
     /// Updates the memory usage of a table after a change, and shrinks the table if necessary. This cannot
     /// wait for the periodic expiry, because a log with many past producers fills the pool within seconds.
-    pub(crate) fn count(&self, producers: &mut ProducerTable, holding: &mut Holding) {
+    pub(crate) fn count(&self, producers: &mut ProducerTable, holding: &mut StateReservation) {
         holding.set(producers.memory());
         if producers.has_grown() {
             self.shrink(producers, holding);
@@ -44,7 +44,7 @@ impl ProducerMemory {
     }
 
     /// Expires the oldest producers of a table for as long as memory is low.
-    pub(crate) fn shrink(&self, producers: &mut ProducerTable, holding: &mut Holding) {
+    pub(crate) fn shrink(&self, producers: &mut ProducerTable, holding: &mut StateReservation) {
         while holding.must_shrink() && producers.expire_oldest(self.clock.earliest(), self.retry_ms) {
             holding.set(producers.memory());
         }

@@ -39,13 +39,13 @@ impl Waiter {
 
 /// Long polls on one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct LongPollList {
     list: Mutex<Vec<Arc<Waiter>>>,
     /// Length of the list, readable without the lock.
     count: AtomicUsize,
 }
 
-impl Waiting {
+impl LongPollList {
     /// Reports that `bytes` more are readable. The caller has published the new view before. Returns true if
     /// a poll still waits for more.
     pub(crate) fn notify(&self, bytes: usize) -> bool {

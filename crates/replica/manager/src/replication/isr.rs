@@ -1,6 +1,6 @@
 //! Sends the ISR changes that this broker's leaders propose to the controller (AlterPartition, KIP-497).
 //!
-//! There is one request in flight at a time, which carries all proposals. [`InSync`] stores only which
+//! There is one request in flight at a time, which carries all proposals. [`AlterPartitionManager`] stores only which
 //! partitions have a proposal, and reads the proposals when it builds the request, because they may have
 //! changed in the meantime.
 
@@ -15,7 +15,7 @@ use std::{
 use ottla_codec::messages::AlterPartitionResponse;
 use ottla_metrics::Metrics;
 use ottla_replica_core::{
-    Event, IsrAnswer, IsrOutcome, IsrProposal,
+    Event, IsrOutcome, IsrProposal, IsrResponse,
     requests::{self, Proposals},
 };
 use ottla_service::{Task, spawn_job};
@@ -23,31 +23,31 @@ use ottla_types::{ErrorCode, FirstFew, Millis, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::Notify};
 
-use self::leaders::Followed;
-use crate::{ControllerLink, DiskState, Replica, log_dirs::Dir, registry::Registry};
+use self::leaders::LeadersWithFollowers;
+use crate::{ControllerClient, DiskState, Replica, log_dirs::Dir, registry::ReplicaRegistry};
 
 /// Wait before a retry, as in Kafka.
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Leaders with followers, and their proposals.
-pub(crate) struct InSync {
-    registry: Arc<Registry>,
+pub(crate) struct AlterPartitionManager {
+    registry: Arc<ReplicaRegistry>,
     pub(crate) metrics: Arc<Metrics>,
-    leaders: Followed<Replica>,
+    leaders: LeadersWithFollowers<Replica>,
     proposals: Arc<Mutex<HashSet<TopicPartitionId>>>,
     /// Wakes the task when there is something to send.
     signal: Arc<Notify>,
     task: OnceLock<Task>,
 }
 
-impl InSync {
-    pub(crate) fn new(registry: Arc<Registry>, metrics: Arc<Metrics>) -> Self {
+impl AlterPartitionManager {
+    pub(crate) fn new(registry: Arc<ReplicaRegistry>, metrics: Arc<Metrics>) -> Self {
         let (leaders, proposals, signal) = Default::default();
         Self { registry, metrics, leaders, proposals, signal, task: OnceLock::new() }
     }
 
     /// Starts the task that sends proposals to the controller.
-    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, controller: Arc<dyn ControllerLink>) {
+    pub(crate) fn start(self: &Arc<Self>, runtime: &Handle, controller: Arc<dyn ControllerClient>) {
         let work = run(Arc::downgrade(self), Arc::clone(&self.signal), controller);
         self.task.get_or_init(|| Task::start_on(runtime, "isr-changes", work));
     }
@@ -84,7 +84,9 @@ impl InSync {
             // Retry the proposals that were postponed because of a stalled disk.
             self.signal.notify_one();
         }
-        for replica in self.leaders().into_iter().filter(|replica| replica.place().dir.number == dir.number) {
+        for replica in
+            self.leaders().into_iter().filter(|replica| replica.location().dir.number == dir.number)
+        {
             // The contents of a failed directory are unknown, so the controller decides who is in sync.
             if !replica.is_offline() && replica.on_deadline(now) {
                 self.propose(replica.id());
@@ -104,14 +106,14 @@ impl InSync {
         let replica = self.unlocked(id)?;
         let (proposal, awaited) = replica
             .with(|owned| Some((owned.partition.pending_isr()?.clone(), owned.partition.awaited_sync())))?;
-        if awaited.is_none_or(|end| end <= replica.place().reader.recovery_point()) {
+        if awaited.is_none_or(|end| end <= replica.location().reader.recovery_point()) {
             return Some(proposal);
         }
-        let ticket = replica.sync_ticket();
+        let pending_ack = replica.request_sync();
         let proposals = Arc::clone(&self.proposals);
         let signal = Arc::clone(&self.signal);
         spawn_job(async move {
-            let is_synced = ticket.done().await == ErrorCode::NONE;
+            let is_synced = pending_ack.done().await == ErrorCode::NONE;
             proposals.lock().insert(id);
             // After a failure, the next check for lag tries again.
             if is_synced {
@@ -125,7 +127,7 @@ impl InSync {
     /// that it does not delay the others.
     fn unlocked(&self, id: TopicPartitionId) -> Option<Arc<Replica>> {
         let replica = self.registry.by_id(id)?;
-        if replica.with_unless(DiskState::Stalls, |_| ()).is_none() {
+        if replica.with_unless(DiskState::Stalled, |_| ()).is_none() {
             self.proposals.lock().insert(id);
             return None;
         }
@@ -134,7 +136,7 @@ impl InSync {
 
     /// Passes the controller's responses to the leaders. Logs one line for all changes, and one for all
     /// rejections.
-    pub(crate) fn answered(&self, answers: Vec<(TopicPartitionId, IsrProposal, IsrAnswer)>) {
+    pub(crate) fn answered(&self, answers: Vec<(TopicPartitionId, IsrProposal, IsrResponse)>) {
         let mut changed = FirstFew::default();
         let mut refused = FirstFew::default();
         for (id, asked, answer) in answers {
@@ -142,15 +144,15 @@ impl InSync {
             match &answer {
                 // The ISR is unchanged: the leader has only reported a sync or the end of its recovery. This
                 // is not logged, because it can happen for all partitions.
-                IsrAnswer::Decided { .. } if asked.isr.len() == asked.members_before => {}
-                IsrAnswer::Decided { isr, .. } => {
+                IsrResponse::Decided { .. } if asked.isr.len() == asked.members_before => {}
+                IsrResponse::Decided { isr, .. } => {
                     changed.push(format_args!("{} {isr:?}", replica.name));
                     let has_shrunk = asked.isr.len() < asked.members_before;
                     if has_shrunk { &self.metrics.isr_shrinks } else { &self.metrics.isr_expands }.add(1);
                 }
-                IsrAnswer::Refused => refused.push(format_args!("{} {:?}", replica.name, asked.isr)),
+                IsrResponse::Refused => refused.push(format_args!("{} {:?}", replica.name, asked.isr)),
             }
-            replica.on(Event::IsrAnswered { asked, answer });
+            replica.on(Event::IsrAnswered { proposal: asked, answer });
         }
         if changed.count() > 0 {
             tracing::info!("The in-sync replicas are now: {changed}");
@@ -189,7 +191,11 @@ impl InSync {
 
 /// Sends proposals until stopped. Holds no strong reference while it waits, because that would keep the log
 /// directories locked.
-async fn run(in_sync: Weak<InSync>, signal: Arc<Notify>, controller: Arc<dyn ControllerLink>) {
+async fn run(
+    in_sync: Weak<AlterPartitionManager>,
+    signal: Arc<Notify>,
+    controller: Arc<dyn ControllerClient>,
+) {
     loop {
         let Some(strong) = in_sync.upgrade() else { return };
         let node = strong.registry.node;

@@ -4,12 +4,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_replica_core::election::LogReport;
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Millis, NodeId, TopicPartition, TopicPartitionId, UNCLEAN_ELECTION_COMMAND};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::{DiskState, registry::Registry};
+use crate::{DiskState, registry::ReplicaRegistry};
 
 /// Time in milliseconds without a leader after which the broker logs a warning that explains why.
 const WARN_AFTER_MS: i64 = 10_000;
@@ -30,21 +30,21 @@ pub struct WaitingReplica {
 }
 
 /// This broker's partitions without a leader, if they have other replicas or a closed log.
-pub(crate) struct Leaderless {
-    registry: Arc<Registry>,
-    waiting: Mutex<Waiting>,
+pub(crate) struct LeaderlessPartitions {
+    registry: Arc<ReplicaRegistry>,
+    waiting: Mutex<LeaderlessState>,
     added: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct LeaderlessState {
     partitions: BTreeSet<TopicPartitionId>,
     /// Time at which the warning is due. `None` once it has been logged.
     warn_at: Option<Millis>,
 }
 
-impl Leaderless {
-    pub(crate) fn new(registry: Arc<Registry>) -> Self {
+impl LeaderlessPartitions {
+    pub(crate) fn new(registry: Arc<ReplicaRegistry>) -> Self {
         Self { registry, waiting: Mutex::default(), added: Notify::new() }
     }
 
@@ -71,7 +71,7 @@ impl Leaderless {
             let replica = self.registry.by_id(*id).filter(|replica| replica.is_in_service());
             let Some(replica) = replica else { return false };
             // The heartbeat must not wait for a disk, so a later heartbeat carries this report.
-            let report = replica.peek_unless(DiskState::Stalls, |owned| owned.partition.report());
+            let report = replica.peek_unless(DiskState::Stalled, |owned| owned.partition.report());
             let Some(report) = report else { return true };
             report.map(|report| reports.push((*id, report))).is_some()
         });
@@ -86,7 +86,7 @@ impl Leaderless {
             let replica = self.registry.by_id(id)?;
             let assigned = image.partition_by_id(id.topic, id.partition)?;
             let absent = assigned.replicas.iter().copied().filter(is_absent).collect();
-            let mut log = extent(&report, replica.place().reader.problem());
+            let mut log = extent(&report, replica.location().reader.loss_description());
             let node = self.registry.node;
             if !assigned.is_eligible(node) && !assigned.last_known_elr.contains(&node) {
                 log.push_str(", but had left the ISR earlier");
@@ -116,15 +116,15 @@ impl Leaderless {
     }
 }
 
-/// Describes the offsets that a log has. `problem` names those that a closed log lacks.
+/// Describes the offsets that a log has. `loss_description` names those that a closed log lacks.
 fn extent(report: &LogReport, problem: Option<String>) -> String {
     let LogReport { start, end, .. } = report;
     match (report.loss, problem) {
-        (Some(Loss::Closed { end, .. }), Some(problem)) => {
+        (Some(LogLoss::Closed { end, .. }), Some(problem)) => {
             format!("ends before offset {end} and is closed ({problem})")
         }
-        (Some(Loss::Closed { end, .. }), None) => format!("ends before offset {end} and was salvaged"),
-        (Some(Loss::Start { .. }), _) => {
+        (Some(LogLoss::Closed { end, .. }), None) => format!("ends before offset {end} and was salvaged"),
+        (Some(LogLoss::Start { .. }), _) => {
             format!("ends before offset {end} and has lost the offsets before {start}")
         }
         (Some(_), _) => format!("ends before offset {end} and has lost its later records"),

@@ -9,18 +9,18 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ottla_config::ReplicationThrottle;
-use ottla_metrics::Samples;
+use ottla_metrics::SlidingWindow;
 use ottla_types::Millis;
 use parking_lot::Mutex;
 
 /// Bytes of the latest samples.
 #[derive(Debug)]
-pub(crate) struct QuotaWindow(Samples);
+pub(crate) struct QuotaWindow(SlidingWindow);
 
 impl QuotaWindow {
     /// Creates a window of `samples` (`replication.quota.window.num`), each `sample_ms` milliseconds long.
     pub(crate) fn new(samples: usize, sample_ms: i64) -> Self {
-        Self(Samples::new(samples, sample_ms))
+        Self(SlidingWindow::new(samples, sample_ms))
     }
 
     /// Adds bytes that were transferred.

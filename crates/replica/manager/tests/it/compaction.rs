@@ -8,7 +8,8 @@ use std::{collections::BTreeMap, fs, sync::Arc, thread, time::Duration};
 use ottla_codec::persisted::metadata::ConfigRecord;
 use ottla_records::{BatchBuilder, Codec};
 use ottla_replica_manager::{
-    AppendOptions, FetchPosition, Isolation, OffsetQuery, ReadAs, ReadRequest, Replica, ReplicaManager,
+    AppendOptions, FetchIsolation, FetchPosition, Isolation, OffsetQuery, ReadRequest, Replica,
+    ReplicaManager,
 };
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, Offset};
@@ -70,7 +71,7 @@ fn read_all(replica: &Replica) -> Vec<Record> {
             },
             max_bytes: 500,
             at_least_one_batch: true,
-            reader: ReadAs::Uncommitted,
+            reader: FetchIsolation::Uncommitted,
         });
         assert_eq!(fetched.error, ErrorCode::NONE);
         if fetched.bytes == 0 {
@@ -176,7 +177,7 @@ proptest! {
 }
 
 #[test]
-fn cleans_other_logs_when_one_is_damaged() {
+fn cleans_other_logs_when_one_is_corrupt() {
     let node = Node::new();
     let manager = start(&node);
     let logs = ["bad", "good"].map(|name| create(&node, &manager, name, &[]));

@@ -26,10 +26,10 @@ use ottla_codec::{
         TopicRecord,
     },
 };
-use ottla_metadata::{Fact, Image, directory};
+use ottla_metadata::{Image, MetadataEntry, directory};
 use ottla_net::peer::{Connections, PeerOptions};
 use ottla_replica_manager::{
-    AppendOptions, ControllerLink, LongPoll, ReplicaManager, ReplicaOptions, ReplicationParts,
+    AppendOptions, ControllerClient, LongPoll, ReplicaManager, ReplicaOptions, ReplicationContext,
 };
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
 use ottla_storage_core::Origin;
@@ -88,7 +88,7 @@ impl Node {
     }
 
     fn change(&self, record: impl Into<MetadataRecord>) {
-        self.image.lock().apply(&Fact::at_level(record, 27));
+        self.image.lock().apply(&MetadataEntry::at_level(record, 27));
     }
 
     /// Lets the controller assign a directory to a partition.
@@ -448,7 +448,7 @@ struct TestController {
     responses: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl ControllerLink for TestController {
+impl ControllerClient for TestController {
     fn alter_partition(
         &self,
         _: AlterPartitionRequest,
@@ -493,7 +493,7 @@ impl ControllerLink for TestController {
 
 impl TestController {
     fn start(&self, manager: &Arc<ReplicaManager>) {
-        manager.start_replication(ReplicationParts {
+        manager.start_replication(ReplicationContext {
             links: Arc::new(Connections::new(PeerOptions::default(), 0)),
             controller: Arc::new(self.clone()),
             runtime: tokio::runtime::Handle::current(),
@@ -514,7 +514,7 @@ impl TestController {
 }
 
 /// Creates a corrupt log.
-fn damage(node: &Node, dir: &str, partition: &str) {
+fn corrupt(node: &Node, dir: &str, partition: &str) {
     let log = node.path(dir).join(partition);
     fs::create_dir(&log).expect("creates");
     fs::write(log.join("partition.metadata"), "version: 0\ntopic_id: nonsense").expect("writes");
@@ -522,9 +522,9 @@ fn damage(node: &Node, dir: &str, partition: &str) {
 }
 
 #[test]
-fn stores_no_epoch_while_cluster_needs_a_damaged_log() {
+fn stores_no_epoch_while_cluster_needs_a_corrupt_log() {
     let node = Node::new(2);
-    damage(&node, "a", "t-1");
+    corrupt(&node, "a", "t-1");
     let epoch = 2;
     let ends_with = |expected: i64| {
         let manager = node.start();
@@ -561,7 +561,7 @@ fn stores_no_epoch_while_cluster_needs_a_damaged_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reports_dirs_and_lost_replicas_to_the_controller() {
     let node = Node::new(3);
-    damage(&node, "a", "t-2");
+    corrupt(&node, "a", "t-2");
     let manager = node.start();
     let controller = TestController::default();
     controller.start(&manager);
@@ -590,18 +590,18 @@ async fn reports_dirs_and_lost_replicas_to_the_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reports_its_dir_again_after_a_late_withdrawal() {
+async fn reports_its_dir_again_after_a_late_request_to_be_ineligible() {
     let node = Node::new(1);
     node.assigned(0, A);
     let manager = node.start();
     let controller = TestController::default();
     controller.start(&manager);
     let responses = controller.responses.lock().await;
-    node.assigned(0, directory::WITHDRAWN);
+    node.assigned(0, directory::INELIGIBLE);
     node.apply(&manager);
     until("the dir is reported", || !controller.dirs.lock().is_empty());
     // An old request undoes the report, and the broker sees that before it gets the response.
-    for dir in [A, directory::WITHDRAWN] {
+    for dir in [A, directory::INELIGIBLE] {
         node.assigned(0, dir);
         node.apply(&manager);
     }
@@ -728,7 +728,7 @@ fn keeps_one_log_when_two_dirs_have_a_partition() {
 }
 
 #[test]
-fn uses_the_assigned_log_when_an_old_one_is_damaged() {
+fn uses_the_assigned_log_when_an_old_one_is_corrupt() {
     let node = with_two_logs();
     node.assigned(0, B);
     fs::write(node.path("a").join("t-0/partition.metadata"), "version: 0\ntopic").expect("writes");

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_codec::persisted::metadata::{ConfigRecord, PartitionChangeRecord};
 use ottla_replica_manager::{
-    AppendOptions, FetchPosition, FollowerFetch, Isolation, LongPoll, OffsetQuery, ReadAs, ReadRequest,
-    Replica, Ticket,
+    AppendOptions, FetchIsolation, FetchPosition, FollowerFetch, Isolation, LongPoll, OffsetQuery,
+    PendingAck, ReadRequest, Replica,
 };
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, Millis, Offset};
@@ -23,7 +23,7 @@ fn read(replica: &Arc<Replica>, from: Offset) -> ReadRequest {
         position: FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true },
         max_bytes: 1 << 20,
         at_least_one_batch: true,
-        reader: ReadAs::Uncommitted,
+        reader: FetchIsolation::Uncommitted,
     }
 }
 
@@ -34,12 +34,12 @@ async fn reads_and_acknowledges_appended_records() {
     let replica = node.create(&manager, "a", 1);
     let first = manager.append(&replica, &batch(3), &ONE).expect("appended");
     assert_eq!((first.base_offset, first.last_offset, first.log_append_time, first.log_start), (0, 2, -1, 0));
-    assert_eq!(first.ticket.ready(), Some(ErrorCode::NONE));
+    assert_eq!(first.pending_ack.ready(), Some(ErrorCode::NONE));
     let second = manager.append(&replica, &batch(2), &ALL).expect("appended");
     assert_eq!(second.base_offset, 3);
     // With one in-sync replica, the acknowledgement waits for the disk, but readers do not.
     assert_eq!(replica.view().high_watermark, 5);
-    assert_eq!(Ticket::wait_all(&[second.ticket], Duration::from_secs(30)).await, [ErrorCode::NONE]);
+    assert_eq!(PendingAck::wait_all(&[second.pending_ack], Duration::from_secs(30)).await, [ErrorCode::NONE]);
     let fetched = replica.read(&read(&replica, 1));
     assert_eq!(fetched.error, ErrorCode::NONE);
     assert_eq!(fetched.bytes, batch(3).len() + batch(2).len());
@@ -65,8 +65,8 @@ async fn acknowledges_appends_to_many_logs_at_once() {
     // There are more logs than sync threads, and some appends arrive while their log is synced.
     let appends = replicas.iter().cycle().take(200);
     let appends = appends.map(|replica| manager.append(replica, &batch(1), &ALL).expect("appended"));
-    let tickets: Vec<Ticket> = appends.map(|appended| appended.ticket).collect();
-    assert_eq!(Ticket::wait_all(&tickets, Duration::from_secs(30)).await, [ErrorCode::NONE; 200]);
+    let pending_acks: Vec<PendingAck> = appends.map(|appended| appended.pending_ack).collect();
+    assert_eq!(PendingAck::wait_all(&pending_acks, Duration::from_secs(30)).await, [ErrorCode::NONE; 200]);
 }
 
 #[test]
@@ -196,7 +196,7 @@ fn applies_topic_settings_of_the_image() {
     node.clock_to(77_000);
     let stamped = manager.append(&replica, &batch(1), &ALL).expect("appended");
     assert_eq!(stamped.log_append_time, 77_000);
-    assert_eq!(stamped.ticket.ready(), Some(ErrorCode::NONE), "synced because of flush.messages");
+    assert_eq!(stamped.pending_ack.ready(), Some(ErrorCode::NONE), "synced because of flush.messages");
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn syncs_batches_when_it_serves_them_for_a_repair() {
     let mut fetched = replica.read(&read(&replica, 0));
     replica.serve_repair(0, 1 << 20, &mut fetched);
     assert_eq!(recovery_points(), "0\n1\na 0 3\n");
-    assert!(!fetched.view.is_stale);
+    assert!(!fetched.view.has_stale_high_watermark);
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn writes_checkpoints_when_their_intervals_end() {
     manager.append(&replica, &batch(1), &ONE).expect("appended");
     // The node's clock stays at 10,000 ms, so its own thread finds no work.
     let written = [99, 100, 199, 200].map(|ms| {
-        manager.upkeep(Millis(10_000 + ms));
+        manager.run_scheduled_jobs(Millis(10_000 + ms));
         let text = std::fs::read_to_string(node.path().join("replication-offset-checkpoint"));
         (text.is_ok_and(|text| text.contains("a 0 1")), dir.dirty().is_empty())
     });
@@ -304,7 +304,7 @@ fn finds_offsets_by_position_and_timestamp() {
     assert_eq!(ask(OffsetQuery::At(1_001)), (1, 1_001, 0));
     assert_eq!(ask(OffsetQuery::At(1_500)), (2, 3_000, 0));
     assert_eq!(ask(OffsetQuery::At(9_000)), (-1, -1, -1));
-    assert_eq!(ask(OffsetQuery::LastCopied), (-1, -1, -1));
+    assert_eq!(ask(OffsetQuery::LatestTiered), (-1, -1, -1));
     let epoch = |epoch| replica.list_offset(OffsetQuery::Latest, Isolation::Uncommitted, epoch);
     assert_eq!(epoch(5), Err(ErrorCode::UNKNOWN_LEADER_EPOCH));
     assert_eq!(epoch(-5), Err(ErrorCode::FENCED_LEADER_EPOCH));
@@ -318,10 +318,10 @@ fn upkeep_expires_producers() {
     manager.append(&replica, &idempotent(7, 0, 0), &ONE).expect("appended");
     assert_eq!(replica.producers().len(), 1);
     node.clock_to(700_000);
-    manager.upkeep(ottla_types::Millis(700_000));
+    manager.run_scheduled_jobs(ottla_types::Millis(700_000));
     assert_eq!(replica.producers().len(), 1);
     node.clock_to(90_000_000);
-    manager.upkeep(ottla_types::Millis(90_000_000));
+    manager.run_scheduled_jobs(ottla_types::Millis(90_000_000));
     assert_eq!(replica.producers().len(), 0);
 }
 
@@ -333,7 +333,7 @@ fn expires_producers_after_the_changed_time() {
     manager.append(&replica, &idempotent(7, 0, 0), &ONE).expect("appended");
     let later = |at: i64| {
         node.clock_to(at);
-        manager.upkeep(ottla_types::Millis(at));
+        manager.run_scheduled_jobs(ottla_types::Millis(at));
         replica.producers().len()
     };
     assert_eq!(later(700_000), 1);
@@ -376,7 +376,7 @@ async fn acks_all_waits_for_in_sync_followers() {
     let manager = node.start();
     let replica = node.create_replicated(&manager, "a", &[1, 2]);
     let appended = manager.append(&replica, &batch(2), &ALL).expect("appended");
-    assert_eq!(appended.ticket.ready(), None);
+    assert_eq!(appended.pending_ack.ready(), None);
     assert_eq!(replica.view().high_watermark, 0);
     assert_eq!(replica.check_follower(2, -1, true), Ok(()));
     assert_eq!(replica.check_follower(3, -1, true), Err(ErrorCode::UNKNOWN_LEADER_EPOCH));
@@ -385,26 +385,26 @@ async fn acks_all_waits_for_in_sync_followers() {
     assert!(poll.watch(&replica, &replica.view(), false));
     let fetched = |offset| FollowerFetch { broker: 2, broker_epoch: -1, offset, log_start: 0 };
     manager.follower_fetched(&replica, 0, fetched(0));
-    assert_eq!(appended.ticket.ready(), None);
+    assert_eq!(appended.pending_ack.ready(), None);
     manager.follower_fetched(&replica, 0, fetched(2));
-    assert_eq!(appended.ticket.done().await, ErrorCode::NONE);
+    assert_eq!(appended.pending_ack.done().await, ErrorCode::NONE);
     assert!(poll.until(Instant::now() + Duration::from_secs(5)).await, "the high watermark wakes the poll");
     // The follower lags, so the leader proposes an ISR without it.
     let waiting = manager.append(&replica, &batch(1), &ALL).expect("appended");
     node.clock_to(100_000);
-    manager.upkeep(ottla_types::Millis(100_000));
+    manager.run_scheduled_jobs(ottla_types::Millis(100_000));
     let proposals = manager.take_isr_proposals();
     assert_eq!(proposals.len(), 1);
     assert_eq!(proposals[0].1.isr, [1]);
     let answer =
-        ottla_replica_manager::IsrAnswer::Decided { leader_epoch: 0, partition_epoch: 1, isr: vec![1] };
+        ottla_replica_manager::IsrResponse::Decided { leader_epoch: 0, partition_epoch: 1, isr: vec![1] };
     manager.isr_answered(proposals[0].0, proposals[0].1.clone(), answer);
     // The controller may have decided on the basis of other settings, so the new ISR takes effect only once
     // an image has it.
-    assert_eq!(waiting.ticket.ready(), None);
+    assert_eq!(waiting.pending_ack.ready(), None);
     node.apply(&manager, alone(&replica));
     // This broker is the only in-sync replica now, so the record must be synced.
-    assert_eq!(waiting.ticket.done().await, ErrorCode::NONE);
+    assert_eq!(waiting.pending_ack.done().await, ErrorCode::NONE);
 }
 
 /// The controller gets the current proposal, not the first one.
@@ -419,7 +419,7 @@ fn sends_the_current_proposal_when_it_has_changed() {
         manager.follower_fetched(&replica, 0, fetch);
         node.clock_to(until);
         manager.append(&replica, &batch(1), &ONE).expect("appended");
-        manager.upkeep(ottla_types::Millis(until));
+        manager.run_scheduled_jobs(ottla_types::Millis(until));
     };
     let in_sync = |isr: &[i32]| {
         let change =
@@ -487,7 +487,7 @@ fn commits_nothing_when_min_isr_rises_as_isr_shrinks() {
     node.change(set_min_isr("2"));
     node.apply(&manager, alone(&replica));
     assert_eq!(replica.view().high_watermark, 0);
-    assert_eq!(appended.ticket.ready(), None);
+    assert_eq!(appended.pending_ack.ready(), None);
     let refusal = manager.append(&replica, &batch(1), &ALL).expect_err("too few");
     assert_eq!(refusal.code, ErrorCode::NOT_ENOUGH_REPLICAS);
     node.apply(&manager, set_min_isr("1"));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{Creator, StateMemory};
+use ottla_config::{ClientStateMemory, StateCreator};
 use ottla_replica_manager::{AppendOptions, ProduceRefusal, Replica, ReplicaManager};
 use ottla_storage_core::{Origin, PRODUCER_BYTES};
 use ottla_types::Millis;
@@ -19,8 +19,8 @@ const ROOM: usize = 200;
 /// The default of `ottla.producer.id.expiration.min.ms`.
 const RETRY_MS: i64 = 900_000;
 
-pub(crate) fn small_memory() -> Arc<StateMemory> {
-    StateMemory::new(ROOM * PRODUCER_BYTES)
+pub(crate) fn small_memory() -> Arc<ClientStateMemory> {
+    ClientStateMemory::new(ROOM * PRODUCER_BYTES)
 }
 
 /// Appends one batch of an idempotent producer on behalf of a client. Returns its base offset.
@@ -30,7 +30,8 @@ fn send(
     id: i64,
     sequence: i32,
 ) -> Result<i64, ProduceRefusal> {
-    let client = Creator::Client { principal: "User:ann", id: "flood", address: ([10, 0, 0, 1], 7).into() };
+    let client =
+        StateCreator::Client { principal: "User:ann", id: "flood", address: ([10, 0, 0, 1], 7).into() };
     manager
         .append_for(Some(&client), replica, &idempotent(id, 0, sequence), &ONE, None)
         .map(|it| it.base_offset)
@@ -46,7 +47,7 @@ fn flood(manager: &ReplicaManager, replica: &Arc<Replica>) {
 
 fn upkeep_at(node: &Node, manager: &ReplicaManager, ms: i64) {
     node.clock_to(ms);
-    manager.upkeep(Millis(ms));
+    manager.run_scheduled_jobs(Millis(ms));
 }
 
 #[test]

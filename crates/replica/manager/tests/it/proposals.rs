@@ -11,7 +11,7 @@ use ottla_codec::{
     persisted::metadata::{PartitionRecord, TopicRecord},
 };
 use ottla_net::peer::{Connections, PeerOptions};
-use ottla_replica_manager::{ControllerLink, ReplicationParts};
+use ottla_replica_manager::{ControllerClient, ReplicationContext};
 use ottla_types::ErrorCode;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -21,7 +21,7 @@ use crate::support::Node;
 /// A controller that records the partitions with a proposal, and refuses all requests.
 struct Recorder(watch::Sender<BTreeSet<i32>>);
 
-impl ControllerLink for Recorder {
+impl ControllerClient for Recorder {
     fn alter_partition(
         &self,
         request: AlterPartitionRequest,
@@ -47,7 +47,7 @@ async fn proposes_for_new_replicas_that_recover() {
     let proposed = watch::Sender::new(BTreeSet::new());
     let manager = node.start();
     let mut received = proposed.subscribe();
-    manager.start_replication(ReplicationParts {
+    manager.start_replication(ReplicationContext {
         links: Arc::new(Connections::new(PeerOptions::default(), 0)),
         controller: Arc::new(Recorder(proposed)),
         runtime: tokio::runtime::Handle::current(),

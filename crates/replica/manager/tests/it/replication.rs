@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use ottla_metadata::directory;
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_manager::{AppendOptions, Replica, ReplicaManager, Ticket};
+use ottla_replica_manager::{AppendOptions, PendingAck, Replica, ReplicaManager};
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 use parking_lot::Mutex;
@@ -41,12 +41,12 @@ fn append(
     number: i32,
     sequence: i32,
     options: &AppendOptions<'_>,
-) -> Result<(Offset, Ticket), ErrorCode> {
+) -> Result<(Offset, PendingAck), ErrorCode> {
     let broker = cluster.broker(node).ok_or(ErrorCode::NETWORK_EXCEPTION)?;
     let id = TopicPartitionId { topic: cluster::TOPIC, partition: number };
     let replica = broker.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
     let appended = broker.append(&replica, &batch(sequence), options).map_err(|refusal| refusal.code)?;
-    Ok((appended.base_offset, appended.ticket))
+    Ok((appended.base_offset, appended.pending_ack))
 }
 
 async fn acknowledged(
@@ -65,8 +65,8 @@ async fn acknowledged_within(
     number: i32,
     sequence: i32,
 ) -> Result<Offset, ErrorCode> {
-    let (offset, ticket) = append(cluster, node, number, sequence, &ALL)?;
-    match Ticket::wait_all(&[ticket], timeout).await[0] {
+    let (offset, pending_ack) = append(cluster, node, number, sequence, &ALL)?;
+    match PendingAck::wait_all(&[pending_ack], timeout).await[0] {
         ErrorCode::NONE => Ok(offset),
         error => Err(error),
     }
@@ -125,13 +125,13 @@ async fn copies_a_compacted_log_to_a_new_follower() {
     cluster.set_on_topic("internal.segment.bytes", "600");
     let leader = cluster.broker(1).expect("it runs");
     let replica = cluster.replica(1, 0);
-    let mut tickets = Vec::new();
+    let mut pending_acks = Vec::new();
     for number in 0..100u8 {
         let mut builder = BatchBuilder::new(0);
         builder.append(5_000, Some(&[number % 5]), Some(&[number; 50]), &[]);
-        tickets.push(leader.append(&replica, &builder.build(), &ALL).expect("appended").ticket);
+        pending_acks.push(leader.append(&replica, &builder.build(), &ALL).expect("appended").pending_ack);
     }
-    assert_eq!(Ticket::wait_all(&tickets, HANGS).await, [ErrorCode::NONE; 100]);
+    assert_eq!(PendingAck::wait_all(&pending_acks, HANGS).await, [ErrorCode::NONE; 100]);
     leader.compact_logs();
     let mut headers = replica.batches(0).map(|batch| batch.expect("sound").header);
     let [epoch_start, first] = [(); 2].map(|()| headers.next().expect("a batch"));
@@ -150,12 +150,14 @@ async fn removes_lagging_follower_and_acknowledges() {
     let cluster = Cluster::start(3, 1, LONG_LAG_MS);
     acknowledged(&cluster, 1, 0, 0).await.expect("acknowledged");
     cluster.cut(3, 1, true);
-    let (_, ticket) = append(&cluster, 1, 0, 1, &ALL).expect("appended");
+    let (_, pending_ack) = append(&cluster, 1, 0, 1, &ALL).expect("appended");
     // A follower with all records does not lag, however much time passes.
-    cluster.until("the leader knows that broker 2 has it", || cluster.replica(1, 0).has_no_news(2)).await;
-    assert_eq!(ticket.ready(), None);
+    cluster
+        .until("the leader knows that broker 2 has it", || cluster.replica(1, 0).is_follower_caught_up(2))
+        .await;
+    assert_eq!(pending_ack.ready(), None);
     cluster.skip(LONG_LAG_MS + 1);
-    let results = Ticket::wait_all(&[ticket], HANGS).await;
+    let results = PendingAck::wait_all(&[pending_ack], HANGS).await;
     assert_eq!(results, [ErrorCode::NONE]);
     assert_eq!(cluster.partition(0).isr, [1, 2]);
     cluster.cut(3, 1, false);
@@ -176,7 +178,7 @@ async fn truncates_records_that_only_the_old_leader_has() {
         lost.push(append(&cluster, 1, 0, sequence, &ALL).expect("appended").1);
     }
     cluster.lead(0, 2);
-    for result in Ticket::wait_all(&lost, HANGS).await {
+    for result in PendingAck::wait_all(&lost, HANGS).await {
         assert_eq!(result, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     assert_eq!(append(&cluster, 1, 0, 9, &ONE).err(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -199,10 +201,10 @@ async fn new_leader_settles_when_followers_have_its_log() {
     cluster.until("broker 2 has it", || cluster.replica(2, 0).view().log_end == 2).await;
     cluster.lead(0, 2);
     let replica = cluster.replica(2, 0);
-    let ticket = replica.durable_to_end(replica.view().leader_epoch).expect("it leads");
-    assert_eq!(ticket.ready(), None, "the record would be lost if broker 3 led next");
+    let pending_ack = replica.durable_to_end(replica.view().leader_epoch).expect("it leads");
+    assert_eq!(pending_ack.ready(), None, "the record would be lost if broker 3 led next");
     cluster.cut(3, 2, false);
-    assert_eq!(Ticket::wait_all(&[ticket], HANGS).await, [ErrorCode::NONE]);
+    assert_eq!(PendingAck::wait_all(&[pending_ack], HANGS).await, [ErrorCode::NONE]);
     assert_eq!(cluster.replica(3, 0).view().log_end, 2);
 }
 
@@ -237,12 +239,12 @@ async fn follows_new_leaders_of_many_partitions() {
     // New partitions must interrupt long polls. Otherwise the acknowledgements of the new leaders would time
     // out.
     let cluster = Cluster::start_with(3, PARTITIONS, LONG_LAG_MS, LONG_POLL_MS);
-    let append_all = |node, sequence| -> Vec<Ticket> {
+    let append_all = |node, sequence| -> Vec<PendingAck> {
         let one = |number| append(&cluster, node, number, sequence, &ALL).expect("appended").1;
         (0..PARTITIONS).map(one).collect()
     };
-    let tickets = append_all(1, 0);
-    let results = Ticket::wait_all(&tickets, 2 * HANGS).await;
+    let pending_acks = append_all(1, 0);
+    let results = PendingAck::wait_all(&pending_acks, 2 * HANGS).await;
     assert!(results.iter().all(|result| *result == ErrorCode::NONE));
     // Brokers 2 and 3 become leaders during their long polls.
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -253,10 +255,10 @@ async fn follows_new_leaders_of_many_partitions() {
         cluster.replace(number, after);
     }
     cluster.publish();
-    let tickets: Vec<_> = (0..PARTITIONS)
+    let pending_acks: Vec<_> = (0..PARTITIONS)
         .map(|number| append(&cluster, 2 + number % 2, number, 1, &ALL).expect("appended").1)
         .collect();
-    let results = Ticket::wait_all(&tickets, HANGS).await;
+    let results = PendingAck::wait_all(&pending_acks, HANGS).await;
     assert!(results.iter().all(|result| *result == ErrorCode::NONE));
     cluster.shorten_polls();
     for number in (0..PARTITIONS).step_by(50) {
@@ -273,15 +275,15 @@ async fn moves_partitions_when_number_of_fetchers_changes() {
     for (turn, fetchers) in [3, 1, 2].into_iter().enumerate() {
         let sequence = 2 * i32::try_from(turn).expect("few");
         // Appends happen before and during the move of partitions to other fetchers.
-        let mut tickets = Vec::new();
+        let mut pending_acks = Vec::new();
         for number in 0..PARTITIONS {
-            tickets.push(append(&cluster, 1, number, sequence, &ALL).expect("appended").1);
+            pending_acks.push(append(&cluster, 1, number, sequence, &ALL).expect("appended").1);
         }
         cluster.set_fetchers(fetchers);
         for number in 0..PARTITIONS {
-            tickets.push(append(&cluster, 1, number, sequence + 1, &ALL).expect("appended").1);
+            pending_acks.push(append(&cluster, 1, number, sequence + 1, &ALL).expect("appended").1);
         }
-        let results = Ticket::wait_all(&tickets, HANGS).await;
+        let results = PendingAck::wait_all(&pending_acks, HANGS).await;
         assert!(results.iter().all(|result| *result == ErrorCode::NONE), "{fetchers} fetchers");
     }
     assert!(opened(2, 1) >= 3 && opened(3, 1) >= 3, "each follower had three fetchers");
@@ -375,7 +377,7 @@ async fn chaos(seed: u32, deletes: bool) {
     eprintln!("seed {seed}: {} acknowledged, {} in the log", acknowledged.lock().len(), log.len());
 }
 
-fn delete(broker: &ReplicaManager, replica: &Replica, before: Offset) -> Result<Ticket, ErrorCode> {
+fn delete(broker: &ReplicaManager, replica: &Replica, before: Offset) -> Result<PendingAck, ErrorCode> {
     broker.delete_records(&[(replica, before)]).remove(0)
 }
 
@@ -441,7 +443,7 @@ async fn deletion_waits_for_followers_on_active_brokers() {
     }
     let log_starts = || [1, 2, 3].map(|node| cluster.replica(node, 0).view().log_start);
     let delete_to = |before| delete(&leader, &cluster.replica(1, 0), before).expect("permitted");
-    let wait = async |done: Ticket, timeout| Ticket::wait_all(&[done], timeout).await[0];
+    let wait = async |done: PendingAck, timeout| PendingAck::wait_all(&[done], timeout).await[0];
     assert_eq!((wait(delete_to(3), HANGS).await, log_starts()), (ErrorCode::NONE, [3; 3]));
 
     cluster.cut(3, 1, true);
@@ -466,7 +468,7 @@ async fn deletion_waits_for_followers_on_active_brokers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn withdraws_a_closed_follower_until_it_is_refilled() {
+async fn keeps_a_closed_follower_ineligible_until_it_has_resynced() {
     let cluster = Cluster::start_with_dirs(2, LONG_LAG_MS);
     let dir = || cluster.partition(0).directory_of(2);
     let count = |ending: &str| {
@@ -486,7 +488,7 @@ async fn withdraws_a_closed_follower_until_it_is_refilled() {
     fs::write(&segment, &bytes).expect("writes");
 
     cluster.boot(2);
-    cluster.until("withdrawn", || dir() == Some(directory::WITHDRAWN)).await;
+    cluster.until("withdrawn", || dir() == Some(directory::INELIGIBLE)).await;
     assert_eq!(fs::read(&segment).expect("reads"), bytes, "no leader has answered");
     assert_eq!(count("-stray"), 0);
 

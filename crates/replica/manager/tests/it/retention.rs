@@ -4,7 +4,8 @@ use std::{sync::Arc, thread, time::Duration};
 
 use ottla_codec::persisted::metadata::ConfigRecord;
 use ottla_replica_manager::{
-    AppendOptions, FetchPosition, Isolation, OffsetQuery, ReadAs, ReadRequest, Replica, ReplicaManager,
+    AppendOptions, FetchIsolation, FetchPosition, Isolation, OffsetQuery, ReadRequest, Replica,
+    ReplicaManager,
 };
 use ottla_storage::Family;
 use ottla_storage_core::Origin;
@@ -99,7 +100,7 @@ fn read(replica: &Arc<Replica>, from: Offset) -> (ErrorCode, usize) {
         position: FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true },
         max_bytes: 1 << 20,
         at_least_one_batch: true,
-        reader: ReadAs::Uncommitted,
+        reader: FetchIsolation::Uncommitted,
     });
     (fetched.error, fetched.bytes)
 }
@@ -244,7 +245,7 @@ fn repair_goes_on_when_one_unindexed_segment_is_deleted() {
         dirs.log_initial_task_delay_ms = 86_400_000;
     });
     let status = || manager.dir_status().remove(0);
-    let damage = |topic: &str, base: Offset| {
+    let corrupt = |topic: &str, base: Offset| {
         let found = status().damage_found;
         let path = node.path().join(format!("{topic}-0/{base:020}.log"));
         let size = std::fs::read(&path).expect("reads").len();
@@ -252,14 +253,14 @@ fn repair_goes_on_when_one_unindexed_segment_is_deleted() {
         assert_ne!(read(&node.create(&manager, topic, 1), base).0, ErrorCode::NONE);
         assert!(soon(&|| status().damage_found > found), "segment {base} of {topic} is not found");
     };
-    damage("a", 1);
-    damage("a", 0);
+    corrupt("a", 1);
+    corrupt("a", 0);
     let replica = node.create(&manager, "a", 1);
     manager.delete_records(&[(&replica, 1)]).remove(0).map(drop).expect("deletes");
     manager.delete_old_segments();
     assert_eq!(replica.segment_count(), 2);
     // Between detecting these two corruptions, the repair thread advances all pending repairs.
-    damage("b", 0);
-    damage("b", 1);
+    corrupt("b", 0);
+    corrupt("b", 1);
     assert_eq!(status().damaged_replicas, 2);
 }

@@ -125,8 +125,8 @@ fn assigns_a_topic_id_when_a_log_has_lost_it() {
 }
 
 #[test]
-fn serves_other_partitions_when_one_is_damaged() {
-    let damages: [fn(&Path); 2] = [
+fn serves_other_partitions_when_one_is_corrupt() {
+    let corruptions: [fn(&Path); 2] = [
         |dir| fs::write(dir.join("partition.metadata"), "version: 0\ntopic").expect("writes"),
         |dir| {
             // Turns the batch into a keyless message of an old format, which the broker must reject rather
@@ -139,10 +139,10 @@ fn serves_other_partitions_when_one_is_damaged() {
             fs::write(dir.join(SEGMENT), bytes).expect("writes");
         },
     ];
-    for damage in damages {
+    for corrupt in corruptions {
         let node = killed(2, 4);
         let dir = node.path().join("a-0");
-        damage(&dir);
+        corrupt(&dir);
         let content = || ["partition.metadata", SEGMENT].map(|name| fs::read(dir.join(name)).expect("reads"));
         let before = content();
         for _ in 0..2 {

@@ -1,8 +1,8 @@
 //! Transactions on a leader and its follower, also after a restart.
 
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_manager::{AppendOptions, FetchPosition, ReadAs, ReadRequest, Replica};
-use ottla_storage_core::{AbortedTransaction, Marker, Origin, TransactionEnd};
+use ottla_replica_manager::{AppendOptions, FetchIsolation, FetchPosition, ReadRequest, Replica};
+use ottla_storage_core::{AbortedTransaction, Origin, TransactionEnd, TransactionOutcome};
 use ottla_types::{ErrorCode, Offset};
 
 use crate::cluster::Cluster;
@@ -32,7 +32,8 @@ fn read(replica: &Replica) -> (Offset, bool, Vec<AbortedTransaction>) {
 fn read_from(replica: &Replica, from: Offset, max_bytes: usize) -> (Offset, bool, Vec<AbortedTransaction>) {
     let position =
         FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: false };
-    let request = ReadRequest { position, max_bytes, at_least_one_batch: true, reader: ReadAs::Committed };
+    let request =
+        ReadRequest { position, max_bytes, at_least_one_batch: true, reader: FetchIsolation::Committed };
     let fetched = replica.read(&request);
     assert_eq!(fetched.error, ErrorCode::NONE);
     (fetched.view.last_stable_offset, fetched.bytes > 0, fetched.aborted.expect("read_committed"))
@@ -48,7 +49,7 @@ async fn followers_serve_read_committed_after_a_restart() {
     drop(verification);
     assert!(leader.verify(PRODUCER, EPOCH).is_none(), "the transaction is known");
     assert_eq!((append(&cluster, true, 1), append(&cluster, false, 0)), (Ok(1), Ok(2)));
-    let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 3 };
+    let end = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 3 };
     for open in [true, false] {
         for _ in 0..2 {
             let stable = if open { 0 } else { 4 };
@@ -68,8 +69,8 @@ async fn followers_serve_read_committed_after_a_restart() {
             cluster.in_step(0).await;
         }
         if open {
-            let ticket = leader.end_transaction((PRODUCER, EPOCH), end, 0).expect("ended");
-            assert_eq!(ticket.done().await, ErrorCode::NONE);
+            let pending_ack = leader.end_transaction((PRODUCER, EPOCH), end, 0).expect("ended");
+            assert_eq!(pending_ack.done().await, ErrorCode::NONE);
         }
     }
     assert_eq!(append(&cluster, true, 2), Err(ErrorCode::INVALID_TXN_STATE), "the next transaction");
@@ -79,13 +80,13 @@ async fn followers_serve_read_committed_after_a_restart() {
 async fn lists_only_aborted_transactions_among_the_records() {
     let cluster = Cluster::start(1, 1, 30_000);
     let leader = cluster.replica(1, 0);
-    let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 3 };
+    let end = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 3 };
     for number in 0..5 {
         let verification = leader.verify(PRODUCER, EPOCH).expect("the transaction is new");
         assert_eq!(append(&cluster, true, number), Ok(2 * i64::from(number)));
         drop(verification);
-        let ticket = leader.end_transaction((PRODUCER, EPOCH), end, 0).expect("ended");
-        assert_eq!(ticket.done().await, ErrorCode::NONE);
+        let pending_ack = leader.end_transaction((PRODUCER, EPOCH), end, 0).expect("ended");
+        assert_eq!(pending_ack.done().await, ErrorCode::NONE);
     }
     let listed = |from, max_bytes| {
         let (last_stable_offset, has_records, aborted) = read_from(&leader, from, max_bytes);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use ottla_codec::persisted::metadata::PartitionChangeRecord;
-use ottla_replica_manager::{AppendOptions, Changes, LongPoll, Replica, ReplicaManager};
+use ottla_replica_manager::{AppendOptions, LongPoll, Replica, ReplicaManager, SessionChanges};
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, NodeId, TopicPartition};
 use parking_lot::Mutex;
@@ -21,31 +21,35 @@ const ALL: AppendOptions<'static> =
 
 /// The state of partition a-0 at the moment when a long poll is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Found {
+struct StateAtWakeup {
     hosted: bool,
     /// The leader in the image.
     leader: Option<NodeId>,
 }
 
-struct Witness {
+struct RecordingWaker {
     manager: Arc<ReplicaManager>,
-    found: Mutex<Option<Found>>,
+    found: Mutex<Option<StateAtWakeup>>,
 }
 
-impl Wake for Witness {
+impl Wake for RecordingWaker {
     fn wake(self: Arc<Self>) {
         let hosted = self.manager.by_name(&TopicPartition::new("a", 0)).is_some();
         let leader = self.manager.image().partition("a", 0).map(|partition| partition.leader);
-        self.found.lock().get_or_insert(Found { hosted, leader });
+        self.found.lock().get_or_insert(StateAtWakeup { hosted, leader });
     }
 }
 
 /// Runs `change` while a consumer's long poll waits on `replica`. Returns the state that the poll saw when it
 /// was woken.
-fn found_after(manager: &Arc<ReplicaManager>, replica: &Replica, change: impl FnOnce()) -> Option<Found> {
+fn state_at_wakeup(
+    manager: &Arc<ReplicaManager>,
+    replica: &Replica,
+    change: impl FnOnce(),
+) -> Option<StateAtWakeup> {
     let poll = LongPoll::new(1);
     assert!(poll.watch(replica, &replica.view(), false), "no news yet");
-    let witness = Arc::new(Witness { manager: Arc::clone(manager), found: Mutex::default() });
+    let witness = Arc::new(RecordingWaker { manager: Arc::clone(manager), found: Mutex::default() });
     let waker = Waker::from(Arc::clone(&witness));
     let mut waiting = pin!(poll.until(Instant::now() + Duration::from_secs(3600)));
     assert!(waiting.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
@@ -67,8 +71,8 @@ async fn finds_no_replica_when_its_topic_is_deleted() {
     let node = Node::new();
     let manager = node.start();
     let replica = node.create(&manager, "a", 1);
-    let found = found_after(&manager, &replica, || node.delete(&manager, "a"));
-    assert_eq!(found, Some(Found { hosted: false, leader: None }));
+    let found = state_at_wakeup(&manager, &replica, || node.delete(&manager, "a"));
+    assert_eq!(found, Some(StateAtWakeup { hosted: false, leader: None }));
 }
 
 #[tokio::test]
@@ -76,8 +80,8 @@ async fn finds_no_replica_when_it_is_moved_away() {
     let node = Node::new();
     let manager = node.start();
     let replica = node.create(&manager, "a", 1);
-    let found = found_after(&manager, &replica, || node.apply(&manager, moved_to(&replica, 2)));
-    assert_eq!(found, Some(Found { hosted: false, leader: Some(2) }));
+    let found = state_at_wakeup(&manager, &replica, || node.apply(&manager, moved_to(&replica, 2)));
+    assert_eq!(found, Some(StateAtWakeup { hosted: false, leader: Some(2) }));
     assert!(manager.topic("a").is_none() && manager.topic_by_id(replica.id().topic).is_none());
 }
 
@@ -99,11 +103,11 @@ async fn finds_the_new_leader_when_another_broker_leads() {
     // This broker stops leading, then it follows another leader. Consumers can wait at followers, too.
     for leader in [2, 3] {
         let lead = change_of(&replica).with_leader(leader);
-        let found = found_after(&manager, &replica, || node.apply(&manager, lead));
-        assert_eq!(found, Some(Found { hosted: true, leader: Some(leader) }));
+        let found = state_at_wakeup(&manager, &replica, || node.apply(&manager, lead));
+        assert_eq!(found, Some(StateAtWakeup { hosted: true, leader: Some(leader) }));
     }
-    let found = found_after(&manager, &replica, || node.delete(&manager, "a"));
-    assert_eq!(found, Some(Found { hosted: false, leader: None }));
+    let found = state_at_wakeup(&manager, &replica, || node.delete(&manager, "a"));
+    assert_eq!(found, Some(StateAtWakeup { hosted: false, leader: None }));
 }
 
 #[tokio::test]
@@ -124,20 +128,20 @@ async fn says_why_acks_all_failed_when_the_replica_goes() {
     let manager = node.start();
     let replica = node.create_replicated(&manager, "a", &[1, 2]);
     let appended = manager.append(&replica, &batch(1), &ALL).expect("appended");
-    assert_eq!(appended.ticket.ready(), None);
+    assert_eq!(appended.pending_ack.ready(), None);
     node.delete(&manager, "a");
-    assert_eq!(appended.ticket.ready(), Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    assert_eq!(appended.pending_ack.ready(), Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
 
     let replica = node.create_replicated(&manager, "a", &[1, 2]);
     let appended = manager.append(&replica, &batch(1), &ALL).expect("appended");
     node.apply(&manager, moved_to(&replica, 2));
-    assert_eq!(appended.ticket.ready(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    assert_eq!(appended.pending_ack.ready(), Some(ErrorCode::NOT_LEADER_OR_FOLLOWER));
 }
 
 /// Returns a new fetch session of a consumer, with `replica` registered in slot 0.
-fn session_of(replica: &Arc<Replica>) -> Arc<Changes> {
-    let changes = Changes::new(false);
-    replica.report_to(&changes, 0, changes.take().1);
+fn session_of(replica: &Arc<Replica>) -> Arc<SessionChanges> {
+    let changes = SessionChanges::new(false);
+    replica.subscribe(&changes, 0, changes.take().1);
     changes
 }
 
@@ -158,14 +162,14 @@ async fn drops_a_session_when_it_forgets_the_replica_or_ends() {
     let node = Node::new();
     let manager = node.start();
     let replica = node.create(&manager, "a", 1);
-    let ends: [fn(&Changes); 2] = [|changes| changes.forget(0), Changes::close];
+    let ends: [fn(&SessionChanges); 2] = [|changes| changes.forget(0), SessionChanges::close];
     for end in ends {
         let changes = session_of(&replica);
         let (_, mark) = changes.take();
-        replica.report_to(&changes, 0, mark);
+        replica.subscribe(&changes, 0, mark);
         assert_eq!(Arc::strong_count(&changes), 2);
         end(&changes);
-        replica.report_to(&changes, 0, mark);
+        replica.subscribe(&changes, 0, mark);
         assert_eq!(Arc::strong_count(&changes), 1, "a request that is still reading comes too late");
     }
 }

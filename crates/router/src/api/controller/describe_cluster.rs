@@ -12,7 +12,7 @@ use ottla_codec::{
         describe_cluster_response::DescribeClusterBroker,
     },
 };
-use ottla_controller_core::DIRECT_CLIENTS_NEED;
+use ottla_controller_core::MIN_RELEASE_FOR_CONTROLLER_CLIENTS;
 use ottla_metadata::{ImageCell, feature};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, NO_LEADER};
@@ -52,7 +52,9 @@ impl Handler for DescribeCluster {
         let image = self.image.load();
         // Return an error, because with an empty list clients would wait until they time out. Level 0 is
         // exempt, since it only means that the node is new.
-        if (1..DIRECT_CLIENTS_NEED.level).contains(&image.feature_level(feature::METADATA_VERSION)) {
+        if (1..MIN_RELEASE_FOR_CONTROLLER_CLIENTS.level)
+            .contains(&image.feature_level(feature::METADATA_VERSION))
+        {
             let why = "Direct-to-controller communication is not supported with the current MetadataVersion.";
             let refused =
                 DescribeClusterResponse::default().with_error_code(ErrorCode::UNSUPPORTED_VERSION.0);

@@ -43,10 +43,10 @@ const MAX_BYTES: usize = 8 << 20;
 
 /// Serves the metadata log.
 pub(crate) struct Fetch {
-    served: Arc<Served>,
+    served: Arc<MetadataFetchContext>,
 }
 
-struct Served {
+struct MetadataFetchContext {
     leader: QuorumLeader,
     log: Arc<dyn MetadataLogView>,
     cluster_id: Arc<str>,
@@ -55,7 +55,7 @@ struct Served {
 }
 
 /// The parameters of an observer's fetch.
-struct Wanted {
+struct ObserverFetch {
     from: Offset,
     last_epoch: LeaderEpoch,
     leader_epoch: LeaderEpoch,
@@ -68,7 +68,7 @@ struct Wanted {
 
 /// What an observer must do next, given its fetch offset and last fetched epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum FetchValidation {
     /// Read from the observer's offset.
     Valid,
     /// Truncate the observer's log.
@@ -86,7 +86,15 @@ impl Fetch {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let leader = QuorumLeader { quorum, image };
-        Self { served: Arc::new(Served { leader, log, cluster_id, clock, warnings: WarnOnce::default() }) }
+        Self {
+            served: Arc::new(MetadataFetchContext {
+                leader,
+                log,
+                cluster_id,
+                clock,
+                warnings: WarnOnce::default(),
+            }),
+        }
     }
 }
 
@@ -116,7 +124,7 @@ impl Handler for Fetch {
             return Reply::Now(FetchReply::refused(ErrorCode::INVALID_REQUEST));
         };
         served.leader.quorum.observer_asked(replica_of(&request), ctx.now);
-        let wanted = Wanted {
+        let wanted = ObserverFetch {
             from: partition.fetch_offset,
             last_epoch: partition.last_fetched_epoch,
             leader_epoch: partition.current_leader_epoch,
@@ -132,7 +140,7 @@ impl Handler for Fetch {
         // Subscribe before reading the log, so that any later append ends the wait.
         let mut status = served.leader.quorum.status();
         let (reply, is_final) = served.read(&wanted, &mut status);
-        self.observed(&request, partition, &reply);
+        self.record_observer_progress(&request, partition, &reply);
         if is_final || request.max_wait_ms == 0 {
             return Reply::Now(reply);
         }
@@ -145,10 +153,15 @@ impl Handler for Fetch {
 
 impl Fetch {
     /// Records the observer's progress, unless the reply has an error, a diverging epoch or a snapshot.
-    fn observed(&self, request: &FetchRequest, partition: &FetchPartition, reply: &FetchReply) {
+    fn record_observer_progress(
+        &self,
+        request: &FetchRequest,
+        partition: &FetchPartition,
+        reply: &FetchReply,
+    ) {
         let replica = replica_of(request);
         if replica >= 0
-            && reply.topics.iter().flat_map(|topic| &topic.partitions).all(PartitionReply::is_plain)
+            && reply.topics.iter().flat_map(|topic| &topic.partitions).all(PartitionReply::is_position_valid)
         {
             let directory = partition.replica_directory_id;
             let now = self.served.clock.wall();
@@ -162,10 +175,14 @@ fn replica_of(request: &FetchRequest) -> i32 {
     request.replica_state.replica_id.0.max(request.replica_id.0)
 }
 
-impl Served {
+impl MetadataFetchContext {
     /// Builds a response from the current state of the log. The flag is true if the response must be sent
     /// without waiting.
-    fn read(&self, wanted: &Wanted, status: &mut watch::Receiver<ottla_raft::Status>) -> (FetchReply, bool) {
+    fn read(
+        &self,
+        wanted: &ObserverFetch,
+        status: &mut watch::Receiver<ottla_raft::Status>,
+    ) -> (FetchReply, bool) {
         // Release this borrow of the status before building the response, which borrows it again. A writer
         // that arrived between two nested borrows would cause a deadlock.
         let led = check_leader(&status.borrow_and_update(), wanted.leader_epoch);
@@ -174,16 +191,17 @@ impl Served {
         }
         let start = self.log.start();
         let end = self.log.end();
-        let place = place(&*self.log, wanted.from, wanted.last_epoch);
+        let place = validate_fetch_position(&*self.log, wanted.from, wanted.last_epoch);
         let mut partition = PartitionReply {
             high_watermark: end,
             log_start: start,
             ..PartitionReply::empty(0, ErrorCode::NONE)
         };
         match place {
-            Place::Diverging(end) => partition.diverging = Some(end),
-            Place::Snapshot(id) => partition.snapshot = Some((id.end_offset, id.epoch)),
-            Place::Valid if wanted.from < end => match self.log.read(wanted.from, wanted.max_bytes) {
+            FetchValidation::Diverging(end) => partition.diverging = Some(end),
+            FetchValidation::Snapshot(id) => partition.snapshot = Some((id.end_offset, id.epoch)),
+            FetchValidation::Valid if wanted.from < end => match self.log.read(wanted.from, wanted.max_bytes)
+            {
                 Ok(records) => partition.records = records,
                 Err(e) => {
                     warn_once!(
@@ -197,16 +215,16 @@ impl Served {
                     partition.snapshot = Some((id.end_offset, id.epoch));
                 }
             },
-            Place::Valid => {}
+            FetchValidation::Valid => {}
         }
-        let news = place != Place::Valid || wanted.known_high_watermark < end;
+        let news = place != FetchValidation::Valid || wanted.known_high_watermark < end;
         let is_final = news || partition.snapshot.is_some() || !partition.records.is_empty();
         (self.reply(wanted, partition), is_final)
     }
 
     async fn wait(
         &self,
-        wanted: Wanted,
+        wanted: ObserverFetch,
         mut status: watch::Receiver<ottla_raft::Status>,
         deadline: Instant,
     ) -> FetchReply {
@@ -224,12 +242,12 @@ impl Served {
         }
     }
 
-    fn refused(&self, wanted: &Wanted, code: ErrorCode) -> FetchReply {
+    fn refused(&self, wanted: &ObserverFetch, code: ErrorCode) -> FetchReply {
         let refused = PartitionReply::empty(0, code);
         self.reply(wanted, PartitionReply { log_start: self.log.start(), ..refused })
     }
 
-    fn reply(&self, wanted: &Wanted, mut partition: PartitionReply) -> FetchReply {
+    fn reply(&self, wanted: &ObserverFetch, mut partition: PartitionReply) -> FetchReply {
         let (leader, epoch) = self.leader.now();
         partition.current_leader = Some((leader, epoch));
         partition.aborted = Some(Vec::new());
@@ -259,7 +277,7 @@ fn metadata_partition(request: &FetchRequest) -> Option<&FetchPartition> {
 }
 
 /// Returns the next step of an observer whose log ends at `offset` with a record of `epoch`.
-fn place(log: &dyn MetadataLogView, offset: Offset, epoch: LeaderEpoch) -> Place {
+fn validate_fetch_position(log: &dyn MetadataLogView, offset: Offset, epoch: LeaderEpoch) -> FetchValidation {
     let start = log.start();
     let end = log.end();
     let snapshot = log.latest_snapshot();
@@ -267,10 +285,10 @@ fn place(log: &dyn MetadataLogView, offset: Offset, epoch: LeaderEpoch) -> Place
         && let Some(id) = snapshot
     {
         // A snapshot is smaller than the records that it replaces.
-        return Place::Snapshot(id);
+        return FetchValidation::Snapshot(id);
     }
     if (start, offset, epoch) == (0, 0, 0) {
-        return Place::Valid;
+        return FetchValidation::Valid;
     }
     if start > 0
         && let Some(id) = snapshot
@@ -279,10 +297,10 @@ fn place(log: &dyn MetadataLogView, offset: Offset, epoch: LeaderEpoch) -> Place
         // there.
         let ends_there = id.end_offset == start;
         if offset < start || ends_there && (epoch < id.epoch || offset == start && epoch != id.epoch) {
-            return Place::Snapshot(id);
+            return FetchValidation::Snapshot(id);
         }
         if ends_there && offset == start {
-            return Place::Valid;
+            return FetchValidation::Valid;
         }
     }
     let epochs = LeaderEpochs::new(log.epochs());
@@ -293,5 +311,9 @@ fn place(log: &dyn MetadataLogView, offset: Offset, epoch: LeaderEpoch) -> Place
         }
         ends => ends,
     };
-    if ends.epoch != epoch || ends.end_offset < offset { Place::Diverging(ends) } else { Place::Valid }
+    if ends.epoch != epoch || ends.end_offset < offset {
+        FetchValidation::Diverging(ends)
+    } else {
+        FetchValidation::Valid
+    }
 }

@@ -22,14 +22,15 @@ use ottla_codec::{
     persisted::metadata::{ConfigRecord, PartitionChangeRecord, PartitionRecord, TopicRecord},
 };
 use ottla_coordinator_manager::{
-    ClusterBrokers, Coordinators, GroupParts, MarkerSender, MarkerWriter, ReplicasLog, StateParts,
-    StateStore, TransactionParts, groups::GroupsConfig, transactions::TransactionsConfig,
+    ClusterBrokers, Coordinators, GroupDependencies, MarkerSender, MarkerWriter, ReplicasLog,
+    ShareStateClient, ShareStateDependencies, TransactionDependencies, groups::GroupsConfig,
+    transactions::TransactionsConfig,
 };
-use ottla_metadata::{BrokerRegistration, Endpoint, Fact, Image, ImageCell, ResourceType};
-use ottla_net::{Part, peer::PeerOptions};
+use ottla_metadata::{BrokerRegistration, Endpoint, Image, ImageCell, MetadataEntry, ResourceType};
+use ottla_net::{FramePart, peer::PeerOptions};
 use ottla_records::{BatchBuilder, validate::Inspector};
 use ottla_replica_manager::{
-    AppendOptions, Appended, ProduceRefusal, Replica, ReplicaManager, ReplicaOptions,
+    AppendOptions, AppendResult, ProduceRefusal, Replica, ReplicaManager, ReplicaOptions,
 };
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
 use ottla_storage_core::Origin;
@@ -42,7 +43,7 @@ use crate::{
     api::{
         offset_for_leader_epoch::OffsetForLeaderEpoch, produce::Produce, write_txn_markers::WriteTxnMarkers,
     },
-    testing::{Stopped, answer, ask, body, context, only},
+    testing::{FrozenClock, answer, ask, body, context, only},
 };
 
 pub(super) const TOPIC: Uuid = Uuid::from_u128(0x3534_8db0_59d5_4d96_9e0e_d521_347a_ce0d);
@@ -79,15 +80,15 @@ impl Node {
     pub(super) fn produce(&self) -> Produce {
         let runtime = tokio::runtime::Handle::current();
         let brokers = Arc::new(ClusterBrokers::new("CONTROLLER", PeerOptions::default()));
-        let parts = TransactionParts {
+        let parts = TransactionDependencies {
             config: TransactionsConfig::default(),
             producer_ids: Arc::default(),
-            markers: MarkerSender::start(brokers.clone(), Arc::new(Stopped), &runtime),
+            markers: MarkerSender::start(brokers.clone(), Arc::new(FrozenClock), &runtime),
             brokers,
         };
         let log = ReplicasLog::new(self.replicas.clone(), TRANSACTIONS_TOPIC, Duration::from_secs(5));
         let log = Arc::new(log);
-        let clock = Arc::new(Stopped);
+        let clock = Arc::new(FrozenClock);
         let transactions = Coordinators::start(1, 50, parts, log, clock, Box::new(|| 0), runtime);
         Produce::new(self.replicas.clone(), transactions, Arc::new(NoSchemas))
     }
@@ -99,13 +100,13 @@ struct NoSchemas;
 impl crate::SchemaChecks for NoSchemas {
     fn check(
         &self,
-        _: &ottla_config::Creator<'_>,
+        _: &ottla_config::StateCreator<'_>,
         _: &Replica,
         _: &ottla_config::SchemaValidation,
         _: usize,
         _: Option<&Result<(), String>>,
-        _: &dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal>,
-    ) -> Result<Appended, ProduceRefusal> {
+        _: &dyn Fn(&mut dyn Inspector) -> Result<AppendResult, ProduceRefusal>,
+    ) -> Result<AppendResult, ProduceRefusal> {
         panic!("a topic without rules is checked")
     }
 
@@ -137,7 +138,7 @@ fn broker(id: i32) -> BrokerRegistration {
 pub(super) fn image() -> Arc<Image> {
     let mut image = Image::new();
     let topic = TopicRecord::default().with_name("foo".into()).with_topic_id(TOPIC);
-    image.apply(&Fact::at_level(topic, 33));
+    image.apply(&MetadataEntry::at_level(topic, 33));
     let partition = PartitionRecord::default()
         .with_topic_id(TOPIC)
         .with_partition_id(0)
@@ -146,7 +147,7 @@ pub(super) fn image() -> Arc<Image> {
         .with_leader(2)
         .with_leader_epoch(0)
         .with_partition_epoch(0);
-    image.apply(&Fact::at_level(partition, 33));
+    image.apply(&MetadataEntry::at_level(partition, 33));
     image.brokers = Arc::new((1..=3).map(|id| (id, Arc::new(broker(id)))).collect());
     Arc::new(image)
 }
@@ -155,9 +156,9 @@ pub(super) fn node(id: i32) -> Node {
     let dir = tempfile::tempdir().expect("a directory");
     let meta = MetaProperties { cluster_id: "c".into(), node_id: id, directory_id: None };
     meta.format(dir.path()).expect("formats");
-    let log_dir = LogDir::open(dir.path(), DirOptions::default(), Arc::new(Stopped)).expect("opens");
+    let log_dir = LogDir::open(dir.path(), DirOptions::default(), Arc::new(FrozenClock)).expect("opens");
     let replicas =
-        ReplicaManager::open(ReplicaOptions::new(id), vec![log_dir], Arc::new(Stopped)).expect("opens");
+        ReplicaManager::open(ReplicaOptions::new(id), vec![log_dir], Arc::new(FrozenClock)).expect("opens");
     let image = image();
     replicas.apply_image(&image, &replicas.config());
     let cell = Arc::new(ImageCell::new(image));
@@ -252,13 +253,23 @@ async fn write_markers(leader: &Node, topics: &[&[i32]]) -> WriteTxnMarkersRespo
     let log = Arc::new(ReplicasLog::new(leader.replicas.clone(), OFFSETS_TOPIC, Duration::from_secs(5)));
     let runtime = tokio::runtime::Handle::current();
     let peers = PeerOptions::default();
-    let parts = StateParts::new(Default::default());
-    let states =
-        Coordinators::start(2, 50, parts, log.clone(), Arc::new(Stopped), Box::new(|| 0), runtime.clone());
-    let store = StateStore::new(states, "PLAINTEXT", &peers);
-    let parts =
-        GroupParts::new(GroupsConfig::default(), store, Arc::new(ClusterBrokers::new("PLAINTEXT", peers)));
-    let groups = Coordinators::start(2, 50, parts, log, Arc::new(Stopped), Box::new(|| 0), runtime);
+    let parts = ShareStateDependencies::new(Default::default());
+    let states = Coordinators::start(
+        2,
+        50,
+        parts,
+        log.clone(),
+        Arc::new(FrozenClock),
+        Box::new(|| 0),
+        runtime.clone(),
+    );
+    let store = ShareStateClient::new(states, "PLAINTEXT", &peers);
+    let parts = GroupDependencies::new(
+        GroupsConfig::default(),
+        store,
+        Arc::new(ClusterBrokers::new("PLAINTEXT", peers)),
+    );
+    let groups = Coordinators::start(2, 50, parts, log, Arc::new(FrozenClock), Box::new(|| 0), runtime);
     let topic = |partitions: &&[i32]| {
         let topic = WritableTxnMarkerTopic::default().with_name(TopicName("foo".into()));
         topic.with_partition_indexes(partitions.to_vec())
@@ -480,7 +491,7 @@ async fn produce_does_not_look_up_unknown_ids_again() {
         TopicProduceData::default().with_topic_id(id).with_partition_data(partitions)
     };
     let mut request = ProduceRequest::default().with_topic_data(vec![topic(unknown), topic(TOPIC)]);
-    let Authorization::Part(add) = leader.produce().authorize(&ctx, &mut request) else {
+    let Authorization::Partial(add) = leader.produce().authorize(&ctx, &mut request) else {
         panic!("an unknown id")
     };
     assert_eq!(request.topic_data, [topic(TOPIC)]);
@@ -521,7 +532,7 @@ impl Throttled {
             ReplicaManager::open(ReplicaOptions::new(2), vec![log_dir], clock.clone()).expect("opens");
         let mut image = Image::clone(&image());
         let behind = PartitionChangeRecord::default().with_topic_id(TOPIC).with_partition_id(0);
-        image.apply(&Fact::at_level(behind.with_isr(Some(vec![2, 1])), 33));
+        image.apply(&MetadataEntry::at_level(behind.with_isr(Some(vec![2, 1])), 33));
         let cell = Arc::new(ImageCell::new(Arc::new(image.clone())));
         let node = Node::new(replicas, cell, dir);
         let mut throttled = Self { node, clock, rate: 100, image };
@@ -537,7 +548,7 @@ impl Throttled {
             value: Some(StrBytes::from_string(value.to_owned())),
             ..Default::default()
         };
-        self.image.apply(&Fact::at_level(record, 33));
+        self.image.apply(&MetadataEntry::at_level(record, 33));
         let mut config = self.node.replicas.config();
         Arc::make_mut(&mut config).replication_throttle.leader_rate = self.rate;
         self.node.replicas.apply_image(&Arc::new(self.image.clone()), &config);
@@ -556,7 +567,7 @@ impl Throttled {
         let reply = ask(&self.node.fetch, 18, request(from, (reader, epoch), leader_epoch)).await;
         let partition = &reply.topics[0].partitions[0];
         assert_eq!(partition.error.0, 0);
-        partition.records.iter().map(Part::len).sum()
+        partition.records.iter().map(FramePart::len).sum()
     }
 
     fn pass(&self, ms: u64) {

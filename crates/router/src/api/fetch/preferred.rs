@@ -20,7 +20,7 @@ pub(crate) struct Follower {
 
 /// The replica that a consumer should read from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Preference {
+pub(crate) enum PreferredReplica {
     /// This replica.
     Here,
     /// This replica, until a follower in the consumer's rack reports that it has the consumer's offset.
@@ -29,7 +29,7 @@ pub(crate) enum Preference {
     Follower(NodeId),
 }
 
-impl Preference {
+impl PreferredReplica {
     /// Returns the other replica, if there is one.
     pub(crate) fn replica(self) -> Option<NodeId> {
         match self {
@@ -50,18 +50,18 @@ pub(crate) fn choose<'a>(
     in_sync: impl Iterator<Item = Follower>,
     from: Offset,
     rack_of: impl Fn(NodeId) -> Option<&'a str>,
-) -> Preference {
+) -> PreferredReplica {
     let is_in_rack = |id| rack_of(id) == Some(rack);
     if is_in_rack(leader) {
-        return Preference::Here;
+        return PreferredReplica::Here;
     }
     let best = in_sync.filter(|follower| is_in_rack(follower.id)).max_by_key(|follower| {
         (follower.log.contains(&from), *follower.log.end(), follower.caught_up, follower.id)
     });
     match best {
-        Some(follower) if follower.log.contains(&from) => Preference::Follower(follower.id),
-        Some(_) => Preference::HereForNow,
-        None => Preference::Here,
+        Some(follower) if follower.log.contains(&from) => PreferredReplica::Follower(follower.id),
+        Some(_) => PreferredReplica::HereForNow,
+        None => PreferredReplica::Here,
     }
 }
 

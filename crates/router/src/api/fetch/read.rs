@@ -5,24 +5,24 @@ use std::{sync::Arc, time::Duration};
 use ottla_metadata::Image;
 use ottla_net::blocking::TimeSlice;
 use ottla_replica_manager::{
-    FetchPosition, Fetched, FollowerFetch, HostedTopic, ReadAs, ReadRequest, Replica,
+    FetchIsolation, FetchPosition, FollowerFetch, HostedTopic, ReadRequest, ReadResult, Replica,
 };
 use ottla_types::{ErrorCode, NodeId, TopicId};
 
 use super::{
-    FetchContext, Terms,
-    preferred::{self, Follower, Preference},
+    FetchContext, FetchParams,
+    preferred::{self, Follower, PreferredReplica},
 };
 use crate::{
-    fetch_session::{Mode, PartitionKey, Wanted, Watched},
+    fetch_session::{ChangeWatch, Mode, PartitionKey, PartitionRequest},
     topics::topic_key::TopicKey,
     topics::topic_ref::{TopicRef, absent},
 };
 
 /// The read result for one partition. `replica` is `None` if this broker does not have the partition.
-pub(super) struct Found {
+pub(super) struct PartitionRead {
     pub(super) replica: Option<Arc<Replica>>,
-    pub(super) fetched: Result<Fetched, ErrorCode>,
+    pub(super) fetched: Result<ReadResult, ErrorCode>,
     /// Replica that the consumer should read from instead.
     pub(super) preferred: Option<NodeId>,
     /// True if reading the partition again returns nothing new until the partition changes.
@@ -31,8 +31,8 @@ pub(super) struct Found {
     has_more: bool,
 }
 
-impl Found {
-    pub(super) fn new(replica: Option<Arc<Replica>>, fetched: Result<Fetched, ErrorCode>) -> Self {
+impl PartitionRead {
+    pub(super) fn new(replica: Option<Arc<Replica>>, fetched: Result<ReadResult, ErrorCode>) -> Self {
         Self { replica, fetched, preferred: None, settled: false, has_more: false }
     }
 }
@@ -43,11 +43,11 @@ impl FetchContext {
     /// progress.
     pub(super) fn read(
         &self,
-        wanted: &[Wanted],
+        wanted: &[PartitionRequest],
         allowed: Option<&[Result<(), ErrorCode>]>,
-        terms: &Terms,
-        watched: Option<&Watched>,
-    ) -> Vec<Found> {
+        terms: &FetchParams,
+        watched: Option<&ChangeWatch>,
+    ) -> Vec<PartitionRead> {
         let mut left = terms.max_bytes;
         let mut any = false;
 
@@ -56,8 +56,12 @@ impl FetchContext {
         TimeSlice::begin().for_each(wanted.iter().enumerate(), |(at, one)| {
             let key = &one.key;
             if let Some(Err(code)) = allowed.map(|allowed| allowed[at]) {
-                let code = if code == ErrorCode::UNKNOWN_TOPIC_ID { self.absent(key, terms) } else { code };
-                return found.push(Found::new(None, Err(code)));
+                let code = if code == ErrorCode::UNKNOWN_TOPIC_ID {
+                    self.missing_partition_error(key, terms)
+                } else {
+                    code
+                };
+                return found.push(PartitionRead::new(None, Err(code)));
             }
             // Partitions of one topic are usually adjacent, so they share one lookup.
             if !topic.as_ref().is_some_and(|(id, name, _)| *id == key.topic_id && *name == key.topic) {
@@ -68,11 +72,11 @@ impl FetchContext {
             let one = match hosted.and_then(|hosted| hosted.partition(key.partition)) {
                 Some(replica) => {
                     if let Some(watched) = watched {
-                        replica.report_to(&watched.changes, watched.slots[at], watched.mark);
+                        replica.subscribe(&watched.changes, watched.slots[at], watched.mark);
                     }
                     self.read_one(replica, one, terms, left, !any)
                 }
-                None => Found::new(None, Err(self.absent(key, terms))),
+                None => PartitionRead::new(None, Err(self.missing_partition_error(key, terms))),
             };
             if !terms.has_waited
                 && let Some(replica) = &one.replica
@@ -91,22 +95,22 @@ impl FetchContext {
     pub(super) fn read_one(
         &self,
         replica: &Arc<Replica>,
-        wanted: &Wanted,
-        terms: &Terms,
+        wanted: &PartitionRequest,
+        terms: &FetchParams,
         left: usize,
         first: bool,
-    ) -> Found {
+    ) -> PartitionRead {
         let held = Some(Arc::clone(replica));
-        if let ReadAs::Follower(broker) = terms.reader
+        if let FetchIsolation::Follower(broker) = terms.reader
             && let Err(code) = check_follower(replica, broker, wanted, terms)
         {
-            return Found::new(held, Err(code));
+            return PartitionRead::new(held, Err(code));
         }
         let preference = self.preference(replica, wanted, terms);
         let preferred = preference.replica();
         let is_throttled = match terms.reader {
-            ReadAs::Follower(broker) => self.replicas.is_throttled(replica, broker),
-            ReadAs::Uncommitted | ReadAs::Committed => false,
+            FetchIsolation::Follower(broker) => self.replicas.is_throttled(replica, broker),
+            FetchIsolation::Uncommitted | FetchIsolation::Committed => false,
         };
         let nothing = preferred.is_some() || is_throttled;
         let request = ReadRequest {
@@ -114,7 +118,7 @@ impl FetchContext {
                 from: wanted.fetch_offset,
                 current_leader_epoch: wanted.current_leader_epoch,
                 last_fetched_epoch: wanted.last_fetched_epoch,
-                leader_only: terms.leader_only || self.has_lost_preference(replica, wanted, terms),
+                leader_only: terms.leader_only || self.is_out_of_sync_read_replica(replica, wanted, terms),
             },
             // A consumer that should read elsewhere gets no records. Neither does a throttled follower
             // (KIP-73).
@@ -123,11 +127,11 @@ impl FetchContext {
             reader: terms.reader,
         };
         let mut fetched = replica.read(&request);
-        if terms.repairs && first {
+        if terms.is_repair && first {
             replica.serve_repair(wanted.fetch_offset, request.max_bytes, &mut fetched);
             fetched.names_local_start = true;
         }
-        if let ReadAs::Follower(broker) = terms.reader
+        if let FetchIsolation::Follower(broker) = terms.reader
             && !terms.has_waited
             && !fetched.is_final()
         {
@@ -140,23 +144,30 @@ impl FetchContext {
             self.replicas.follower_fetched(replica, fetched.view.leader_epoch, fetch);
         }
         if fetched.is_final() {
-            return Found::new(held, Ok(fetched));
+            return PartitionRead::new(held, Ok(fetched));
         }
         let bound = terms.reader.bound(&fetched.view);
         // A partition whose records exceeded the limits must be read again.
         let settled = match terms.reader {
-            ReadAs::Follower(broker) => wanted.fetch_offset == bound && replica.has_no_news(broker),
-            ReadAs::Uncommitted | ReadAs::Committed => {
-                wanted.fetch_offset >= bound && preference == Preference::Here
+            FetchIsolation::Follower(broker) => {
+                wanted.fetch_offset == bound && replica.is_follower_caught_up(broker)
+            }
+            FetchIsolation::Uncommitted | FetchIsolation::Committed => {
+                wanted.fetch_offset >= bound && preference == PreferredReplica::Here
             }
         };
         let has_more = !nothing && !fetched.is_loading && fetched.end.max(wanted.fetch_offset) < bound;
-        Found { replica: held, fetched: Ok(fetched), preferred, settled, has_more }
+        PartitionRead { replica: held, fetched: Ok(fetched), preferred, settled, has_more }
     }
 
     /// True if the consumer fetches by rack and this follower has left the ISR. The follower may never
     /// receive more records, and only an error makes the consumer go back to the leader.
-    fn has_lost_preference(&self, replica: &Replica, wanted: &Wanted, terms: &Terms) -> bool {
+    fn is_out_of_sync_read_replica(
+        &self,
+        replica: &Replica,
+        wanted: &PartitionRequest,
+        terms: &FetchParams,
+    ) -> bool {
         if terms.rack.is_none() || replica.view().is_leader {
             return false;
         }
@@ -167,10 +178,15 @@ impl FetchContext {
     }
 
     /// Returns the replica that a consumer should read from.
-    fn preference(&self, replica: &Replica, wanted: &Wanted, terms: &Terms) -> Preference {
-        let Some(rack) = &terms.rack else { return Preference::Here };
+    fn preference(
+        &self,
+        replica: &Replica,
+        wanted: &PartitionRequest,
+        terms: &FetchParams,
+    ) -> PreferredReplica {
+        let Some(rack) = &terms.rack else { return PreferredReplica::Here };
         if !replica.view().is_leader {
-            return Preference::Here;
+            return PreferredReplica::Here;
         }
         let image = self.replicas.image();
         let rack_of = |id| {
@@ -186,7 +202,7 @@ impl FetchContext {
     }
 
     /// Returns the error for a partition that this broker does not have.
-    pub(super) fn absent(&self, key: &PartitionKey, terms: &Terms) -> ErrorCode {
+    pub(super) fn missing_partition_error(&self, key: &PartitionKey, terms: &FetchParams) -> ErrorCode {
         let image = self.replicas.image();
         match terms.topic(key).find(&image) {
             Ok(topic) => absent(topic, key.partition),
@@ -218,8 +234,8 @@ impl FetchContext {
 fn check_follower(
     replica: &Replica,
     broker: NodeId,
-    wanted: &Wanted,
-    terms: &Terms,
+    wanted: &PartitionRequest,
+    terms: &FetchParams,
 ) -> Result<(), ErrorCode> {
     let view = replica.view();
     view.check_epoch(wanted.current_leader_epoch)?;
@@ -230,28 +246,28 @@ fn check_follower(
     replica.check_follower(broker, terms.broker_epoch, wanted.current_leader_epoch >= 0)
 }
 
-pub(super) fn bytes(found: &Found) -> usize {
+pub(super) fn bytes(found: &PartitionRead) -> usize {
     found.fetched.as_ref().map_or(0, |fetched| fetched.bytes)
 }
 
 /// Schedules the throttling pauses for the backlog reads, and returns how long the response must be delayed.
-pub(super) fn plan_rests(found: &[Found]) -> Duration {
-    let rest = |one: &Found| Some(one.replica.as_ref()?.rest_after(one.fetched.as_ref().ok()?));
-    found.iter().filter_map(rest).max().unwrap_or_default()
+pub(super) fn schedule_pauses(found: &[PartitionRead]) -> Duration {
+    let pause = |one: &PartitionRead| Some(one.replica.as_ref()?.pause_after(one.fetched.as_ref().ok()?));
+    found.iter().filter_map(pause).max().unwrap_or_default()
 }
 
 /// True if the partition's records are being downloaded from remote storage.
-pub(super) fn is_loading(found: &Found) -> bool {
+pub(super) fn is_loading(found: &PartitionRead) -> bool {
     found.fetched.as_ref().is_ok_and(|fetched| fetched.is_loading)
 }
 
 /// True if the request must not wait any longer.
-pub(super) fn is_enough(found: &[Found], terms: &Terms) -> bool {
+pub(super) fn can_complete(found: &[PartitionRead], terms: &FetchParams) -> bool {
     let min_bytes = terms.min_bytes.max(found.iter().any(is_loading).into());
     let have: usize = found.iter().map(bytes).sum();
     // A read stops where the remote records end, and waiting would not add the local ones.
-    let is_remote = |fetched: &Fetched| fetched.bytes > 0 && fetched.end <= fetched.view.local_start;
-    let ends_wait = |found: &Found| {
+    let is_remote = |fetched: &ReadResult| fetched.bytes > 0 && fetched.end <= fetched.view.local_start;
+    let ends_wait = |found: &PartitionRead| {
         found.preferred.is_some()
             || (found.has_more && have > 0)
             || found.fetched.as_ref().map_or(true, |one| one.is_final() || is_remote(one))

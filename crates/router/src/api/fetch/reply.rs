@@ -2,8 +2,8 @@
 
 use bytes::{BufMut, BytesMut};
 use ottla_codec::{EncodeError, ErrorCodes, put_varint};
-use ottla_net::{Frame, Part};
-use ottla_replica_manager::{Fetched, REPAIR_TAG};
+use ottla_net::{Frame, FramePart};
+use ottla_replica_manager::{REPAIR_TAG, ReadResult};
 use ottla_storage_core::{AbortedTransaction, EpochEnd};
 use ottla_types::{ErrorCode, LeaderEpoch, NO_LEADER, NodeId, Offset, TopicId};
 use smallvec::SmallVec;
@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 use crate::{
     Throttled,
     fetch_session::PartitionKey,
-    gather::{Gather, put_endpoints},
+    gather::{GatherEncoder, put_endpoints},
     handler::IntoFrame,
     topics::leader_hint::LeaderEndpoint,
     topics::topic_key::TopicKey,
@@ -70,7 +70,7 @@ pub(crate) struct PartitionReply {
     /// Aborted transactions; `None` unless the client reads with read_committed.
     pub(crate) aborted: Option<Vec<AbortedTransaction>>,
     /// Records in whole batches.
-    pub(crate) records: SmallVec<[Part; 2]>,
+    pub(crate) records: SmallVec<[FramePart; 2]>,
 }
 
 impl FetchReply {
@@ -104,10 +104,10 @@ impl FetchReply {
 impl PartitionReply {
     /// Returns the response for a partition that was read, or for an error.
     #[must_use]
-    pub(crate) fn of(index: i32, fetched: Result<Fetched, ErrorCode>) -> Self {
+    pub(crate) fn of(index: i32, fetched: Result<ReadResult, ErrorCode>) -> Self {
         match fetched {
             // A Kafka follower takes its log start offset from this response.
-            Ok(Fetched { error: error @ ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, view, .. }) => Self {
+            Ok(ReadResult { error: error @ ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE, view, .. }) => Self {
                 high_watermark: view.high_watermark,
                 log_start: view.log_start,
                 ..Self::empty(index, error)
@@ -120,7 +120,7 @@ impl PartitionReply {
                 diverging: fetched.diverging,
                 for_repair: fetched
                     .names_local_start
-                    .then_some((fetched.view.local_start, fetched.view.is_stale)),
+                    .then_some((fetched.view.local_start, fetched.view.has_stale_high_watermark)),
                 aborted: fetched.aborted,
                 records: fetched.records,
                 ..Self::empty(index, fetched.error)
@@ -154,7 +154,7 @@ impl PartitionReply {
 
     /// True if there is no error, diverging epoch or snapshot, so the reader can continue at its offset.
     #[must_use]
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_position_valid(&self) -> bool {
         self.error.is_ok() && self.diverging.is_none() && self.snapshot.is_none()
     }
 }
@@ -171,7 +171,7 @@ fn is_unknown_or_forbidden(error: ErrorCode) -> bool {
 
 /// Fields that only some versions have.
 #[derive(Clone, Copy)]
-struct Shape {
+struct VersionFields {
     log_start: bool,
     sessions: bool,
     preferred_replica: bool,
@@ -180,7 +180,7 @@ struct Shape {
     endpoints: bool,
 }
 
-impl Shape {
+impl VersionFields {
     fn of(version: i16) -> Self {
         Self {
             log_start: version >= 5,
@@ -195,8 +195,8 @@ impl Shape {
 
 /// Encodes a response in one version.
 struct Encoder {
-    shape: Shape,
-    gather: Gather,
+    shape: VersionFields,
+    gather: GatherEncoder,
 }
 
 impl ErrorCodes for FetchReply {
@@ -215,9 +215,10 @@ impl Throttled for FetchReply {
 impl IntoFrame for FetchReply {
     fn into_frame(self, _: i16, version: i16, correlation_id: i32) -> Result<Frame, EncodeError> {
         let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let shape = Shape::of(version);
+        let shape = VersionFields::of(version);
         let capacity = 64 + 64 * self.topics.len() + 80 * partitions;
-        let mut encoder = Encoder { shape, gather: Gather::new(correlation_id, shape.flexible, capacity) };
+        let mut encoder =
+            Encoder { shape, gather: GatherEncoder::new(correlation_id, shape.flexible, capacity) };
         encoder.response(self);
         encoder.gather.into_frame()
     }

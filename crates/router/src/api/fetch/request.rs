@@ -7,19 +7,22 @@ use std::{
 
 use ottla_codec::messages::{FetchRequest, TopicName};
 use ottla_metadata::Image;
-use ottla_replica_manager::{REPAIR_TAG, ReadAs};
+use ottla_replica_manager::{FetchIsolation, REPAIR_TAG};
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_types::{ErrorCode, TopicId, millis};
 
 use super::{
-    FetchContext, Terms,
+    FetchContext, FetchParams,
     reply::{FetchReply, PartitionReply},
     versions::{knows_follower_fetching, names_leaders, uses_ids},
 };
 use crate::{
     RequestContext,
-    fetch_session::{Acls, Conditions, INITIAL_EPOCH, Mode, Owner, PartitionKey, SessionRequest, Wanted},
-    text::{cut, wire},
+    fetch_session::{
+        AuthorizerIdentity, INITIAL_EPOCH, Mode, PartitionKey, PartitionRequest, ReadConditions,
+        SessionOwner, SessionRequest,
+    },
+    text::{truncate, wire},
     topics::topic_key::TopicKey,
 };
 
@@ -28,18 +31,18 @@ const LOGGED_CLIENT_ID: usize = 200;
 
 impl FetchContext {
     /// Returns the parameters of a request that apply to all its partitions.
-    pub(super) fn terms(&self, ctx: &RequestContext, request: &FetchRequest) -> Terms {
+    pub(super) fn terms(&self, ctx: &RequestContext, request: &FetchRequest) -> FetchParams {
         let reader = reader(request);
-        let is_follower = matches!(reader, ReadAs::Follower(_));
+        let is_follower = matches!(reader, FetchIsolation::Follower(_));
         let repairs = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
             && ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
         let may_follow = !is_follower && knows_follower_fetching(ctx.api_version);
         let rack = Some(&request.rack_id).filter(|rack| may_follow && self.by_rack && !rack.is_empty());
         let broker_epoch = request.replica_state.replica_epoch;
         let fields = (request.isolation_level, broker_epoch, may_follow, repairs, rack, &ctx.listener);
-        let conditions = Conditions {
+        let conditions = ReadConditions {
             generation: self.replicas.generation(),
-            acls: Acls::of(ctx.authorizer.as_ref()),
+            acls: AuthorizerIdentity::of(ctx.authorizer.as_ref()),
             reader,
             fields: BuildHasherDefault::<DefaultHasher>::default().hash_one(fields),
         };
@@ -53,7 +56,7 @@ impl FetchContext {
         let most =
             charge.as_ref().map_or(self.max_bytes, |charge| charge.fetch_max_bytes().min(self.max_bytes));
         let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).min(most);
-        Terms {
+        FetchParams {
             reader,
             broker_epoch,
             leader_only: !may_follow,
@@ -66,23 +69,27 @@ impl FetchContext {
             listener: Arc::clone(&ctx.listener),
             session,
             mode: Mode::Sessionless,
-            repairs,
+            is_repair: repairs,
             has_waited: false,
             charge,
         }
     }
 }
 
-fn session_request(ctx: &RequestContext, request: &FetchRequest, conditions: Conditions) -> SessionRequest {
-    let is_follower = matches!(conditions.reader, ReadAs::Follower(_));
+fn session_request(
+    ctx: &RequestContext,
+    request: &FetchRequest,
+    conditions: ReadConditions,
+) -> SessionRequest {
+    let is_follower = matches!(conditions.reader, FetchIsolation::Follower(_));
     let client_id = if request.session_epoch == INITIAL_EPOCH { ctx.client_id() } else { "" };
     SessionRequest {
         id: request.session_id,
         epoch: request.session_epoch,
         uses_ids: uses_ids(ctx.api_version),
         follower: is_follower && ctx.allows(Operation::ClusterAction, Resource::CLUSTER),
-        client: Owner { principal: ctx.principal.clone(), host: ctx.peer.ip() },
-        client_id: cut(client_id, LOGGED_CLIENT_ID).to_owned(),
+        client: SessionOwner { principal: ctx.principal.clone(), host: ctx.peer.ip() },
+        client_id: truncate(client_id, LOGGED_CLIENT_ID).to_owned(),
         now: ctx.now,
         conditions,
     }
@@ -91,11 +98,11 @@ fn session_request(ctx: &RequestContext, request: &FetchRequest, conditions: Con
 /// Checks for each requested partition that the client may read it.
 pub(super) fn allowed(
     ctx: &RequestContext,
-    wanted: &[Wanted],
-    terms: &Terms,
+    wanted: &[PartitionRequest],
+    terms: &FetchParams,
     image: &Image,
 ) -> Vec<Result<(), ErrorCode>> {
-    if matches!(terms.reader, ReadAs::Follower(_)) {
+    if matches!(terms.reader, FetchIsolation::Follower(_)) {
         let may_follow = terms.session.follower;
         return vec![may_follow.then_some(()).ok_or(ErrorCode::TOPIC_AUTHORIZATION_FAILED); wanted.len()];
     }
@@ -109,18 +116,18 @@ pub(super) fn allowed(
 }
 
 /// Returns the kind of reader.
-fn reader(request: &FetchRequest) -> ReadAs {
+fn reader(request: &FetchRequest) -> FetchIsolation {
     let replica = request.replica_state.replica_id.0.max(request.replica_id.0);
     match request.isolation_level {
-        _ if replica >= 0 => ReadAs::Follower(replica),
-        1 => ReadAs::Committed,
-        _ => ReadAs::Uncommitted,
+        _ if replica >= 0 => FetchIsolation::Follower(replica),
+        1 => FetchIsolation::Committed,
+        _ => FetchIsolation::Uncommitted,
     }
 }
 
 /// Returns the response to an unknown isolation level. Each requested partition gets the error, unless the
 /// request names topics by id.
-pub(super) fn refuse_isolation(wanted: &[Wanted], session: &SessionRequest) -> FetchReply {
+pub(super) fn refuse_isolation(wanted: &[PartitionRequest], session: &SessionRequest) -> FetchReply {
     let code = ErrorCode::UNKNOWN_SERVER_ERROR;
     let mut reply = FetchReply { session_id: session.id, ..FetchReply::refused(code) };
     if session.uses_ids {
@@ -135,12 +142,12 @@ pub(super) fn refuse_isolation(wanted: &[Wanted], session: &SessionRequest) -> F
 
 /// Returns the requested and the forgotten partitions. Copies the name of each topic, because sessions and
 /// waiting requests would otherwise keep the request's frame in memory.
-pub(super) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKey>) {
+pub(super) fn partitions(request: FetchRequest) -> (Vec<PartitionRequest>, Vec<PartitionKey>) {
     let mut wanted = Vec::new();
     for topic in request.topics {
         let name = TopicKey::from(TopicName(wire(&topic.topic)));
         for partition in topic.partitions {
-            wanted.push(Wanted {
+            wanted.push(PartitionRequest {
                 key: PartitionKey {
                     topic_id: TopicId(topic.topic_id),
                     topic: name.clone(),

@@ -12,12 +12,12 @@ use ottla_codec::{
     },
     persisted::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord, RemoveTopicRecord},
 };
-use ottla_metadata::{Fact, Image};
+use ottla_metadata::{Image, MetadataEntry};
 use ottla_metrics::Flow;
 use ottla_records::{BatchBuilder, Producer};
 use ottla_replica_manager::{AppendOptions, Replica};
 use ottla_security_core::acl::Operation;
-use ottla_storage_core::{Marker, Origin, TransactionEnd};
+use ottla_storage_core::{Origin, TransactionEnd, TransactionOutcome};
 use ottla_types::{ErrorCode, Offset};
 
 use super::{
@@ -53,7 +53,7 @@ impl Consumer {
         for index in 1..PARTITIONS {
             let record = PartitionRecord::default().with_topic_id(TOPIC).with_partition_id(index);
             let record = record.with_replicas(vec![2]).with_isr(vec![2]).with_leader(2);
-            image.apply(&Fact::at_level(record.with_leader_epoch(0).with_partition_epoch(0), 33));
+            image.apply(&MetadataEntry::at_level(record.with_leader_epoch(0).with_partition_epoch(0), 33));
         }
         node.replicas.apply_image(&Arc::new(image.clone()), &node.replicas.config());
         let next = fields.with_session_epoch(0).with_min_bytes(1);
@@ -115,7 +115,7 @@ impl Consumer {
     }
 
     fn apply(&mut self, record: impl Into<MetadataRecord>) {
-        self.image.apply(&Fact::at_level(record, 33));
+        self.image.apply(&MetadataEntry::at_level(record, 33));
         self.node.replicas.apply_image(&Arc::new(self.image.clone()), &self.node.replicas.config());
     }
 }
@@ -184,7 +184,7 @@ async fn ends_the_wait_when_a_marker_shows_min_bytes() {
     let producer = Producer { id: 7, epoch: 0, base_sequence: 0 };
     consumer.append_batch(5, BatchBuilder::new(0).producer(producer).transactional(true));
     drop(verification);
-    let end = TransactionEnd { marker: Marker::Commit, coordinator_epoch: 0 };
+    let end = TransactionEnd { marker: TransactionOutcome::Commit, coordinator_epoch: 0 };
     let commit = |_: &mut Consumer| drop(replica.end_transaction((7, 0), end, 0).expect("ends"));
     assert_eq!(with_records(&consumer.wait(&[], commit).await), [5]);
 }

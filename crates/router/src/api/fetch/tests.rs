@@ -13,7 +13,7 @@ use ottla_codec::{
         },
     },
 };
-use ottla_net::{Frame, Part};
+use ottla_net::{Frame, FramePart};
 use ottla_replica_manager::REPAIR_TAG;
 use ottla_storage_core::{AbortedTransaction, EpochEnd};
 use ottla_types::{ErrorCode, TopicId};
@@ -27,14 +27,14 @@ fn records() -> impl Strategy<Value = Vec<(bool, Vec<u8>)>> {
     prop::collection::vec((any::<bool>(), prop::collection::vec(any::<u8>(), 1..200)), 0..3)
 }
 
-fn part((in_file, bytes): &(bool, Vec<u8>)) -> Part {
+fn part((in_file, bytes): &(bool, Vec<u8>)) -> FramePart {
     if !in_file {
-        return Part::Bytes(Bytes::copy_from_slice(bytes));
+        return FramePart::Bytes(Bytes::copy_from_slice(bytes));
     }
     let mut file = tempfile::tempfile().expect("a temporary file");
     file.write_all(b"before").expect("writes");
     file.write_all(bytes).expect("writes");
-    Part::File { file: Arc::new(file), offset: 6, len: bytes.len() }
+    FramePart::File { file: Arc::new(file), offset: 6, len: bytes.len() }
 }
 
 fn partition() -> impl Strategy<Value = (PartitionReply, PartitionData)> {
@@ -119,8 +119,8 @@ fn flatten(frame: &Frame) -> Vec<u8> {
     let mut out = Vec::new();
     for part in &frame.0 {
         match part {
-            Part::Bytes(bytes) => out.extend_from_slice(bytes),
-            Part::File { file, offset, len } => {
+            FramePart::Bytes(bytes) => out.extend_from_slice(bytes),
+            FramePart::File { file, offset, len } => {
                 let mut bytes = vec![0; *len];
                 file.read_exact_at(&mut bytes, *offset).expect("reads");
                 out.extend_from_slice(&bytes);

@@ -11,7 +11,7 @@ use ottla_codec::{
     },
     persisted::metadata::{MetadataRecord, PartitionChangeRecord, RemoveTopicRecord},
 };
-use ottla_metadata::{Fact, Image};
+use ottla_metadata::{Image, MetadataEntry};
 use ottla_records::BatchBuilder;
 use ottla_types::{LeaderEpoch, NodeId};
 
@@ -43,7 +43,7 @@ async fn ask_before<H: Handler>(
 ) -> H::Response {
     let changed = async {
         let mut image = Image::clone(&image());
-        image.apply(&Fact::at_level(change, 33));
+        image.apply(&MetadataEntry::at_level(change, 33));
         node.replicas.apply_image(&Arc::new(image), &node.replicas.config());
     };
     let both = async { tokio::join!(ask(handler, version, request), changed).0 };

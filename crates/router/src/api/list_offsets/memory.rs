@@ -26,10 +26,10 @@ const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct SearchMemory {
     free: Arc<Semaphore>,
     total: usize,
-    holders: Mutex<Vec<Weak<Holder>>>,
+    holders: Mutex<Vec<Weak<ReservedPermits>>>,
 }
 
-struct Holder {
+struct ReservedPermits {
     permits: Mutex<Vec<OwnedSemaphorePermit>>,
     hangs: Box<dyn Fn() -> bool + Send + Sync>,
 }
@@ -54,19 +54,19 @@ impl SearchMemory {
 }
 
 /// The memory reservation for one attempt of a search.
-pub(super) struct Claim<'a> {
+pub(super) struct SearchReservation<'a> {
     memory: &'a SearchMemory,
-    holder: Arc<Holder>,
+    holder: Arc<ReservedPermits>,
     /// Set if this attempt could not get enough memory, to the bytes that the next attempt must wait for. The
     /// result of this attempt must then be discarded.
-    pub(super) lacks: Option<u32>,
+    pub(super) needed_bytes: Option<u32>,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> SearchReservation<'a> {
     /// `hangs` returns true while the disk that the search reads from is unresponsive.
     pub(super) fn new(memory: &'a SearchMemory, hangs: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        let holder = Arc::new(Holder { permits: Mutex::default(), hangs: Box::new(hangs) });
-        Self { memory, holder, lacks: None }
+        let holder = Arc::new(ReservedPermits { permits: Mutex::default(), hangs: Box::new(hangs) });
+        Self { memory, holder, needed_bytes: None }
     }
 
     /// Waits for the memory that an earlier attempt could not get. Waiting searches are served in order of
@@ -90,7 +90,7 @@ impl<'a> Claim<'a> {
 
     /// Tries to grow the reservation to `bytes` without waiting. Returns false if the memory is not
     /// available.
-    pub(super) fn covers(&mut self, bytes: usize) -> bool {
+    pub(super) fn try_grow_to(&mut self, bytes: usize) -> bool {
         // With this cap, only one very large search runs at a time, and small ones can still run alongside
         // it.
         let bytes = bytes.min(self.memory.total / 4 * 3);
@@ -99,10 +99,10 @@ impl<'a> Claim<'a> {
         if more > 0 {
             match self.memory.free.clone().try_acquire_many_owned(more as u32) {
                 Ok(permit) => self.hold(permit),
-                Err(_) => self.lacks = self.lacks.max(Some(bytes as u32)),
+                Err(_) => self.needed_bytes = self.needed_bytes.max(Some(bytes as u32)),
             }
         }
-        self.lacks.is_none()
+        self.needed_bytes.is_none()
     }
 }
 
@@ -115,21 +115,22 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn runs_one_search_at_a_time_when_each_is_very_large() {
         let memory = SearchMemory::new(2000);
-        let [mut small, mut first, mut second, mut again] = [(); 4].map(|()| Claim::new(&memory, || false));
-        assert!(small.covers(50) && small.covers(100) && first.covers(usize::MAX));
-        assert!(!second.covers(5000));
-        assert_eq!((memory.used(), second.lacks), (850, Some(750)));
+        let [mut small, mut first, mut second, mut again] =
+            [(); 4].map(|()| SearchReservation::new(&memory, || false));
+        assert!(small.try_grow_to(50) && small.try_grow_to(100) && first.try_grow_to(usize::MAX));
+        assert!(!second.try_grow_to(5000));
+        assert_eq!((memory.used(), second.needed_bytes), (850, Some(750)));
         assert!(timeout(LONG, again.wait(750)).await.is_err());
         drop(first);
-        assert!(timeout(LONG, again.wait(750)).await.is_ok() && again.covers(5000));
+        assert!(timeout(LONG, again.wait(750)).await.is_ok() && again.try_grow_to(5000));
         assert_eq!(memory.used(), 850);
     }
 
     #[tokio::test(start_paused = true)]
     async fn lets_a_search_go_on_when_the_disk_of_another_hangs() {
         let memory = SearchMemory::new(2000);
-        let mut hung = Claim::new(&memory, || true);
-        assert!(hung.covers(usize::MAX));
-        assert!(timeout(LONG, Claim::new(&memory, || false).wait(750)).await.is_ok());
+        let mut hung = SearchReservation::new(&memory, || true);
+        assert!(hung.try_grow_to(usize::MAX));
+        assert!(timeout(LONG, SearchReservation::new(&memory, || false).wait(750)).await.is_ok());
     }
 }

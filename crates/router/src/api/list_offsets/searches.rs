@@ -10,19 +10,19 @@ use ottla_types::{ErrorCode, LeaderEpoch};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    memory::{CONSOLE_MAX_BYTES, Claim, SearchMemory},
+    memory::{CONSOLE_MAX_BYTES, SearchMemory, SearchReservation},
     partition_response,
 };
 use crate::{Reply, RequestContext};
 
 /// Time for which searches run synchronously in the handler. The remaining ones run one at a time in the
 /// reply's future, so that they are canceled when the connection closes.
-const FIRST_STEP: Duration = Duration::from_millis(50);
+const INLINE_SEARCH_TIME: Duration = Duration::from_millis(50);
 
 /// The search in one partition.
 pub(super) struct Search {
     /// Positions of the topic and the partition in the response.
-    pub(super) place: (usize, usize),
+    pub(super) response_index: (usize, usize),
     pub(super) replica: Arc<Replica>,
     pub(super) query: OffsetQuery,
     pub(super) isolation: Isolation,
@@ -30,9 +30,11 @@ pub(super) struct Search {
 }
 
 impl Search {
-    fn claim<'a>(&self, memory: &'a SearchMemory) -> Claim<'a> {
+    fn claim<'a>(&self, memory: &'a SearchMemory) -> SearchReservation<'a> {
         let replica = self.replica.clone();
-        Claim::new(memory, move || replica.is_offline() || replica.disk_state() >= DiskState::Stalls)
+        SearchReservation::new(memory, move || {
+            replica.is_offline() || replica.disk_state() >= DiskState::Stalled
+        })
     }
 }
 
@@ -59,7 +61,7 @@ impl Searches {
         let began = Instant::now();
         let mut downloads = 0;
         open.retain(|search| {
-            if began.elapsed() > FIRST_STEP {
+            if began.elapsed() > INLINE_SEARCH_TIME {
                 return true;
             }
             let wait = self.attempt(search, search.claim(memory));
@@ -89,7 +91,7 @@ impl Searches {
                 // The result can be ignored, because the search below sees any change that has happened in
                 // the meantime.
                 let _ = poll.watch(&search.replica, &search.replica.view(), false);
-                if self.attempt_in_turn(&search, &memory).await.is_some() {
+                if self.attempt_waiting_for_memory(&search, &memory).await.is_some() {
                     open.push(search);
                 }
             }
@@ -100,7 +102,7 @@ impl Searches {
     }
 
     /// Same as [`attempt`](Self::attempt), but waits for memory until the deadline.
-    async fn attempt_in_turn(&mut self, search: &Search, memory: &SearchMemory) -> Option<Wait> {
+    async fn attempt_waiting_for_memory(&mut self, search: &Search, memory: &SearchMemory) -> Option<Wait> {
         let mut claim = search.claim(memory);
         loop {
             let began = Instant::now();
@@ -117,12 +119,12 @@ impl Searches {
     }
 
     /// Puts the result of a search into the response, unless the search must wait.
-    fn attempt(&mut self, search: &Search, mut claim: Claim<'_>) -> Option<Wait> {
-        let Search { place, ref replica, query, isolation, leader_epoch } = *search;
+    fn attempt(&mut self, search: &Search, mut claim: SearchReservation<'_>) -> Option<Wait> {
+        let Search { response_index: place, ref replica, query, isolation, leader_epoch } = *search;
         let limit = if self.ctx.client.user.get().is_some() { CONSOLE_MAX_BYTES } else { usize::MAX };
-        let mut room = |bytes| bytes <= limit && claim.covers(bytes);
+        let mut room = |bytes| bytes <= limit && claim.try_grow_to(bytes);
         let found = replica.list_offset_within(query, isolation, leader_epoch, &mut room);
-        if let Some(bytes) = claim.lacks {
+        if let Some(bytes) = claim.needed_bytes {
             return Some(Wait::Memory(bytes));
         }
         let partition = &mut self.response.topics[place.0].partitions[place.1];

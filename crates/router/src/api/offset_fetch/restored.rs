@@ -12,26 +12,26 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_config::restored;
 use ottla_coordinator_manager::{
     Outcome,
-    groups::{FetchedPartition, OffsetFetchAnswer},
+    groups::{FetchedPartition, OffsetFetchResult},
 };
 use ottla_metadata::Image;
 use ottla_types::{ErrorCode, Millis, TopicPartitionId};
 
 use crate::{
     Reply,
-    topics::log_ends::{Ends, LogEnds, Side},
+    topics::log_ends::{LogBound, OffsetLookup, PartitionOffsets},
 };
 
-type Outcomes = Vec<Outcome<OffsetFetchAnswer>>;
+type Outcomes = Vec<Outcome<OffsetFetchResult>>;
 
 /// Selects the fetched offsets that must be raised to the log start offset.
-pub(super) struct Restored {
+pub(super) struct RestoredOffsets {
     image: Arc<Image>,
     at: Millis,
     includes_unknown: bool,
 }
 
-impl Restored {
+impl RestoredOffsets {
     /// Returns `None` unless the cluster was restored from a backup. `now` is the wall-clock time.
     pub(super) fn of(image: &Arc<Image>, now: Millis) -> Option<Self> {
         let defaults = image.configs.broker_default();
@@ -41,7 +41,7 @@ impl Restored {
     }
 
     /// Queries the leaders for the log start offsets, and raises the selected offsets in a reply to them.
-    pub(super) fn raise(self, reply: Reply<Outcomes>, logs: Arc<LogEnds>) -> Reply<Outcomes> {
+    pub(super) fn raise(self, reply: Reply<Outcomes>, logs: Arc<OffsetLookup>) -> Reply<Outcomes> {
         Reply::later(async move {
             let mut outcomes = match reply {
                 Reply::Now(outcomes) => outcomes,
@@ -52,7 +52,7 @@ impl Restored {
             for answer in outcomes.iter_mut().flatten() {
                 partitions.extend(self.chosen(answer).into_iter().map(|(id, _)| id));
             }
-            let starts = logs.of(&self.image, partitions, Side::Start).await;
+            let starts = logs.of(&self.image, partitions, LogBound::Start).await;
             for answer in outcomes.iter_mut().flatten() {
                 self.raise_to(&starts, answer);
             }
@@ -60,7 +60,7 @@ impl Restored {
         })
     }
 
-    fn raise_to(&self, starts: &Ends, answer: &mut OffsetFetchAnswer) {
+    fn raise_to(&self, starts: &PartitionOffsets, answer: &mut OffsetFetchResult) {
         let mut error = answer.error;
         for (id, found) in self.chosen(answer) {
             match starts.get(&id) {
@@ -80,7 +80,7 @@ impl Restored {
 
     fn chosen<'a>(
         &self,
-        answer: &'a mut OffsetFetchAnswer,
+        answer: &'a mut OffsetFetchResult,
     ) -> Vec<(TopicPartitionId, &'a mut FetchedPartition)> {
         let mut chosen = Vec::new();
         for fetched in &mut answer.topics {

@@ -17,15 +17,15 @@ use ottla_records::{
     BatchHeader,
     validate::{check_format, is_transactional},
 };
-use ottla_replica_core::refused::{Refused, Stream};
-use ottla_replica_manager::{AppendOptions, Appended, HostedTopic, ProduceRefusal};
+use ottla_replica_core::refused::{BatchStream, RecentRefusals};
+use ottla_replica_manager::{AppendOptions, AppendResult, HostedTopic, ProduceRefusal};
 use ottla_storage_core::Origin;
 use ottla_types::{ErrorCode, MAX_TOPIC_NAME, TopicId};
 use tracing::debug;
 
 use super::{
-    Appender, Written, failed, name_leaders, protected,
-    transaction::{self, Joined, adds_partitions},
+    Appender, ProduceProgress, failed, name_leaders, protected,
+    transaction::{self, VerifiedPartitions, adds_partitions},
     uses_ids,
 };
 use crate::{
@@ -39,7 +39,7 @@ const LONG_APPEND: usize = 4 << 20;
 
 /// Maximum total bytes of per-record error messages in a response. Beyond this, further batches get only an
 /// error code. The limit is needed because a message can be a hundred times as long as its record.
-const MAX_REASON_BYTES: usize = 1 << 20;
+const MAX_RECORD_ERROR_BYTES: usize = 1 << 20;
 
 /// The state of a request while its batches are being appended.
 pub(super) struct Appending<'a> {
@@ -47,7 +47,7 @@ pub(super) struct Appending<'a> {
     pub(super) ctx: &'a RequestContext,
     /// The result of the wait for postponed batches. `None` during the first attempt.
     pub(super) waited: Option<Result<(), String>>,
-    pub(super) written: Written,
+    pub(super) written: ProduceProgress,
 }
 
 impl Appending<'_> {
@@ -82,9 +82,9 @@ impl Appending<'_> {
         let is_long = partition.records.as_ref().is_some_and(|records| records.len() > LONG_APPEND);
         match block_in_place_if(is_long, || self.partition(hosted, topic, &partition)) {
             Ok(appended) => {
-                if appended.ticket.ready() != Some(ErrorCode::NONE) {
-                    self.written.places.push(place);
-                    self.written.tickets.push(appended.ticket);
+                if appended.pending_ack.ready() != Some(ErrorCode::NONE) {
+                    self.written.response_indexes.push(place);
+                    self.written.pending_acks.push(appended.pending_ack);
                 }
                 PartitionProduceResponse::default()
                     .with_index(index)
@@ -99,18 +99,20 @@ impl Appending<'_> {
             }
             Err(mut refusal) => {
                 self.written.failed = true;
-                if self.written.reason_bytes > MAX_REASON_BYTES && !refusal.record_errors.is_empty() {
+                if self.written.record_error_bytes > MAX_RECORD_ERROR_BYTES
+                    && !refusal.record_errors.is_empty()
+                {
                     refusal.record_errors = Vec::new();
                     refusal.message = None;
                 }
                 let reasons = refusal.record_errors.iter().filter_map(|(_, reason)| reason.as_ref());
-                self.written.reason_bytes += reasons.map(String::len).sum::<usize>();
+                self.written.record_error_bytes += reasons.map(String::len).sum::<usize>();
                 refusal_response(index, refusal)
             }
         }
     }
 
-    pub(super) fn finish(self) -> Written {
+    pub(super) fn finish(self) -> ProduceProgress {
         let Self { handler, ctx, mut written, .. } = self;
         if written.failed {
             name_leaders(&mut written.response, &handler.replicas.image(), ctx.api_version, &ctx.listener);
@@ -118,7 +120,7 @@ impl Appending<'_> {
         if written.postponed.batches.is_empty() {
             // Release the frame, because the tail cache counts it for as long as a reference exists.
             written.frame = None;
-            written.joined = Joined::default();
+            written.joined = VerifiedPartitions::default();
         }
         written
     }
@@ -132,12 +134,12 @@ impl Appending<'_> {
         hosted: Option<&HostedTopic>,
         topic: (TopicId, &TopicName),
         partition: &PartitionProduceData,
-    ) -> Result<Appended, ProduceRefusal> {
+    ) -> Result<AppendResult, ProduceRefusal> {
         // Producers without acks=all tolerate lost batches, so a sequence gap does not matter for them.
         let origin = if self.written.acks == -1 { Origin::ClientFromZero } else { Origin::Client };
         let refusal = match self.append(hosted, topic, partition, origin) {
             Ok(appended) => return Ok(appended),
-            Err(refusal) => self.explain(refusal, topic, partition),
+            Err(refusal) => self.resolve_refusal(refusal, topic, partition),
         };
         if refusal.code != ErrorCode::UNKNOWN_PRODUCER_ID {
             return Err(refusal);
@@ -156,11 +158,11 @@ impl Appending<'_> {
             return Err(ProduceRefusal::no_memory());
         }
         self.append(hosted, topic, partition, Origin::Client)
-            .map_err(|refusal| self.explain(refusal, topic, partition))
+            .map_err(|refusal| self.resolve_refusal(refusal, topic, partition))
     }
 
     /// Returns the refusal that the client gets, which may be that of an earlier batch.
-    fn explain(
+    fn resolve_refusal(
         &self,
         refusal: ProduceRefusal,
         (id, name): (TopicId, &TopicName),
@@ -170,22 +172,27 @@ impl Appending<'_> {
         if refusal.lacks_memory && known.is_half_full(self.ctx.now) {
             // A flood of new producers must not evict the remembered refusals of other producers, so mark the
             // connection instead.
-            let until = self.ctx.now.plus(Refused::REMEMBERED_MS);
+            let until = self.ctx.now.plus(RecentRefusals::REMEMBERED_MS);
             self.ctx.client.unknown_refusals_until.store(until.0, Ordering::Relaxed);
             return refusal;
         }
         // Truncate a huge name, because each partition stores a copy. The prefix is still too long to match
         // any topic.
         let name = &name.as_str()[..name.floor_char_boundary(2 * MAX_TOPIC_NAME)];
-        let stream = || Stream {
+        let stream = || BatchStream {
             connection: self.ctx.connection,
             topic: (id, name.into()),
             partition: partition.index,
         };
         let header = partition.records.as_deref().and_then(|batch| BatchHeader::parse(batch).ok());
         let Some(header) = header.filter(|header| header.records_count > 0) else { return refusal };
-        let code =
-            known.answer(self.ctx.now, stream, &(&header).into(), refusal.code, refusal.epoch_if_no_appends);
+        let code = known.error_for(
+            self.ctx.now,
+            stream,
+            &(&header).into(),
+            refusal.code,
+            refusal.epoch_if_no_appends,
+        );
         ProduceRefusal { code, ..refusal }
     }
 
@@ -196,7 +203,7 @@ impl Appending<'_> {
         (id, name): (TopicId, &TopicName),
         partition: &PartitionProduceData,
         origin: Origin,
-    ) -> Result<Appended, ProduceRefusal> {
+    ) -> Result<AppendResult, ProduceRefusal> {
         let replica = hosted.and_then(|hosted| hosted.partition(partition.index));
         let Some(replica) = replica else {
             let image = self.handler.replicas.image();

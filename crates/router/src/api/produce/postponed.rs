@@ -10,7 +10,7 @@ use ottla_replica_manager::Replica;
 use ottla_types::TopicId;
 use tokio::time::{Instant, sleep};
 
-use super::{Appender, Written, appending::Appending, uses_ids};
+use super::{Appender, ProduceProgress, appending::Appending, uses_ids};
 use crate::{RequestContext, topics::topic_ref::TopicRef};
 
 /// Interval at which a hung disk is polled.
@@ -27,7 +27,7 @@ pub(super) struct Postponed {
 
 impl Appender {
     /// Waits for the disks and the schemas, and appends the postponed batches.
-    pub(super) async fn resume(&self, ctx: &RequestContext, mut written: Written) -> Written {
+    pub(super) async fn resume(&self, ctx: &RequestContext, mut written: ProduceProgress) -> ProduceProgress {
         let Postponed { batches, replicas } = std::mem::take(&mut written.postponed);
         if batches.is_empty() {
             return written;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ottla_config::{Creator, SchemaValidation};
+use ottla_config::{SchemaValidation, StateCreator};
 use ottla_records::validate::Inspector;
-use ottla_replica_manager::{AppendOptions, Appended, ProduceRefusal, Replica};
+use ottla_replica_manager::{AppendOptions, AppendResult, ProduceRefusal, Replica};
 use ottla_types::ErrorCode;
 
 use super::{Appender, appending::Appending};
@@ -25,13 +25,13 @@ pub trait SchemaChecks: Send + Sync {
     /// returned if it has not waited yet.
     fn check(
         &self,
-        client: &Creator<'_>,
+        client: &StateCreator<'_>,
         replica: &Replica,
         rules: &SchemaValidation,
         batch_bytes: usize,
         waited: Option<&Result<(), String>>,
-        append: &dyn Fn(&mut dyn Inspector) -> Result<Appended, ProduceRefusal>,
-    ) -> Result<Appended, ProduceRefusal>;
+        append: &dyn Fn(&mut dyn Inspector) -> Result<AppendResult, ProduceRefusal>,
+    ) -> Result<AppendResult, ProduceRefusal>;
 
     /// Waits until this broker knows all registered schemas. `refuses` is false if the topics only count
     /// invalid records instead of rejecting them.
@@ -45,7 +45,7 @@ impl Appending<'_> {
         replica: &Arc<Replica>,
         records: &Bytes,
         options: &AppendOptions<'_>,
-    ) -> Result<Appended, ProduceRefusal> {
+    ) -> Result<AppendResult, ProduceRefusal> {
         let Appender { replicas, schemas, .. } = self.handler;
         let client = self.ctx.creator();
         let Some(rules) = replica.schema_validation() else {

@@ -17,22 +17,24 @@ use ottla_replica_manager::{ProduceRefusal, ReplicaManager, Verification};
 use ottla_types::{ErrorCode, TopicId, TopicPartition};
 
 use super::uses_ids;
-use crate::{coordinators::transactions::join, text::shared, topics::topic_ref::TopicRef};
+use crate::{
+    coordinators::transactions::add_or_verify_partitions, text::shared, topics::topic_ref::TopicRef,
+};
 
 /// The partitions that a transaction writes to for the first time, each with its verification or an error.
-pub(super) type Joined = HashMap<TopicPartition, Result<Verification, ErrorCode>>;
+pub(super) type VerifiedPartitions = HashMap<TopicPartition, Result<Verification, ErrorCode>>;
 
 /// A request that has to wait for the transaction coordinator.
-pub(super) struct Joining {
+pub(super) struct PendingVerification {
     producer: Producer,
     new: Vec<Verification>,
     adds: bool,
     /// False if the coordinator is skipped, because `transaction.partition.verification.enable` is off and
     /// the client adds the partitions itself.
-    asks: bool,
+    needs_coordinator: bool,
 }
 
-impl Joining {
+impl PendingVerification {
     /// Starts a verification for each partition that is new to the transaction. Returns `None` if the request
     /// has no such partition.
     ///
@@ -71,14 +73,14 @@ impl Joining {
         let producer = Producer { transactional_id: shared(id), producer_id, producer_epoch };
         let adds = adds_partitions(version);
         let asks = adds || replicas.config().transactions.partition_verification;
-        Ok(Some(Self { producer, new, adds, asks }))
+        Ok(Some(Self { producer, new, adds, needs_coordinator: asks }))
     }
 
     /// Has the coordinator add or verify the partitions.
-    pub(super) async fn finish(self, coordinators: &Coordinators<Transactions>) -> Joined {
+    pub(super) async fn finish(self, coordinators: &Coordinators<Transactions>) -> VerifiedPartitions {
         let partitions: Vec<_> = self.new.iter().map(|new| new.partition().clone()).collect();
-        let results = if self.asks {
-            join(coordinators, self.producer, self.new, self.adds).await
+        let results = if self.needs_coordinator {
+            add_or_verify_partitions(coordinators, self.producer, self.new, self.adds).await
         } else {
             self.new.into_iter().map(Ok).collect()
         };

@@ -8,7 +8,7 @@ const ENUM: &str = "{'type':'enum','name':'E','symbols':['A','B']}";
 
 #[track_caller]
 fn compare(writer: &str, reader: &str) -> Comparison {
-    parse(reader).reads(&parse(writer), Policy::Strict)
+    parse(reader).can_read(&parse(writer), Policy::Strict)
 }
 
 fn empty(naming: &str) -> String {
@@ -93,14 +93,14 @@ fn warns_when_only_javas_reader_would_fail() {
     let moved = |more| field(&format!("['null',{{'type':'enum','name':'n.E','symbols':['A','B']{more}}}]"));
     let added = |symbol| field(&format!("['null',{ENUM}],'default':'{symbol}'"));
     let old = field(&ENUM.replace("'E'", "'old.E'"));
-    for (writer, failing, mended, warning) in [
+    for (writer, failing, compatible, warning) in [
         (old, moved(""), moved(",'aliases':['old.E']"), "Add `old.E` to the reader's `aliases`"),
         (record(""), added("C"), added("B"), "Field `a`: The default of the reader's schema is not a symbol"),
     ] {
         let found = compare(&writer, &failing);
         assert_eq!((found.problems.len(), found.warnings.len()), (0, 1), "{found:?}");
         assert_has(&found.warnings[0], warning);
-        assert_eq!(compare(&writer, &mended), Comparison::default());
+        assert_eq!(compare(&writer, &compatible), Comparison::default());
         assert_eq!(compare(&failing, &failing), Comparison::default());
     }
 }
@@ -120,7 +120,7 @@ fn keeps_problem_when_a_failed_type_is_used_again() {
 fn compares_types_of_references() {
     let writer = try_parse(&field("'E'"), &[ENUM]).unwrap();
     let reader = try_parse(&field("'E'"), &[&ENUM.replace('B', "C")]).unwrap();
-    assert_has(&reader.reads(&writer, Policy::Strict).problems[0], "lacks the symbol `B`");
+    assert_has(&reader.can_read(&writer, Policy::Strict).problems[0], "lacks the symbol `B`");
 }
 
 #[test]

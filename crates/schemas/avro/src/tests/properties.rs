@@ -196,7 +196,7 @@ proptest! {
             let again = Avro::parse(&schema.print(form), &[]).unwrap();
             prop_assert_eq!(again.print(form), schema.print(form));
             prop_assert_eq!(again.print(Form::Normalized), schema.print(Form::Normalized));
-            prop_assert_eq!(again.reads(&schema, Policy::Strict), Default::default());
+            prop_assert_eq!(again.can_read(&schema, Policy::Strict), Default::default());
         }
     }
 
@@ -219,12 +219,12 @@ proptest! {
         let mut changed = choices.clone();
         changed[at % choices.len()] = new;
         let reader = shape_of(&changed);
-        let found = parse(&reader.text("new")).reads(&parse(&writer.text("old")), Policy::Strict);
+        let found = parse(&reader.text("new")).can_read(&parse(&writer.text("old")), Policy::Strict);
         prop_assert_eq!(found.problems.is_empty(), reader.reads(&writer), "{:?} to {:?}", writer, reader);
     }
 
     #[test]
-    fn damaged_text_is_refused_or_printed(choices in bytes(), edits in vec(ascii_edit(), 1..4)) {
+    fn corrupt_text_is_refused_or_printed(choices in bytes(), edits in vec(ascii_edit(), 1..4)) {
         let text = json(&shape_of(&choices).text("n"));
         for text in [edited(text.into_bytes(), &edits), choices] {
             if let Ok(schema) = Avro::parse(&String::from_utf8_lossy(&text), &[]) {
@@ -234,7 +234,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_payload_is_refused_or_decoded(choices in bytes(), more in bytes(), edits: [(Index, u8); 3]) {
+    fn corrupt_payload_is_refused_or_decoded(choices in bytes(), more in bytes(), edits: [(Index, u8); 3]) {
         let shape = shape_of(&choices);
         let schema = parse(&shape.text("n"));
         let value = json(&shape.value("n", &mut Choices(more.iter())));

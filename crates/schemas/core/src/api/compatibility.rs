@@ -7,30 +7,30 @@ use ottla_schema_format::{
     limits::{MAX_FINDINGS, count_steps},
 };
 
-use super::{Call, draft::Draft, versions::select};
+use super::{RequestContext, draft::Draft, versions::select};
 use crate::{
     config::Config,
     json::{Object, array, quoted},
-    parsed::Parsed,
-    request::Which,
-    response::Answer,
+    parsed::ParsedSchema,
+    request::VersionSelector,
+    response::ApiResult,
     version::Version,
 };
 
 const TOO_MUCH_WORK: &str = "The check of all versions needs too much work. Delete old versions, or choose a \
                              level that is not transitive.";
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) fn check(
         &self,
         subject: &str,
         versions: &[Arc<Version>],
-        which: Option<Which>,
-    ) -> Answer<String> {
+        which: Option<VersionSelector>,
+    ) -> ApiResult<String> {
         let config = self.config(subject);
         let against = match which {
             None => versions,
-            Some(Which::Latest) if versions.iter().all(|version| version.is_deleted) => &[],
+            Some(VersionSelector::Latest) if versions.iter().all(|version| version.is_deleted) => &[],
             Some(which) => std::slice::from_ref(select(subject, versions, which, false)?),
         };
         let Comparison { problems, warnings } =
@@ -50,7 +50,7 @@ impl Call<'_> {
         draft: &Draft<'_>,
         versions: &[Arc<Version>],
         config: &Config,
-    ) -> Answer<Comparison> {
+    ) -> ApiResult<Comparison> {
         let new = self.parse_draft(draft)?;
         let mut all = Comparison::default();
         if config.level() == "NONE" {
@@ -81,7 +81,7 @@ impl Call<'_> {
         Ok(all)
     }
 
-    fn compare_with(&self, new: &Parsed, version: &Version, config: &Config, all: &mut Comparison) {
+    fn compare_with(&self, new: &ParsedSchema, version: &Version, config: &Config, all: &mut Comparison) {
         let number = version.number;
         let old = match self.parse(version) {
             Ok(old) => old,
@@ -90,7 +90,7 @@ impl Call<'_> {
                 return all.problems.push(format!("Version {number} cannot be parsed. {reason} {advice}"));
             }
         };
-        let mut read = |reader: &Parsed, writer: &Parsed, roles: String| {
+        let mut read = |reader: &ParsedSchema, writer: &ParsedSchema, roles: String| {
             if self.work.may_begin(reader.source_bytes + writer.source_bytes) {
                 let (Comparison { problems, warnings }, steps) =
                     count_steps(|| reader.reads(writer, config.policy()));

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::{
-    Call,
+    RequestContext,
     versions::{select, subject_not_found},
 };
 use crate::{
@@ -14,14 +14,14 @@ use crate::{
     append::batch_bytes,
     json::{Object, array},
     key::{Key, Kind},
-    request::Which,
-    response::{Answer, Code},
+    request::VersionSelector,
+    response::{ApiResult, Code},
     subject,
     version::Version,
 };
 
-impl Call<'_> {
-    pub(super) fn delete_subject(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<Decision> {
+impl RequestContext<'_> {
+    pub(super) fn delete_subject(&self, subject: &str, versions: &[Arc<Version>]) -> ApiResult<Decision> {
         let last = versions.last().ok_or_else(|| subject_not_found(subject))?;
         self.check_writable(subject)?;
         let live: Vec<_> = versions.iter().filter(|version| !version.is_deleted).cloned().collect();
@@ -39,11 +39,12 @@ impl Call<'_> {
                 let record = Key::new(Kind::DeleteSubject, subject).record(value.end());
                 self.change(vec![record], numbers(&live), format!("soft-delete subject {subject:?}"))
             }
-            (true, false) => Err(Code::SubjectNotSoftDeleted.says(&format!(
+            (true, false) => Err(Code::SubjectNotSoftDeleted.with_message(&format!(
                 "Subject '{subject}' has live versions. Delete it without 'permanent' first."
             ))),
-            (false, true) => Err(Code::SubjectSoftDeleted
-                .says(&format!("Subject '{subject}' is soft-deleted. Set permanent=true to remove it."))),
+            (false, true) => Err(Code::SubjectSoftDeleted.with_message(&format!(
+                "Subject '{subject}' is soft-deleted. Set permanent=true to remove it."
+            ))),
         }
     }
 
@@ -51,12 +52,12 @@ impl Call<'_> {
         &self,
         subject: &str,
         versions: &[Arc<Version>],
-        which: Which,
-    ) -> Answer<Decision> {
+        which: VersionSelector,
+    ) -> ApiResult<Decision> {
         let version = match (which, versions.last()) {
             // Clients soft-delete `latest` and then delete `latest` permanently. Both requests must resolve
             // to the same version.
-            (Which::Latest, Some(last)) if self.query.permanent => last,
+            (VersionSelector::Latest, Some(last)) if self.query.permanent => last,
             _ => select(subject, versions, which, true)?,
         };
         self.check_writable(subject)?;
@@ -74,20 +75,20 @@ impl Call<'_> {
                 self.change(vec![version.record(true)], number.to_string(), audit)
             }
             (true, false) => Err(Code::VersionNotSoftDeleted
-                .says(&format!("{name} is live. Delete it without 'permanent' first."))),
+                .with_message(&format!("{name} is live. Delete it without 'permanent' first."))),
             (false, true) => Err(Code::VersionSoftDeleted
-                .says(&format!("{name} is soft-deleted. Set permanent=true to remove it."))),
+                .with_message(&format!("{name} is soft-deleted. Set permanent=true to remove it."))),
         }
     }
 
     /// Removes an empty context from the list of contexts. Its highest id is kept.
-    pub(super) fn delete_context(&self, context: &str) -> Answer<Decision> {
+    pub(super) fn delete_context(&self, context: &str) -> ApiResult<Decision> {
         self.require_cluster()?;
         self.check_writable(&subject::join(context, ""))?;
         let state = self.registry.state();
         if state.versions.context(context).is_some_and(|ids| !ids.is_empty()) {
             let message = format!("The context '{context}' has subjects. Delete them permanently first.");
-            return Err(Code::ContextNotEmpty.says(&message));
+            return Err(Code::ContextNotEmpty.with_message(&message));
         }
         let records = state.tombstones(&Key::new(Kind::Context, context));
         let response = Response { status: 204, ..Response::ok(String::new()) };
@@ -100,7 +101,7 @@ impl Call<'_> {
     /// Checks that no remaining version references one in `deleted`, which must be sorted by version number.
     ///
     /// A soft-deleted version is still served by id, so its references also prevent a hard deletion.
-    fn check_unreferenced(&self, deleted: &[Arc<Version>]) -> Answer<()> {
+    fn check_unreferenced(&self, deleted: &[Arc<Version>]) -> ApiResult<()> {
         debug_assert!(deleted.is_sorted_by_key(|version| version.number), "the versions ascend");
         for version in deleted {
             let stays = |referrer: &&Arc<Version>| {
@@ -115,7 +116,7 @@ impl Call<'_> {
                 false => "another schema".into(),
             };
             let how = if self.query.permanent { " permanently" } else { "" };
-            return Err(Code::Referenced.says(&format!(
+            return Err(Code::Referenced.with_message(&format!(
                 "Version {} of subject '{}' is referenced by {name}. Delete that one{how} first.",
                 version.number, version.subject
             )));
@@ -134,7 +135,7 @@ impl Call<'_> {
         versions: &[Arc<Version>],
         are_last: bool,
         body: String,
-    ) -> Answer<Decision> {
+    ) -> ApiResult<Decision> {
         let mut records = Vec::from_iter(self.mark_before_removal(versions));
         let mut bytes = batch_bytes(&records);
         for (count, version) in versions.iter().rev().enumerate() {

@@ -8,15 +8,15 @@ use std::{
 
 use ottla_schema_format::{Form, Invalid, limits::MAX_SCHEMA_BYTES};
 
-use super::{Call, versions::visible};
+use super::{RequestContext, versions::visible};
 use crate::{
     Response,
     config::Config,
-    content::{AVRO, Content, FORMATS, Reference},
+    content::{AVRO, FORMATS, Reference, SchemaContent},
     contract::Contract,
-    parsed::Parsed,
-    request::Shape,
-    response::{Answer, Code},
+    parsed::ParsedSchema,
+    request::ResponseFormat,
+    response::{ApiResult, Code},
     subject,
     version::{Fingerprints, Version},
 };
@@ -31,7 +31,7 @@ const MIN_SOURCE_LIMIT: usize = 128 << 10;
 pub(super) struct Draft<'a> {
     pub(super) context: &'a str,
     /// The schema as it was sent, except that references to the latest version are resolved to a number.
-    pub(super) sent: Arc<Content>,
+    pub(super) sent: Arc<SchemaContent>,
     /// The metadata and rule set that a new version would get: those sent, or else those of the latest
     /// version, merged with the config's defaults and overrides.
     pub(super) contract: Contract,
@@ -39,15 +39,15 @@ pub(super) struct Draft<'a> {
     pub(super) form: Form,
     pub(super) id: Option<i32>,
     pub(super) version: Option<i32>,
-    parsed: OnceCell<Parsed>,
+    parsed: OnceCell<ParsedSchema>,
 }
 
 pub(super) fn invalid_schema(reason: Invalid) -> Response {
-    Code::InvalidSchema.says(&format!("Invalid schema. {reason}"))
+    Code::InvalidSchema.with_message(&format!("Invalid schema. {reason}"))
 }
 
 /// Adds a hint if the sender has probably left `schemaType` out by mistake.
-fn with_hint(reason: Invalid, sent: &Content) -> Invalid {
+fn with_hint(reason: Invalid, sent: &SchemaContent) -> Invalid {
     let has_other_format = ["syntax", "message ", r#""object""#].iter().any(|word| sent.text.contains(word));
     match sent.format == AVRO && has_other_format {
         true => {
@@ -69,7 +69,7 @@ fn fingerprint(text: &str) -> u32 {
     hasher.finish() as u32
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Reads the body of a request. If it has only metadata or a rule set, the schema is taken from the
     /// latest version.
     pub(super) fn draft<'s>(
@@ -77,7 +77,7 @@ impl Call<'_> {
         subject: &'s str,
         versions: &[Arc<Version>],
         config: &Config,
-    ) -> Answer<Draft<'s>> {
+    ) -> ApiResult<Draft<'s>> {
         let invalid = |reason: String| invalid_schema(Invalid(reason));
         let context = subject::context_of(subject);
         let latest = versions.iter().rfind(|version| !version.is_deleted).map(|version| &version.content);
@@ -102,9 +102,11 @@ impl Call<'_> {
             )));
         }
         if text.len() > MAX_SCHEMA_BYTES {
-            return Err(Code::TooLarge.says("The schema is larger than 1 MiB. Split it with references."));
+            return Err(
+                Code::TooLarge.with_message("The schema is larger than 1 MiB. Split it with references.")
+            );
         }
-        self.pin(context, &mut references).map_err(invalid_schema)?;
+        self.resolve_reference_versions(context, &mut references).map_err(invalid_schema)?;
         let normalizes = self.query.normalize || config.normalize == Some(true);
         if normalizes {
             references.sort();
@@ -112,8 +114,8 @@ impl Call<'_> {
         let inherited = latest.map_or_else(|| own.clone(), |latest| own.or(&latest.contract));
         Ok(Draft {
             context,
-            contract: config.defaults.below(&inherited).below(&config.overrides),
-            sent: Arc::new(Content::new(format, text, references, own)),
+            contract: config.defaults.overridden_by(&inherited).overridden_by(&config.overrides),
+            sent: Arc::new(SchemaContent::new(format, text, references, own)),
             form: if normalizes { Form::Normalized } else { Form::Stored },
             id: members.take("id").map_err(invalid)?.filter(|id| *id >= 0),
             version: members.take("version").map_err(invalid)?.filter(|version| *version > 0),
@@ -123,14 +125,14 @@ impl Call<'_> {
 
     /// Parses a draft at most once. The result is not put into the shared cache, so that requests cannot
     /// evict stored schemas from it.
-    pub(super) fn parse_draft<'d>(&self, draft: &'d Draft<'_>) -> Answer<&'d Parsed> {
+    pub(super) fn parse_draft<'d>(&self, draft: &'d Draft<'_>) -> ApiResult<&'d ParsedSchema> {
         if let Some(parsed) = draft.parsed.get() {
             return Ok(parsed);
         }
         let source = self.source(draft.context, &draft.sent).map_err(invalid_schema)?;
         let max = MIN_SOURCE_LIMIT.max(self.registry.settings.max_state_bytes / SOURCES_PER_STATE);
         if source.bytes() > max {
-            return Err(Code::TooLarge.says(&format!(
+            return Err(Code::TooLarge.with_message(&format!(
                 "The schema and its references exceed this node's limit of {max} bytes. Make them smaller, \
                  or give the node more memory."
             )));
@@ -139,13 +141,14 @@ impl Call<'_> {
         Ok(draft.parsed.get_or_init(|| parsed))
     }
 
-    pub(super) fn look_up(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<String> {
+    pub(super) fn look_up(&self, subject: &str, versions: &[Arc<Version>]) -> ApiResult<String> {
         let mut candidates = visible(subject, versions, self.query.deleted)?;
         candidates.sort_by_key(|version| version.is_deleted);
         let draft = self.draft(subject, versions, &self.config(subject))?;
         let found = self.find(&draft, candidates)?;
-        let not_found = || Code::SchemaNotFound.says(&format!("Schema not found in subject '{subject}'."));
-        Ok(self.show(found.ok_or_else(not_found)?, Shape::Object))
+        let not_found =
+            || Code::SchemaNotFound.with_message(&format!("Schema not found in subject '{subject}'."));
+        Ok(self.show(found.ok_or_else(not_found)?, ResponseFormat::Object))
     }
 
     /// Returns the first candidate that has the same schema as the draft.
@@ -156,7 +159,7 @@ impl Call<'_> {
         &self,
         draft: &Draft<'_>,
         mut candidates: Vec<&'v Arc<Version>>,
-    ) -> Answer<Option<&'v Arc<Version>>> {
+    ) -> ApiResult<Option<&'v Arc<Version>>> {
         let sent = &draft.sent;
         let references = sorted(&sent.references);
         candidates.retain(|version| {
@@ -190,7 +193,7 @@ impl Call<'_> {
         Ok(None)
     }
 
-    fn fingerprints(&self, version: &Version) -> Answer<Option<Fingerprints>> {
+    fn fingerprints(&self, version: &Version) -> ApiResult<Option<Fingerprints>> {
         if let Some(known) = version.fingerprints.get() {
             return Ok(*known);
         }
@@ -207,10 +210,12 @@ impl Call<'_> {
 
     /// Parses a candidate, or returns `None` if it cannot be parsed. Fails when the work limit is reached;
     /// because fingerprints are cached, a retry resumes where the search stopped.
-    fn parse_in_search(&self, version: &Version) -> Answer<Option<Arc<Parsed>>> {
+    fn parse_in_search(&self, version: &Version) -> ApiResult<Option<Arc<ParsedSchema>>> {
         let parsed = self.parse(version).ok();
         if self.work.is_exhausted() {
-            return Err(Code::Timeout.says("The subject has too many versions for one search. Try again."));
+            return Err(
+                Code::Timeout.with_message("The subject has too many versions for one search. Try again.")
+            );
         }
         Ok(parsed)
     }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::Call;
+use super::RequestContext;
 use crate::{
     Response,
     content::Guid,
     json::{Object, array, quoted},
-    request::{Shape, Wanted},
-    response::{Answer, Code},
+    request::{ResponseFormat, SchemaSelector},
+    response::{ApiResult, Code},
     state::State,
     subject::{self, DEFAULT_CONTEXT},
     version::Version,
@@ -16,75 +16,84 @@ use crate::{
 
 /// Maximum number of versions that the fast path tries in search of one that the user may read. If it finds
 /// none, the lookup takes the slow path.
-const MAX_LIGHT_USERS: usize = 8;
+const MAX_FAST_PATH_VERSIONS: usize = 8;
 /// Maximum size in bytes of a schema that is served on the fast path.
-const MAX_LIGHT_BYTES: usize = 64 << 10;
+const MAX_FAST_PATH_BYTES: usize = 64 << 10;
 
 fn not_found(name: &dyn std::fmt::Display) -> Response {
-    Code::SchemaNotFound.says(&format!("Schema {name} not found."))
+    Code::SchemaNotFound.with_message(&format!("Schema {name} not found."))
 }
 
 /// Returns the version of `subject` that has this id, preferring one that is not soft-deleted.
-fn own_user(state: &State, subject: &str, id: i32) -> Option<Arc<Version>> {
-    let users = state.versions.context(subject::context_of(subject))?.users(id, subject);
-    let own = users.take_while(|user| *user.subject == *subject).take(MAX_LIGHT_USERS);
+fn version_of_subject_with_id(state: &State, subject: &str, id: i32) -> Option<Arc<Version>> {
+    let users = state.versions.context(subject::context_of(subject))?.versions_with_id(id, subject);
+    let own = users.take_while(|user| *user.subject == *subject).take(MAX_FAST_PATH_VERSIONS);
     own.min_by_key(|user| user.is_deleted).cloned()
 }
 
 /// Returns at most `max` versions that have this GUID.
-fn users_of_guid(state: &State, guid: Guid, max: usize) -> Vec<Arc<Version>> {
-    let users = state.versions.places(guid).flat_map(|(context, id)| state.versions.users(context, id));
+fn versions_with_guid(state: &State, guid: Guid, max: usize) -> Vec<Arc<Version>> {
+    let users = state
+        .versions
+        .ids_with_guid(guid)
+        .flat_map(|(context, id)| state.versions.versions_with_id(context, id));
     users.take(max).filter(|user| user.content.guid == guid).cloned().collect()
 }
 
-impl Call<'_> {
-    pub(super) fn schema_quickly(&self, wanted: Wanted, shape: Shape) -> Option<String> {
+impl RequestContext<'_> {
+    pub(super) fn schema_quickly(&self, wanted: SchemaSelector, shape: ResponseFormat) -> Option<String> {
         let state = self.registry.state();
         let mut users = match wanted {
-            Wanted::Guid(guid) => users_of_guid(&state, guid, MAX_LIGHT_USERS),
-            Wanted::Id(id) => {
-                match (own_user(&state, &self.query.subject, id), subject::split(&self.query.subject)) {
+            SchemaSelector::Guid(guid) => versions_with_guid(&state, guid, MAX_FAST_PATH_VERSIONS),
+            SchemaSelector::Id(id) => {
+                match (
+                    version_of_subject_with_id(&state, &self.query.subject, id),
+                    subject::split(&self.query.subject),
+                ) {
                     (Some(own), _) => vec![own],
                     // The subject may have this id in another context, in a record that this node has not
                     // read yet.
                     (None, (DEFAULT_CONTEXT, name)) if !name.is_empty() => return None,
-                    (None, (context, _)) => {
-                        state.versions.users(context, id).take(MAX_LIGHT_USERS).cloned().collect()
-                    }
+                    (None, (context, _)) => state
+                        .versions
+                        .versions_with_id(context, id)
+                        .take(MAX_FAST_PATH_VERSIONS)
+                        .cloned()
+                        .collect(),
                 }
             }
         };
         drop(state);
         users.sort_by_key(|user| user.is_deleted);
         let version = users.iter().find(|user| self.may_read(&user.subject))?;
-        let is_light = version.content.bytes() <= MAX_LIGHT_BYTES && self.other_form(version).is_none();
+        let is_light = version.content.bytes() <= MAX_FAST_PATH_BYTES && self.other_form(version).is_none();
         is_light.then(|| self.show(version, shape))
     }
 
-    pub(super) fn schema(&self, wanted: Wanted, shape: Shape) -> Answer<String> {
+    pub(super) fn schema(&self, wanted: SchemaSelector, shape: ResponseFormat) -> ApiResult<String> {
         let version = match wanted {
-            Wanted::Id(id) => self.find_id(id)?,
-            Wanted::Guid(guid) => {
-                let users = users_of_guid(&self.registry.state(), guid, usize::MAX);
+            SchemaSelector::Id(id) => self.find_id(id)?,
+            SchemaSelector::Guid(guid) => {
+                let users = versions_with_guid(&self.registry.state(), guid, usize::MAX);
                 self.first_readable(users).ok_or_else(|| not_found(&guid))?
             }
         };
         Ok(self.show(&version, shape))
     }
 
-    pub(super) fn subjects_of_id(&self, id: i32) -> Answer<String> {
-        let mut users = self.listed_users(id)?;
+    pub(super) fn subjects_of_id(&self, id: i32) -> ApiResult<String> {
+        let mut users = self.listed_versions(id)?;
         users.dedup_by(|a, b| a.subject == b.subject);
         Ok(array(self.query.page(users).map(|user| quoted(&user.subject))))
     }
 
-    pub(super) fn versions_of_id(&self, id: i32) -> Answer<String> {
-        let users = self.query.page(self.listed_users(id)?);
+    pub(super) fn versions_of_id(&self, id: i32) -> ApiResult<String> {
+        let users = self.query.page(self.listed_versions(id)?);
         Ok(array(users.map(|it| Object::new().text("subject", &it.subject).raw("version", &it.number).end())))
     }
 
-    pub(super) fn ids_of_guid(&self, guid: Guid) -> Answer<String> {
-        let mut users = users_of_guid(&self.registry.state(), guid, usize::MAX);
+    pub(super) fn ids_of_guid(&self, guid: Guid) -> ApiResult<String> {
+        let mut users = versions_with_guid(&self.registry.state(), guid, usize::MAX);
         users.retain(|user| self.may_read(&user.subject));
         users.dedup_by(|a, b| a.id == b.id && a.context() == b.context());
         if users.is_empty() {
@@ -99,28 +108,32 @@ impl Call<'_> {
     /// If the query names a subject without a context prefix, the id is looked up in the first context in
     /// which that subject has it, so that consumers find schemas that were copied into another context. If
     /// there is no such context, the default context is used.
-    fn find_id(&self, id: i32) -> Answer<Arc<Version>> {
+    fn find_id(&self, id: i32) -> ApiResult<Arc<Version>> {
         let (context, name) = subject::split(&self.query.subject);
         let state = self.registry.state();
-        let mut own = Vec::from_iter(own_user(&state, &self.query.subject, id));
+        let mut own = Vec::from_iter(version_of_subject_with_id(&state, &self.query.subject, id));
         if own.is_empty() && context == DEFAULT_CONTEXT && !name.is_empty() {
             let others = state.versions.contexts().keys();
-            own.extend(others.filter_map(|other| own_user(&state, &subject::join(other, name), id)));
+            own.extend(
+                others
+                    .filter_map(|other| version_of_subject_with_id(&state, &subject::join(other, name), id)),
+            );
         }
         drop(state);
         // An id found in another context must not fall back to the default context, where it identifies a
         // different schema.
         let context = own.first().map_or(context, |user| user.context()).to_owned();
-        let found = self.first_readable(own).or_else(|| self.first_readable(self.users(&context, id)));
+        let found =
+            self.first_readable(own).or_else(|| self.first_readable(self.versions_with_id(&context, id)));
         found.ok_or_else(|| not_found(&id))
     }
 
-    fn users(&self, context: &str, id: i32) -> Vec<Arc<Version>> {
-        self.registry.state().versions.users(context, id).cloned().collect()
+    fn versions_with_id(&self, context: &str, id: i32) -> Vec<Arc<Version>> {
+        self.registry.state().versions.versions_with_id(context, id).cloned().collect()
     }
 
-    fn listed_users(&self, id: i32) -> Answer<Vec<Arc<Version>>> {
-        let mut users = self.users(self.find_id(id)?.context(), id);
+    fn listed_versions(&self, id: i32) -> ApiResult<Vec<Arc<Version>>> {
+        let mut users = self.versions_with_id(self.find_id(id)?.context(), id);
         users.retain(|user| self.query.lists(user.is_deleted) && self.may_read(&user.subject));
         Ok(users)
     }

@@ -2,20 +2,20 @@
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
-use super::Call;
+use super::RequestContext;
 use crate::{
     Operation, Resource,
     json::{array, quoted},
     key::Kind,
     query::ANY_CONTEXT,
-    response::{Answer, Code},
+    response::{ApiResult, Code},
     subject::{self, DEFAULT_CONTEXT},
     version::Version,
 };
 
 /// Maximum number of subjects that a listing reads before it releases the lock, so that new records can be
 /// applied.
-const SUBJECTS_PER_LOOK: usize = 256;
+const SUBJECTS_PER_LOCK: usize = 256;
 /// Maximum size in bytes of a list of schemas. A longer list is refused and must be read in pages.
 const MAX_LIST_BYTES: usize = 32 << 20;
 
@@ -27,14 +27,14 @@ fn latest(versions: &[Arc<Version>]) -> Option<Arc<Version>> {
     versions.iter().rfind(|version| !version.is_deleted).or(versions.last()).cloned()
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) fn list_subjects(&self) -> String {
         let latest = self.scan(&self.query.subject_prefix, &|versions, found| found.extend(latest(versions)));
         let listed = latest.filter(|version| self.query.lists(version.is_deleted));
         array(self.query.page(listed).map(|version| quoted(&version.subject)))
     }
 
-    pub(super) fn list_schemas(&self) -> Answer<String> {
+    pub(super) fn list_schemas(&self) -> ApiResult<String> {
         let pick: Pick<'_> = match self.query.latest_only {
             true => &|versions, found| found.extend(latest(versions)),
             false => &|versions, found| found.extend_from_slice(versions),
@@ -46,7 +46,9 @@ impl Call<'_> {
         let mut body = String::from("[");
         for version in self.query.page(listed) {
             if body.len() > max {
-                return Err(Code::TooLarge.says("The list is too long. Read it with 'offset' and 'limit'."));
+                return Err(
+                    Code::TooLarge.with_message("The list is too long. Read it with 'offset' and 'limit'.")
+                );
             }
             if body.len() > 1 {
                 body.push(',');
@@ -103,7 +105,7 @@ impl Call<'_> {
             let subjects =
                 state.versions.subjects(after.as_deref().map_or(Bound::Included(start), Bound::Excluded));
             let mut found = Vec::new();
-            for (name, versions) in subjects.take(SUBJECTS_PER_LOOK).take_while(|it| it.0.starts_with(start))
+            for (name, versions) in subjects.take(SUBJECTS_PER_LOCK).take_while(|it| it.0.starts_with(start))
             {
                 last = Some(name.clone());
                 if matches(name) {

@@ -5,11 +5,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_schema_format::{Invalid, limits::count_steps};
 
-use super::Call;
+use super::RequestContext;
 use crate::{
     Registry,
-    content::{Content, Reference},
-    parsed::{Parsed, Source},
+    content::{Reference, SchemaContent},
+    parsed::{ParsedSchema, Source},
     subject,
     version::Version,
 };
@@ -33,7 +33,7 @@ struct Walk {
     path: Vec<Arc<Version>>,
     /// The reference names seen so far. If a name is used for two different versions, the first one wins.
     names: BTreeSet<String>,
-    found: Vec<(String, Arc<Content>)>,
+    found: Vec<(String, Arc<SchemaContent>)>,
     references: usize,
     bytes: usize,
 }
@@ -45,10 +45,14 @@ fn missing(reference: &Reference) -> Invalid {
     ))
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Checks that the user may read the references of a request, and resolves each to a concrete version
     /// number.
-    pub(super) fn pin(&self, context: &str, references: &mut [Reference]) -> Result<(), Invalid> {
+    pub(super) fn resolve_reference_versions(
+        &self,
+        context: &str,
+        references: &mut [Reference],
+    ) -> Result<(), Invalid> {
         if references.len() > MAX_DIRECT_REFERENCES {
             return Err(Invalid(format!("A schema has at most {MAX_DIRECT_REFERENCES} direct references.")));
         }
@@ -78,7 +82,7 @@ impl Call<'_> {
     /// Parses a stored schema, and charges the work to the request.
     ///
     /// A cache hit is charged like a parse, so that all nodes reach the same decision.
-    pub(super) fn parse(&self, version: &Version) -> Result<Arc<Parsed>, Invalid> {
+    pub(super) fn parse(&self, version: &Version) -> Result<Arc<ParsedSchema>, Invalid> {
         let source = self.source(version.context(), &version.content)?;
         let (parsed, steps) = count_steps(|| self.registry.cache.parse(source));
         self.work.add_steps(parsed.as_ref().map_or(steps, |parsed| parsed.steps));
@@ -86,7 +90,7 @@ impl Call<'_> {
     }
 
     /// Collects a schema and everything it references, and charges their size to the request's work.
-    pub(super) fn source(&self, context: &str, content: &Arc<Content>) -> Result<Source, Invalid> {
+    pub(super) fn source(&self, context: &str, content: &Arc<SchemaContent>) -> Result<Source, Invalid> {
         let (source, bytes) = self.registry.source(context, content);
         if !self.work.may_begin(bytes) {
             return Err(Invalid("The request needs too much work.".into()));
@@ -98,7 +102,11 @@ impl Call<'_> {
 impl Registry {
     /// Collects a schema and everything it references. Also returns the number of bytes visited, even on
     /// error.
-    pub(crate) fn source(&self, context: &str, content: &Arc<Content>) -> (Result<Source, Invalid>, usize) {
+    pub(crate) fn source(
+        &self,
+        context: &str,
+        content: &Arc<SchemaContent>,
+    ) -> (Result<Source, Invalid>, usize) {
         let mut walk = Walk::default();
         let walked = self.walk(context, content, &mut walk);
         (
@@ -118,7 +126,7 @@ impl Registry {
         target.cloned().ok_or_else(|| missing(reference))
     }
 
-    fn walk(&self, context: &str, content: &Content, walk: &mut Walk) -> Result<(), Invalid> {
+    fn walk(&self, context: &str, content: &SchemaContent, walk: &mut Walk) -> Result<(), Invalid> {
         let exceeded = |limit: String| Err(Invalid(format!("The references exceed the limit of {limit}.")));
         for reference in &content.references {
             walk.references += 1;

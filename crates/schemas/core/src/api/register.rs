@@ -5,39 +5,39 @@ use std::sync::Arc;
 use ottla_schema_format::Form;
 
 use super::{
-    Call,
+    RequestContext,
     draft::{Draft, invalid_schema},
     respond,
 };
 use crate::{
-    Append, Decision, Notes, Response,
+    Append, Decision, IdReservations, Response,
     config::{Config, IMPORT},
-    content::{Content, PROTOBUF},
+    content::{PROTOBUF, SchemaContent},
     json::Object,
     key::{Key, Kind, TENANT},
-    note,
-    response::{Answer, Code},
+    reservation,
+    response::{ApiResult, Code},
     subject::{self, DEFAULT_CONTEXT, MAX_CONTEXTS},
     version::Version,
 };
 
 fn not_permitted(message: &str) -> Response {
-    Code::NotPermitted.says(message)
+    Code::NotPermitted.with_message(message)
 }
 
 /// Returns the next version number. A soft-deleted version still occupies its number.
-fn next_number(versions: &[Arc<Version>]) -> Answer<i32> {
+fn next_number(versions: &[Arc<Version>]) -> ApiResult<i32> {
     let last = versions.last().map_or(0, |version| version.number.max(0));
     last.checked_add(1).ok_or_else(|| not_permitted("The subject has no version number left."))
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) fn register(
         &self,
         subject: &str,
         versions: &[Arc<Version>],
-        notes: &Notes,
-    ) -> Answer<Decision> {
+        notes: &IdReservations,
+    ) -> ApiResult<Decision> {
         let config = self.config(subject);
         let mut draft = self.draft(subject, versions, &config)?;
         let imports = self.mode(subject) == IMPORT;
@@ -57,8 +57,8 @@ impl Call<'_> {
         if let Some(known) = self.find(&draft, candidates.collect())? {
             return Ok(respond(known.registered()));
         }
-        if subject::is_wide(subject) {
-            return Err(Code::InvalidSubject.says("The subject's name is empty."));
+        if subject::is_context_or_global(subject) {
+            return Err(Code::InvalidSubject.with_message("The subject's name is empty."));
         }
         subject::check_scope(subject)?;
         self.check_writable(subject)?;
@@ -84,8 +84,8 @@ impl Call<'_> {
         versions: &[Arc<Version>],
         draft: &Draft<'_>,
         config: &Config,
-        notes: &Notes,
-    ) -> Answer<Append> {
+        notes: &IdReservations,
+    ) -> ApiResult<Append> {
         if let Some(check) = config.missing_check() {
             return Err(not_permitted(&format!(
                 "The config of subject '{subject}' has the check '{check}', which this registry lacks. \
@@ -96,20 +96,21 @@ impl Call<'_> {
         if draft.version.is_some_and(|wanted| wanted != number) {
             let message =
                 format!("The next version of '{subject}' is {number}. Only IMPORT mode takes another.");
-            return Err(Code::InvalidSchema.says(&message));
+            return Err(Code::InvalidSchema.with_message(&message));
         }
         let sent = &draft.sent;
         self.check_live(draft.context, &sent.references).map_err(invalid_schema)?;
         let comparison = self.compare(draft, versions, config)?;
         if !comparison.problems.is_empty() {
-            return Err(Code::Incompatible.says(&format!(
+            return Err(Code::Incompatible.with_message(&format!(
                 "The schema is incompatible with an earlier schema of '{subject}' under {}. {}",
                 config.level(),
                 comparison.problems.join(" ")
             )));
         }
         let text = self.parse_draft(draft)?.print(draft.form);
-        let content = Content::new(&sent.format, text, sent.references.to_vec(), draft.contract.clone());
+        let content =
+            SchemaContent::new(&sent.format, text, sent.references.to_vec(), draft.contract.clone());
         let id = self.id_for(draft.context, &content, notes)?;
         let mut append =
             self.store(&Version::new(subject, number, id, Arc::new(content)), "register", notes)?;
@@ -122,12 +123,13 @@ impl Call<'_> {
 
     /// Returns the id that this schema already has, or has reserved, in its context. Otherwise returns the
     /// next free id.
-    fn id_for(&self, context: &str, content: &Content, notes: &Notes) -> Answer<i32> {
+    fn id_for(&self, context: &str, content: &SchemaContent, notes: &IdReservations) -> ApiResult<i32> {
         let state = self.registry.state();
         let mut ids =
-            state.versions.places(content.guid).filter(|place| **place.0 == *context).map(|it| it.1);
-        let known = ids
-            .find(|id| state.versions.users(context, *id).next().is_some_and(|it| *it.content == *content));
+            state.versions.ids_with_guid(content.guid).filter(|place| **place.0 == *context).map(|it| it.1);
+        let known = ids.find(|id| {
+            state.versions.versions_with_id(context, *id).next().is_some_and(|it| *it.content == *content)
+        });
         let known = known.or_else(|| state.reserved_id(notes, context, content));
         known.or_else(|| state.versions.highest_id(context).checked_add(1)).ok_or_else(|| {
             not_permitted(&format!("The context '{context}' has no id left. Use another one."))
@@ -140,8 +142,8 @@ impl Call<'_> {
         versions: &[Arc<Version>],
         draft: &Draft<'_>,
         id: i32,
-        notes: &Notes,
-    ) -> Answer<Append> {
+        notes: &IdReservations,
+    ) -> ApiResult<Append> {
         self.require_cluster()?;
         let number = draft.version.map_or_else(|| next_number(versions), Ok)?;
         if versions.iter().any(|version| version.number == number && version.id != id) {
@@ -149,7 +151,7 @@ impl Call<'_> {
                 "Version {number} of subject '{subject}' has another id. Delete it permanently first."
             )));
         }
-        let holder = self.registry.state().versions.users(draft.context, id).next().cloned();
+        let holder = self.registry.state().versions.versions_with_id(draft.context, id).next().cloned();
         let content = match &holder {
             Some(holder) if self.find(draft, vec![holder])?.is_some() => holder.content.clone(),
             Some(_) => return Err(not_permitted(&format!("The id {id} belongs to another schema."))),
@@ -174,7 +176,7 @@ impl Call<'_> {
 
     /// Returns the content to store for an import. The text is kept as it was sent if possible, because
     /// existing records may carry the GUID that is computed from it.
-    fn imported_content(&self, draft: &Draft<'_>) -> Answer<Arc<Content>> {
+    fn imported_content(&self, draft: &Draft<'_>) -> ApiResult<Arc<SchemaContent>> {
         let parsed = self.parse_draft(draft)?;
         let sent = &draft.sent;
         let is_descriptor = sent.format == PROTOBUF && !sent.text.contains([';', '{']);
@@ -182,25 +184,25 @@ impl Call<'_> {
             return Ok(sent.clone());
         }
         let text = parsed.print(draft.form);
-        Ok(Arc::new(Content::new(&sent.format, text, sent.references.to_vec(), sent.contract.clone())))
+        Ok(Arc::new(SchemaContent::new(&sent.format, text, sent.references.to_vec(), sent.contract.clone())))
     }
 
     /// Returns the append that stores a version. If the topic is missing reserved ids, returns the append
     /// that skips them instead.
-    fn store(&self, version: &Version, verb: &str, notes: &Notes) -> Answer<Append> {
+    fn store(&self, version: &Version, verb: &str, notes: &IdReservations) -> ApiResult<Append> {
         let Version { subject, number, id, .. } = version;
         let context = version.context();
         let mut records = Vec::new();
         let state = self.registry.state();
         let is_new = context != DEFAULT_CONTEXT && state.versions.context(context).is_none();
-        let noted = note::contexts(notes).filter(|other| *other != context).count();
+        let noted = reservation::contexts(notes).filter(|other| *other != context).count();
         if is_new && state.versions.contexts().len().max(noted) >= MAX_CONTEXTS {
             return Err(not_permitted(&format!(
                 "The registry has {MAX_CONTEXTS} contexts. Use one of them."
             )));
         }
         let note = match state.reserve(notes, context, *id, &version.content) {
-            Ok(new) => new.map(|new| note::write(notes, context, new)).transpose()?,
+            Ok(new) => new.map(|new| reservation::write(notes, context, new)).transpose()?,
             Err(skip) => return Ok(*skip),
         };
         if context != DEFAULT_CONTEXT && state.value(Kind::Context, context).is_none() {
@@ -209,9 +211,9 @@ impl Call<'_> {
         }
         drop(state);
         records.push(version.record(false));
-        self.check_room(&records)?;
+        self.check_capacity(&records)?;
         let audit = format!("{verb} version {number} of subject {subject:?} with id {id}");
         let append = self.append(records, Some(Response::ok(version.registered())), audit)?;
-        Ok(Append { notes: Vec::from_iter(note), ..append })
+        Ok(Append { reservations: Vec::from_iter(note), ..append })
     }
 }

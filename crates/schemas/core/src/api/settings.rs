@@ -1,13 +1,13 @@
 //! Reads and changes the config and the mode of a subject, of a context, or of the whole registry.
 
-use super::{Call, respond};
+use super::{RequestContext, respond};
 use crate::{
     Decision, Operation, Resource, Response,
-    config::{Config, IMPORT, MODES, READONLY_OVERRIDE, READWRITE, lineage, one_of, value_of},
+    config::{Config, IMPORT, MODES, READONLY_OVERRIDE, READWRITE, inheritance_chain, one_of, value_of},
     json::{Members, Object},
     key::{Key, Kind},
     query::ANY_CONTEXT,
-    response::{Answer, Code},
+    response::{ApiResult, Code},
     subject::{self, ALL_CONTEXTS},
 };
 
@@ -24,14 +24,14 @@ fn describe(scope: &str) -> String {
 }
 
 fn no_own(code: Code, setting: &str, scope: &str) -> Response {
-    code.says(&format!("Subject '{scope}' has no {setting} of its own."))
+    code.with_message(&format!("Subject '{scope}' has no {setting} of its own."))
 }
 
 fn mode_body(mode: &str) -> String {
     Object::new().text("mode", mode).end()
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     pub(super) fn own_config(&self, scope: &str) -> Option<Config> {
         let value = self.registry.state().value(Kind::Config, scope)?;
         Some(Config::stored(&value))
@@ -42,8 +42,10 @@ impl Call<'_> {
     pub(super) fn config(&self, scope: &str) -> Config {
         let mut config = self.own_config(scope).unwrap_or_default();
         let alias = config.alias.take();
-        config =
-            lineage(scope)[1..].iter().filter_map(|above| self.own_config(above)).fold(config, Config::or);
+        config = inheritance_chain(scope)[1..]
+            .iter()
+            .filter_map(|above| self.own_config(above))
+            .fold(config, Config::or);
         config.alias = alias;
         config
     }
@@ -55,30 +57,31 @@ impl Call<'_> {
 
     /// Returns the mode that is in effect.
     pub(super) fn mode(&self, scope: &str) -> String {
-        let modes = lineage(scope).into_iter().filter_map(|scope| self.own_mode(&scope));
+        let modes = inheritance_chain(scope).into_iter().filter_map(|scope| self.own_mode(&scope));
         modes.min_by_key(|mode| mode != READONLY_OVERRIDE).unwrap_or_else(|| READWRITE.into())
     }
 
     /// Checks that the mode allows changes. An unknown mode, stored by another registry, is treated as
     /// read-only.
-    pub(super) fn check_writable(&self, scope: &str) -> Answer<()> {
+    pub(super) fn check_writable(&self, scope: &str) -> ApiResult<()> {
         match self.mode(scope).as_str() {
             READWRITE | IMPORT => Ok(()),
             mode => {
                 let place =
                     if scope.is_empty() { "The registry".into() } else { format!("Subject '{scope}'") };
-                Err(Code::NotPermitted.says(&format!("{place} is in {mode:.40} mode. Set READWRITE first.")))
+                Err(Code::NotPermitted
+                    .with_message(&format!("{place} is in {mode:.40} mode. Set READWRITE first.")))
             }
         }
     }
 
     /// Checks that the user may read a scope's settings. Everyone may read the global settings, because they
     /// are visible as the defaults of any subject.
-    fn require_reading(&self, scope: &str) -> Answer<()> {
+    fn require_reading(&self, scope: &str) -> ApiResult<()> {
         let on_cluster = |operation| self.rights.allows(operation, Resource::Cluster);
         match scope {
             "" | ALL_CONTEXTS => Ok(()),
-            _ if subject::is_wide(scope)
+            _ if subject::is_context_or_global(scope)
                 && (on_cluster(Operation::Describe) || on_cluster(Operation::AlterConfigs)) =>
             {
                 Ok(())
@@ -87,20 +90,20 @@ impl Call<'_> {
         }
     }
 
-    fn require_altering(&self, scope: &str) -> Answer<()> {
-        if subject::is_wide(scope) {
+    fn require_altering(&self, scope: &str) -> ApiResult<()> {
+        if subject::is_context_or_global(scope) {
             self.require_cluster()
         } else {
             self.require(Operation::AlterConfigs, scope)
         }
     }
 
-    pub(super) fn get_config(&self, scope: &str) -> Answer<String> {
+    pub(super) fn get_config(&self, scope: &str) -> ApiResult<String> {
         self.require_reading(scope)?;
         self.shown_config(scope, self.query.default_to_global)
     }
 
-    fn shown_config(&self, scope: &str, inherits: bool) -> Answer<String> {
+    fn shown_config(&self, scope: &str, inherits: bool) -> ApiResult<String> {
         let effective = self.config(scope);
         let shown = match self.own_config(scope) {
             _ if inherits || scope.is_empty() => effective.clone(),
@@ -111,14 +114,16 @@ impl Call<'_> {
     }
 
     /// Updates the settings that the request contains, and keeps the others.
-    pub(super) fn put_config(&self, scope: &str) -> Answer<Decision> {
+    pub(super) fn put_config(&self, scope: &str) -> ApiResult<Decision> {
         self.require_altering(scope)?;
         subject::check_scope(scope)?;
         let requested = Config::requested(self.members()?)?;
         if let Some(alias) = requested.alias.as_deref().filter(|alias| !alias.is_empty()) {
             let target = subject::qualify(subject::context_of(scope), alias);
-            if subject::is_wide(scope) || subject::is_wide(&target) {
-                return Err(Code::InvalidConfig.says("An alias and its target must both be subjects."));
+            if subject::is_context_or_global(scope) || subject::is_context_or_global(&target) {
+                return Err(
+                    Code::InvalidConfig.with_message("An alias and its target must both be subjects.")
+                );
             }
             subject::check_scope(&target)?;
         }
@@ -133,19 +138,19 @@ impl Call<'_> {
         self.put(Key::new(Kind::Config, scope), new.value(scope), body, audit)
     }
 
-    pub(super) fn delete_config(&self, scope: &str) -> Answer<Decision> {
+    pub(super) fn delete_config(&self, scope: &str) -> ApiResult<Decision> {
         self.require_altering(scope)?;
         let body = self.shown_config(scope, false)?;
         self.check_writable(scope)?;
         self.reset(&Key::new(Kind::Config, scope), body, format!("delete the config of {}", describe(scope)))
     }
 
-    pub(super) fn get_mode(&self, scope: &str) -> Answer<String> {
+    pub(super) fn get_mode(&self, scope: &str) -> ApiResult<String> {
         self.require_reading(scope)?;
         self.shown_mode(scope, self.query.default_to_global)
     }
 
-    fn shown_mode(&self, scope: &str, inherits: bool) -> Answer<String> {
+    fn shown_mode(&self, scope: &str, inherits: bool) -> ApiResult<String> {
         let effective = self.mode(scope);
         match self.own_mode(scope) {
             None if !inherits && !scope.is_empty() => Err(no_own(Code::NoOwnMode, "mode", scope)),
@@ -153,18 +158,20 @@ impl Call<'_> {
         }
     }
 
-    pub(super) fn put_mode(&self, scope: &str) -> Answer<Decision> {
+    pub(super) fn put_mode(&self, scope: &str) -> ApiResult<Decision> {
         self.require_altering(scope)?;
         subject::check_scope(scope)?;
         let word = self.members()?.take::<String>("mode").ok().flatten();
         let Some(mode) = word.and_then(|word| one_of(&MODES, &word)) else {
-            return Err(Code::InvalidMode.says(&format!("Invalid mode. Use one of {}.", MODES.join(", "))));
+            return Err(
+                Code::InvalidMode.with_message(&format!("Invalid mode. Use one of {}.", MODES.join(", ")))
+            );
         };
         if mode == IMPORT {
             self.require_cluster()?;
             if !self.query.force && self.mode(scope) != IMPORT && self.has_live_versions(scope) {
                 let message = "IMPORT mode is refused, because versions exist. Add ?force=true to the URL.";
-                return Err(Code::NotPermitted.says(message));
+                return Err(Code::NotPermitted.with_message(message));
             }
         }
         if self.own_mode(scope).as_deref() == Some(mode) {
@@ -179,7 +186,7 @@ impl Call<'_> {
         )
     }
 
-    pub(super) fn delete_mode(&self, scope: &str) -> Answer<Decision> {
+    pub(super) fn delete_mode(&self, scope: &str) -> ApiResult<Decision> {
         self.require_altering(scope)?;
         let body = self.shown_mode(scope, false)?;
         self.reset(&Key::new(Kind::Mode, scope), body, format!("delete the mode of {}", describe(scope)))
@@ -188,22 +195,22 @@ impl Call<'_> {
     fn has_live_versions(&self, scope: &str) -> bool {
         match scope {
             "" | ALL_CONTEXTS => self.has_live_subject(ANY_CONTEXT),
-            _ if subject::is_wide(scope) => self.has_live_subject(scope),
+            _ if subject::is_context_or_global(scope) => self.has_live_subject(scope),
             _ => self.versions(scope).iter().any(|version| !version.is_deleted),
         }
     }
 
-    fn put(&self, key: Key, value: String, body: String, audit: String) -> Answer<Decision> {
+    fn put(&self, key: Key, value: String, body: String, audit: String) -> ApiResult<Decision> {
         let records = vec![key.record(value)];
         // Global settings are exempt from the limit, so that an administrator can still make a full registry
         // read-only.
         if !key.name.is_empty() {
-            self.check_room(&records)?;
+            self.check_capacity(&records)?;
         }
         self.change(records, body, audit)
     }
 
-    fn reset(&self, key: &Key, body: String, audit: String) -> Answer<Decision> {
+    fn reset(&self, key: &Key, body: String, audit: String) -> ApiResult<Decision> {
         let records = self.registry.state().tombstones(key);
         if records.is_empty() { Ok(respond(body)) } else { self.change(records, body, audit) }
     }

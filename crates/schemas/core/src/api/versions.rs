@@ -4,18 +4,18 @@ use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use ottla_schema_format::Form;
 
-use super::Call;
+use super::RequestContext;
 use crate::{
     Response,
     content::{AVRO, PROTOBUF},
     json::array,
-    request::{Shape, Which},
-    response::{Answer, Code},
+    request::{ResponseFormat, VersionSelector},
+    response::{ApiResult, Code},
     version::Version,
 };
 
 pub(super) fn subject_not_found(subject: &str) -> Response {
-    Code::SubjectNotFound.says(&format!("Subject '{subject}' not found."))
+    Code::SubjectNotFound.with_message(&format!("Subject '{subject}' not found."))
 }
 
 /// Returns the versions that are visible to a read, newest first. Fails with "subject not found" if there are
@@ -24,7 +24,7 @@ pub(super) fn visible<'a>(
     subject: &str,
     versions: &'a [Arc<Version>],
     with_deleted: bool,
-) -> Answer<Vec<&'a Arc<Version>>> {
+) -> ApiResult<Vec<&'a Arc<Version>>> {
     let visible: Vec<_> = versions.iter().rev().filter(|it| with_deleted || !it.is_deleted).collect();
     if visible.is_empty() { Err(subject_not_found(subject)) } else { Ok(visible) }
 }
@@ -33,22 +33,25 @@ pub(super) fn visible<'a>(
 pub(super) fn select<'a>(
     subject: &str,
     versions: &'a [Arc<Version>],
-    which: Which,
+    which: VersionSelector,
     with_deleted: bool,
-) -> Answer<&'a Arc<Version>> {
+) -> ApiResult<&'a Arc<Version>> {
     let visible = visible(subject, versions, with_deleted)?;
     match which {
         // A soft-deleted version is the latest one only if no version is live.
-        Which::Latest => Ok(visible.iter().find(|version| !version.is_deleted).unwrap_or(&visible[0])),
-        Which::Number(number) => {
+        VersionSelector::Latest => {
+            Ok(visible.iter().find(|version| !version.is_deleted).unwrap_or(&visible[0]))
+        }
+        VersionSelector::Number(number) => {
             visible.into_iter().find(|version| version.number == number).ok_or_else(|| {
-                Code::VersionNotFound.says(&format!("Version {number} not found in subject '{subject}'."))
+                Code::VersionNotFound
+                    .with_message(&format!("Version {number} not found in subject '{subject}'."))
             })
         }
     }
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Returns the form requested with the `format` query parameter, if the version's schema type supports
     /// it.
     pub(super) fn other_form(&self, version: &Version) -> Option<Form> {
@@ -58,20 +61,20 @@ impl Call<'_> {
     }
 
     /// Renders a version as a response body. If the schema cannot be parsed, its stored text is returned.
-    pub(super) fn show(&self, version: &Version, shape: Shape) -> String {
+    pub(super) fn show(&self, version: &Version, shape: ResponseFormat) -> String {
         let printed = self.other_form(version).and_then(|form| Some(self.parse(version).ok()?.print(form)));
         let text = printed.map_or(Cow::Borrowed(&*version.content.text), Cow::Owned);
         match shape {
-            Shape::Text => text.into(),
-            Shape::Object if self.query.fetch_max_id => {
+            ResponseFormat::Text => text.into(),
+            ResponseFormat::Object if self.query.fetch_max_id => {
                 let highest = self.registry.state().versions.highest_id(version.context());
                 version.shown(&text).raw("maxId", &highest).end()
             }
-            Shape::Object => version.shown(&text).end(),
+            ResponseFormat::Object => version.shown(&text).end(),
         }
     }
 
-    pub(super) fn list_versions(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<String> {
+    pub(super) fn list_versions(&self, subject: &str, versions: &[Arc<Version>]) -> ApiResult<String> {
         let visible = visible(subject, versions, self.query.lists(true))?;
         let listed = visible.iter().rev().filter(|version| self.query.lists(version.is_deleted));
         Ok(array(self.query.page(listed).map(|version| version.number.to_string())))
@@ -86,21 +89,23 @@ impl Call<'_> {
     }
 
     /// Returns the newest version whose metadata has all the properties of the query.
-    pub(super) fn with_metadata(&self, subject: &str, versions: &[Arc<Version>]) -> Answer<String> {
+    pub(super) fn with_metadata(&self, subject: &str, versions: &[Arc<Version>]) -> ApiResult<String> {
         if self.query.keys.len() != self.query.values.len() {
-            return Err(Code::BadRequest.says("Each parameter 'key' needs one parameter 'value'."));
+            return Err(Code::BadRequest.with_message("Each parameter 'key' needs one parameter 'value'."));
         }
         let wanted: BTreeSet<_> = self.query.keys.iter().zip(&self.query.values).collect();
         for version in visible(subject, versions, self.query.deleted)? {
             if !self.work.may_scan(version.content.contract.bytes()) {
-                return Err(Code::TooLarge.says("The subject has too much metadata. Delete old versions."));
+                return Err(
+                    Code::TooLarge.with_message("The subject has too much metadata. Delete old versions.")
+                );
             }
             let properties = version.content.contract.properties();
             if wanted.iter().all(|(key, value)| properties.get(*key).is_some_and(|found| found == *value)) {
-                return Ok(self.show(version, Shape::Object));
+                return Ok(self.show(version, ResponseFormat::Object));
             }
         }
         Err(Code::SchemaNotFound
-            .says(&format!("Schema not found. No version of '{subject}' has this metadata.")))
+            .with_message(&format!("Schema not found. No version of '{subject}' has this metadata.")))
     }
 }

@@ -15,12 +15,12 @@ const MIN_WORK_BYTES: usize = 8 << 10;
 
 /// The work that a request has done so far.
 #[derive(Default)]
-pub(super) struct Work {
+pub(super) struct WorkBudget {
     bytes: Cell<usize>,
     steps: Cell<usize>,
 }
 
-impl Work {
+impl WorkBudget {
     /// Charges a parse or a comparison before it begins. Returns true if the request is still within its
     /// limits.
     pub(super) fn may_begin(&self, bytes: usize) -> bool {

@@ -1,22 +1,22 @@
-//! Detects lost records by comparing the topic with the [id reservations](crate::note), and skips the lost
+//! Detects lost records by comparing the topic with the [id reservations](crate::reservation), and skips the lost
 //! ids so that they are never assigned to another schema.
 
 use std::collections::BTreeSet;
 
-use ottla_config::schema_ids::{Note, SKIPPED};
+use ottla_config::schema_ids::{IdReservation, SKIPPED};
 
-use super::{State, upkeep::mark_at};
+use super::{State, maintenance::id_marker_at};
 use crate::{
-    Append, Notes,
-    content::Content,
-    note,
+    Append, IdReservations,
+    content::SchemaContent,
+    reservation,
     subject::{DEFAULT_CONTEXT, FLOOR_CONTEXT, MAX_CONTEXTS},
 };
 
 /// The result of comparing a context with its reservation.
-enum Finding {
+enum ReservationStatus {
     /// No reserved id can be assigned again. Contains a reservation that describes the topic's current state.
-    Whole(Note),
+    Complete(IdReservation),
     /// Only the most recently reserved id is missing. Its record may still be in flight, or the write may
     /// have failed.
     LacksLast,
@@ -25,36 +25,42 @@ enum Finding {
 }
 
 impl State {
-    fn compare(&self, context: &str, noted: &Note) -> Finding {
-        let now = self.versions.context(context).map_or_else(Note::default, |ids| Note {
+    fn compare(&self, context: &str, noted: &IdReservation) -> ReservationStatus {
+        let now = self.versions.context(context).map_or_else(IdReservation::default, |ids| IdReservation {
             highest: ids.highest,
             mark: ids.mark.max(0),
             // An import may have the id 0.
             count: ids.count_above(if ids.mark > 0 { ids.mark } else { -1 }),
-            ..Note::default()
+            ..IdReservation::default()
         });
         if now.mark > 0 && now.mark >= noted.highest {
-            return Finding::Whole(now);
+            return ReservationStatus::Complete(now);
         }
         // A marker written after the reservation would be above all reserved ids, and every hard deletion of
         // an id above the marker writes a new one. So here, no missing id can be explained by a deletion.
         let last = noted.last.as_ref().map(|(id, _)| *id);
-        let absent = last.filter(|id| self.versions.users(context, *id).next().is_none());
+        let absent = last.filter(|id| self.versions.versions_with_id(context, *id).next().is_none());
         let has_others = now.mark == noted.mark
             && now.count + usize::from(absent.is_some()) >= noted.count
             && now.highest.max(absent.unwrap_or(0)) >= noted.highest;
         match (has_others, absent) {
-            (true, None) => Finding::Whole(now),
-            (true, Some(_)) => Finding::LacksLast,
-            (false, _) => Finding::Lost,
+            (true, None) => ReservationStatus::Complete(now),
+            (true, Some(_)) => ReservationStatus::LacksLast,
+            (false, _) => ReservationStatus::Lost,
         }
     }
 
     /// Returns the id that is reserved for this schema, if its record is not in the topic yet.
-    pub(crate) fn reserved_id(&self, notes: &Notes, context: &str, content: &Content) -> Option<i32> {
-        let noted = note::of(notes, context);
-        let (id, _) = noted.last.as_ref().filter(|(_, schema)| *schema == note::fingerprint(content))?;
-        matches!(self.compare(context, &noted), Finding::LacksLast).then_some(*id)
+    pub(crate) fn reserved_id(
+        &self,
+        notes: &IdReservations,
+        context: &str,
+        content: &SchemaContent,
+    ) -> Option<i32> {
+        let noted = reservation::of(notes, context);
+        let (id, _) =
+            noted.last.as_ref().filter(|(_, schema)| *schema == reservation::fingerprint(content))?;
+        matches!(self.compare(context, &noted), ReservationStatus::LacksLast).then_some(*id)
     }
 
     /// Returns the reservation, if any, that must be stored before a schema gets this id.
@@ -64,26 +70,26 @@ impl State {
     /// first.
     pub(crate) fn reserve(
         &self,
-        notes: &Notes,
+        notes: &IdReservations,
         context: &str,
         id: i32,
-        content: &Content,
-    ) -> Result<Option<Note>, Box<Append>> {
-        let is_stored = self.versions.users(context, id).next().is_some();
+        content: &SchemaContent,
+    ) -> Result<Option<IdReservation>, Box<Append>> {
+        let is_stored = self.versions.versions_with_id(context, id).next().is_some();
         if is_stored || self.reserved_id(notes, context, content) == Some(id) {
             return Ok(None);
         }
-        let noted = note::of(notes, context);
-        let Finding::Whole(now) = self.compare(context, &noted) else {
+        let noted = reservation::of(notes, context);
+        let ReservationStatus::Complete(now) = self.compare(context, &noted) else {
             let awaited_id = noted.last.as_ref().map(|(id, _)| *id);
             return Err(Append { awaited_id, ..self.skip(context, &noted) }.into());
         };
-        let last = Some((id, note::fingerprint(content)));
-        Ok(Some(Note { highest: now.highest.max(id), count: now.count + 1, last, ..now }))
+        let last = Some((id, reservation::fingerprint(content)));
+        Ok(Some(IdReservation { highest: now.highest.max(id), count: now.count + 1, last, ..now }))
     }
 
     /// Returns the append of an id marker above all reserved ids of a context.
-    fn skip(&self, context: &str, noted: &Note) -> Append {
+    fn skip(&self, context: &str, noted: &IdReservation) -> Append {
         let id = self.versions.highest_id(context).max(noted.highest).saturating_add(1);
         let warning = format!(
             "the topic has lost ids, or a write has failed. Ids were reserved up to {}. Register the \
@@ -91,23 +97,24 @@ impl State {
             noted.highest
         );
         let audit = format!("skip the ids of context {context:?} up to {id}");
-        Append { warnings: vec![warning], ..self.own_append(vec![mark_at(context, id)], audit) }
+        Append { warnings: vec![warning], ..self.own_append(vec![id_marker_at(context, id)], audit) }
     }
 
     /// After a restore that the topic does not reflect yet, returns id markers that advance every context.
     /// The marker of `FLOOR_CONTEXT` covers contexts that are missing from the backup.
-    pub(super) fn skip_after_restore(&self, notes: &Notes) -> Option<Append> {
-        let skipped = note::skipped(notes);
+    pub(super) fn skip_after_restore(&self, notes: &IdReservations) -> Option<Append> {
+        let skipped = reservation::skipped(notes);
         if skipped <= self.floor() {
             return None;
         }
         let known = self.versions.contexts().keys().map(|name| &**name).filter(|name| *name != FLOOR_CONTEXT);
-        let contexts: BTreeSet<_> = known.chain(note::contexts(notes)).chain([DEFAULT_CONTEXT]).collect();
+        let contexts: BTreeSet<_> =
+            known.chain(reservation::contexts(notes)).chain([DEFAULT_CONTEXT]).collect();
         let marks = contexts.into_iter().map(|context| {
-            let highest = self.versions.highest_id(context).max(note::of(notes, context).highest);
-            mark_at(context, highest.max(skipped).saturating_add(1))
+            let highest = self.versions.highest_id(context).max(reservation::of(notes, context).highest);
+            id_marker_at(context, highest.max(skipped).saturating_add(1))
         });
-        let records = marks.chain([mark_at(FLOOR_CONTEXT, skipped)]).collect();
+        let records = marks.chain([id_marker_at(FLOOR_CONTEXT, skipped)]).collect();
         let warning = "the cluster was restored, and its backup may lack the newest schemas".into();
         Some(Append {
             warnings: vec![warning],
@@ -116,31 +123,34 @@ impl State {
     }
 
     /// Returns the id marker for the first context that has lost records.
-    pub(super) fn skip_after_loss(&self, notes: &Notes) -> Option<Append> {
-        note::contexts(notes).find_map(|context| {
-            let noted = note::of(notes, context);
-            matches!(self.compare(context, &noted), Finding::Lost).then(|| self.skip(context, &noted))
+    pub(super) fn skip_after_loss(&self, notes: &IdReservations) -> Option<Append> {
+        reservation::contexts(notes).find_map(|context| {
+            let noted = reservation::of(notes, context);
+            matches!(self.compare(context, &noted), ReservationStatus::Lost)
+                .then(|| self.skip(context, &noted))
         })
     }
 
     /// Returns updates for the reservations that are behind the topic, as after a takeover from another
     /// registry.
-    pub(super) fn renew_notes(&self, notes: &Notes) -> Option<Append> {
-        let contexts = self.versions.contexts().keys().filter(|context| note::is_noted(context));
+    pub(super) fn update_reservations(&self, notes: &IdReservations) -> Option<Append> {
+        let contexts =
+            self.versions.contexts().keys().filter(|context| reservation::has_reservation_key(context));
         let renewed = contexts.take(MAX_CONTEXTS + 1).filter_map(|context| {
-            let noted = note::of(notes, context);
-            let Finding::Whole(now) = self.compare(context, &noted) else { return None };
+            let noted = reservation::of(notes, context);
+            let ReservationStatus::Complete(now) = self.compare(context, &noted) else { return None };
             let differs = (now.highest, now.mark, now.count) != (noted.highest, noted.mark, noted.count);
-            differs.then(|| note::write(notes, context, now))
+            differs.then(|| reservation::write(notes, context, now))
         });
         // `SKIPPED` is updated first, because each reservation copies it. With a lower value, the
         // reservations would appear to predate a restore.
-        let notes = if self.floor() > note::skipped(notes) {
+        let notes = if self.floor() > reservation::skipped(notes) {
             vec![SKIPPED.write(notes, Some(&self.floor())).ok()?]
         } else {
             renewed.collect::<Result<_, _>>().ok()?
         };
-        (!notes.is_empty()).then(|| Append { notes, ..self.own_append(Vec::new(), "reserve the ids".into()) })
+        (!notes.is_empty())
+            .then(|| Append { reservations: notes, ..self.own_append(Vec::new(), "reserve the ids".into()) })
     }
 
     /// Returns the number of ids that the topic has skipped for restores.

@@ -10,7 +10,7 @@ use std::{
 
 use crate::{
     Stats,
-    content::{Content, Guid, Reference},
+    content::{Guid, Reference, SchemaContent},
     subject::{self, DEFAULT_CONTEXT, FLOOR_CONTEXT},
     version::Version,
 };
@@ -25,7 +25,7 @@ const ENTRY_BYTES: usize = 160;
 pub(crate) struct Context {
     /// The highest id that a record has ever had.
     pub(crate) highest: i32,
-    /// The id of the context's id marker (the record of [`subject::ID_MARK`]), or 0 if there is none.
+    /// The id of the context's id marker (the record of [`subject::ID_MARKER_SUBJECT`]), or 0 if there is none.
     pub(crate) mark: i32,
     /// The versions by id, subject and number.
     users: BTreeMap<(i32, Arc<str>, i32), Arc<Version>>,
@@ -33,7 +33,11 @@ pub(crate) struct Context {
 
 impl Context {
     /// Returns the versions that have this id, ordered by subject and starting at the subject `first`.
-    pub(crate) fn users(&self, id: i32, first: &str) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
+    pub(crate) fn versions_with_id(
+        &self,
+        id: i32,
+        first: &str,
+    ) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
         let from = self.users.range((id, Arc::from(first), i32::MIN)..);
         from.map(|(_, version)| version).take_while(move |version| version.id == id)
     }
@@ -59,7 +63,7 @@ pub(crate) struct Versions {
     guids: BTreeMap<(Guid, Arc<str>, i32), usize>,
     /// Interns schemas, with the number of versions that share each. The GUID is repeated in the key so that
     /// a search rarely has to follow the pointer.
-    contents: BTreeMap<(Guid, Arc<Content>), usize>,
+    contents: BTreeMap<(Guid, Arc<SchemaContent>), usize>,
     /// The versions that have references, keyed by the referenced subject and version number and then by
     /// their own.
     referrers: BTreeMap<(String, i32, Arc<str>, i32), Arc<Version>>,
@@ -115,12 +119,16 @@ impl Versions {
     }
 
     /// Returns the versions that have this id.
-    pub(crate) fn users(&self, context: &str, id: i32) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
-        self.context(context).into_iter().flat_map(move |context| context.users(id, ""))
+    pub(crate) fn versions_with_id(
+        &self,
+        context: &str,
+        id: i32,
+    ) -> impl Iterator<Item = &Arc<Version>> + use<'_> {
+        self.context(context).into_iter().flat_map(move |context| context.versions_with_id(id, ""))
     }
 
     /// Returns each context and id under which this GUID is registered, starting with the default context.
-    pub(crate) fn places(&self, guid: Guid) -> impl Iterator<Item = (&Arc<str>, i32)> {
+    pub(crate) fn ids_with_guid(&self, guid: Guid) -> impl Iterator<Item = (&Arc<str>, i32)> {
         let from = self.guids.range((guid, Arc::from(DEFAULT_CONTEXT), i32::MIN)..);
         from.take_while(move |(key, _)| key.0 == guid).map(|(key, _)| (&key.1, key.2))
     }
@@ -141,7 +149,7 @@ impl Versions {
         Stats { subjects: self.subjects.len(), ..self.stats }
     }
 
-    pub(super) fn note_id(&mut self, context: &str, id: i32) {
+    pub(super) fn raise_highest_id(&mut self, context: &str, id: i32) {
         match self.contexts.get_mut(context) {
             Some(context) => context.highest = context.highest.max(id),
             None => {
@@ -157,7 +165,7 @@ impl Versions {
         }
     }
 
-    /// Adds a version. Its id must have been passed to `note_id`, and its version number must be unused.
+    /// Adds a version. Its id must have been passed to `raise_highest_id`, and its version number must be unused.
     pub(super) fn insert(&mut self, mut version: Version) {
         debug_assert!(self.get(&version.subject, version.number).is_none(), "the number is free");
         let shared = self.contents.entry((version.content.guid, version.content.clone()));
@@ -179,7 +187,7 @@ impl Versions {
         self.stats.versions += 1;
         self.stats.bytes += bytes_of(&version);
         let (name, context) = context_of(&mut self.contexts, &version);
-        self.stats.ids += usize::from(context.users(version.id, "").next().is_none());
+        self.stats.ids += usize::from(context.versions_with_id(version.id, "").next().is_none());
         count_up(self.guids.entry((version.content.guid, name, version.id)));
         context.users.insert((version.id, version.subject.clone(), version.number), version);
     }
@@ -203,7 +211,7 @@ impl Versions {
         self.stats.bytes -= bytes_of(&version);
         let (name, context) = context_of(&mut self.contexts, &version);
         context.users.remove(&(version.id, version.subject.clone(), number));
-        self.stats.ids -= usize::from(context.users(version.id, "").next().is_none());
+        self.stats.ids -= usize::from(context.versions_with_id(version.id, "").next().is_none());
         count_down(self.guids.entry((version.content.guid, name, version.id)));
         true
     }

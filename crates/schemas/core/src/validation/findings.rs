@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use ottla_records::Refusal;
+use ottla_records::BatchRejection;
 use ottla_types::ErrorCode;
 
 /// Maximum invalid records that a refusal lists. Further ones are only counted.
@@ -13,7 +13,7 @@ const BYTES_PER_LISTED: usize = 16;
 
 /// The reason why a record is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum InvalidReason {
     /// The record has no schema id.
     NoId,
     /// The topic's context has no schema with that id.
@@ -26,7 +26,7 @@ pub enum Reason {
     Payload,
 }
 
-impl Reason {
+impl InvalidReason {
     /// The names of all reasons in metrics, in the order of their declaration.
     pub const NAMES: [&str; 5] = ["no_id", "unknown_schema", "wrong_subject", "unusable_schema", "payload"];
 }
@@ -34,11 +34,11 @@ impl Reason {
 /// The number of records in a batch for each validation result. An invalid record is counted once, under its
 /// first error.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Findings {
+pub struct ValidationResults {
     /// Valid records.
     pub valid: usize,
-    /// Invalid records, by [`Reason`].
-    pub invalid: [usize; Reason::NAMES.len()],
+    /// Invalid records, by [`InvalidReason`].
+    pub invalid: [usize; InvalidReason::NAMES.len()],
     /// Records that could not be checked. They are accepted only in `count` mode.
     pub unchecked: usize,
     /// Index and message of the first invalid records.
@@ -47,7 +47,7 @@ pub struct Findings {
     pub(super) are_final: bool,
 }
 
-impl Findings {
+impl ValidationResults {
     pub(super) fn new(batch_bytes: usize) -> Self {
         Self { max_listed: MAX_LISTED.min(1 + batch_bytes / BYTES_PER_LISTED), ..Self::default() }
     }
@@ -58,7 +58,7 @@ impl Findings {
 
     /// Counts the next record as invalid. `text` continues the sentence "The key" or "The value".
     #[cold]
-    pub(super) fn invalid(&mut self, field: &str, reason: Reason, text: &dyn Display) {
+    pub(super) fn invalid(&mut self, field: &str, reason: InvalidReason, text: &dyn Display) {
         if self.listed.len() < self.max_listed {
             let index = self.valid + self.unchecked + self.invalid.iter().sum::<usize>();
             self.listed.push((index as i32, format!("The {field} {text}")));
@@ -67,10 +67,10 @@ impl Findings {
     }
 
     /// Refuses the batch if it has invalid records.
-    pub(super) fn verdict(&self) -> Result<(), Refusal> {
+    pub(super) fn verdict(&self) -> Result<(), BatchRejection> {
         let Some((index, first)) = self.listed.first() else { return Ok(()) };
         let count: usize = self.invalid.iter().sum();
-        Err(Refusal {
+        Err(BatchRejection {
             code: ErrorCode::INVALID_RECORD,
             message: format!(
                 "Invalid records in the batch: {count}. The first one has the index {index}. {first}"

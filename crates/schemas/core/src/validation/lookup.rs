@@ -10,13 +10,13 @@ use ottla_schema_format::{
 };
 
 use super::{
-    Freshness, Reason,
+    Freshness, InvalidReason,
     budget::{Budget, Stop},
 };
 use crate::{
     Registry,
     content::{Guid, JSON, PROTOBUF},
-    parsed::Parsed,
+    parsed::ParsedSchema,
     state::State,
     subject,
     version::Version,
@@ -34,7 +34,7 @@ const FAILED_REFERENCES: usize = 1000;
 const MAX_IDS: usize = 16;
 
 /// The result of looking up a schema, or one message of a Protobuf schema.
-pub(super) struct Known {
+pub(super) struct LookupResult {
     pub(super) id: SchemaId,
     /// True if validation reads the Protobuf message indexes that follow the id.
     pub(super) has_indexes: bool,
@@ -42,13 +42,13 @@ pub(super) struct Known {
     pub(super) indexes: Option<Vec<usize>>,
     /// `Ok` if the id is acceptable, with the schema if payloads must be checked against it. `Err(None)` if
     /// the local copy cannot tell whether it is.
-    pub(super) verdict: Result<Option<Arc<Parsed>>, Option<(Reason, String)>>,
+    pub(super) verdict: Result<Option<Arc<ParsedSchema>>, Option<(InvalidReason, String)>>,
 }
 
-impl Known {
+impl LookupResult {
     /// Returns the id or the GUID as text.
-    pub(super) fn name(&self) -> Name {
-        Name(self.id)
+    pub(super) fn name(&self) -> DisplaySchemaId {
+        DisplaySchemaId(self.id)
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -56,9 +56,9 @@ impl Known {
     }
 }
 
-pub(super) struct Name(SchemaId);
+pub(super) struct DisplaySchemaId(SchemaId);
 
-impl std::fmt::Display for Name {
+impl std::fmt::Display for DisplaySchemaId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             SchemaId::Id(id) => id.fmt(f),
@@ -71,8 +71,8 @@ impl std::fmt::Display for Name {
 enum Failure {
     Stop(Stop),
     /// A later record of `_schemas` could change the result.
-    Missing(Reason, String),
-    Invalid(Reason, String),
+    Missing(InvalidReason, String),
+    Invalid(InvalidReason, String),
 }
 
 impl From<Stop> for Failure {
@@ -103,10 +103,11 @@ impl Lookup<'_> {
         envelope: &Envelope<'_>,
         room: &mut Indexes,
         budget: &mut Budget,
-    ) -> Result<Known, Stop> {
+    ) -> Result<LookupResult, Stop> {
         budget.take(LOOKUP_STEPS)?;
-        let mut known = Known { id: envelope.id, has_indexes: false, indexes: None, verdict: Err(None) };
-        let Some(registry) = self.registry else { return self.doubt().map(|()| known) };
+        let mut known =
+            LookupResult { id: envelope.id, has_indexes: false, indexes: None, verdict: Err(None) };
+        let Some(registry) = self.registry else { return self.on_stale_copy().map(|()| known) };
         let mut search = Search { registry, context: &self.rules.context, id: envelope.id, budget };
         let subject = (rules.strategy == SubjectStrategy::Topic).then(|| format!("{}-{field}", self.topic));
         let found = search.version(subject.as_deref()).and_then(|version| {
@@ -119,20 +120,20 @@ impl Lookup<'_> {
             self.schema(&mut search, rules, &version, &known)
         });
         let (reason, text) = match found {
-            Ok(schema) => return Ok(Known { verdict: Ok(schema), ..known }),
+            Ok(schema) => return Ok(LookupResult { verdict: Ok(schema), ..known }),
             Err(Failure::Stop(stop)) => return Err(stop),
             Err(Failure::Missing(..)) if self.freshness != Freshness::Current => {
-                return self.doubt().map(|()| known);
+                return self.on_stale_copy().map(|()| known);
             }
             Err(Failure::Missing(reason, text) | Failure::Invalid(reason, text)) => (reason, text),
         };
         let text = format!("names the schema {}, {text}", known.name());
-        Ok(Known { verdict: Err(Some((reason, text))), ..known })
+        Ok(LookupResult { verdict: Err(Some((reason, text))), ..known })
     }
 
     /// Handles a schema that the local copy may be too stale to know. `Ok` means that its records stay
     /// unchecked.
-    fn doubt(&self) -> Result<(), Stop> {
+    fn on_stale_copy(&self) -> Result<(), Stop> {
         match self.freshness {
             Freshness::MayLag => Err(Stop::CatchUp),
             _ if self.rules.refuses => Err(Stop::NoCopy),
@@ -147,11 +148,11 @@ impl Lookup<'_> {
         search: &mut Search<'_>,
         rules: FieldValidation,
         version: &Version,
-        known: &Known,
-    ) -> Result<Option<Arc<Parsed>>, Failure> {
+        known: &LookupResult,
+    ) -> Result<Option<Arc<ParsedSchema>>, Failure> {
         if known.has_indexes && known.indexes.is_none() {
             let text = "but has no valid message indexes after the id. Use KafkaProtobufSerializer.";
-            return Err(Failure::Invalid(Reason::Payload, text.into()));
+            return Err(Failure::Invalid(InvalidReason::Payload, text.into()));
         }
         if rules.checks_payload && version.content.format == JSON {
             search.budget.begin_long_work()?;
@@ -160,7 +161,7 @@ impl Lookup<'_> {
         if rules.strategy != SubjectStrategy::Topic {
             let Some(name) = schema.record_name(known.indexes.as_deref().unwrap_or_default()) else {
                 let text = "which has no name for this record. The topic's subject name strategy needs one.";
-                return Err(Failure::Invalid(Reason::WrongSubject, text.into()));
+                return Err(Failure::Invalid(InvalidReason::WrongSubject, text.into()));
             };
             search.budget.take(name.len())?;
             let has_topic = rules.strategy == SubjectStrategy::TopicRecord;
@@ -183,11 +184,14 @@ impl Search<'_> {
     fn version(&self, name: Option<&str>) -> Result<Arc<Version>, Failure> {
         let subject = name.map(|name| subject::join(self.context, name));
         let state = self.registry.state();
-        if let Some(version) = self.user(&state, subject.as_deref()) {
+        if let Some(version) = self.find_version(&state, subject.as_deref()) {
             return Ok(version.clone());
         }
-        let reason =
-            if self.user(&state, None).is_some() { Reason::WrongSubject } else { Reason::UnknownSchema };
+        let reason = if self.find_version(&state, None).is_some() {
+            InvalidReason::WrongSubject
+        } else {
+            InvalidReason::UnknownSchema
+        };
         drop(state);
         let place = match subject {
             Some(subject) => format!("under the subject '{subject:.300}'"),
@@ -201,10 +205,10 @@ impl Search<'_> {
         ))
     }
 
-    fn user<'s>(&self, state: &'s State, subject: Option<&str>) -> Option<&'s Arc<Version>> {
+    fn find_version<'s>(&self, state: &'s State, subject: Option<&str>) -> Option<&'s Arc<Version>> {
         let context = state.versions.context(self.context)?;
         let user = |id| {
-            let first = context.users(id, subject.unwrap_or_default()).next();
+            let first = context.versions_with_id(id, subject.unwrap_or_default()).next();
             first.filter(|user| subject.is_none_or(|subject| *user.subject == *subject))
         };
         match self.id {
@@ -218,10 +222,10 @@ impl Search<'_> {
     }
 
     /// Returns the parsed schema. On a cache miss, only a long pass may parse it.
-    fn parse(&mut self, version: &Version) -> Result<Arc<Parsed>, Failure> {
+    fn parse(&mut self, version: &Version) -> Result<Arc<ParsedSchema>, Failure> {
         let unusable = |error: ottla_schema_format::Invalid| {
             let text = format!("which this broker cannot parse. Register a corrected one. {:.300}", error.0);
-            Failure::Invalid(Reason::UnusableSchema, text)
+            Failure::Invalid(InvalidReason::UnusableSchema, text)
         };
         let (source, bytes) = self.registry.source(version.context(), &version.content);
         let references = source.as_ref().map_or(FAILED_REFERENCES, |source| source.references.len());

@@ -1,6 +1,6 @@
 //! Hostile requests and records cause no panic, and a refused request writes nothing.
 
-use ottla_schemas_core::{AllRights, Operation, Request, Resource};
+use ottla_schemas_core::{AllowAll, Operation, Request, Resource};
 use proptest::{
     prelude::*,
     sample::{Index, select},
@@ -117,8 +117,8 @@ fn object() -> BoxedStrategy<String> {
 }
 
 /// Truncates or corrupts some of the texts.
-fn damaged(texts: BoxedStrategy<String>) -> BoxedStrategy<Vec<u8>> {
-    let damage = |(text, how, at, byte): (String, u8, Index, u8)| {
+fn corrupted(texts: BoxedStrategy<String>) -> BoxedStrategy<Vec<u8>> {
+    let corrupt = |(text, how, at, byte): (String, u8, Index, u8)| {
         let mut bytes = text.into_bytes();
         let at = at.index(bytes.len());
         match how {
@@ -128,15 +128,15 @@ fn damaged(texts: BoxedStrategy<String>) -> BoxedStrategy<Vec<u8>> {
         }
         bytes
     };
-    (texts, 0..20u8, any::<Index>(), any::<u8>()).prop_map(damage).boxed()
+    (texts, 0..20u8, any::<Index>(), any::<u8>()).prop_map(corrupt).boxed()
 }
 
 fn events(keys: Vec<&'static str>) -> impl Strategy<Value = Vec<Event>> {
-    let request = (filled(ROUTES.into()), filled(QUERIES.into()), damaged(object()), 0..8)
+    let request = (filled(ROUTES.into()), filled(QUERIES.into()), corrupted(object()), 0..8)
         .prop_map(|(route, query, body, user)| Event::Request { route, query, body, has_rights: user > 0 });
     let value =
         (select(NUMBERS), object()).prop_map(|(id, object)| format!(r#"{{"id":{id},{}"#, &object[1..]));
-    let record = (damaged(filled(keys)), prop::option::weighted(0.7, value))
+    let record = (corrupted(filled(keys)), prop::option::weighted(0.7, value))
         .prop_map(|(key, value)| Event::Record { key, value });
     prop::collection::vec(prop_oneof![3 => request, 1 => record], 0..60)
 }
@@ -155,7 +155,7 @@ fn play(events: Vec<Event>) -> Node {
         let end = node.log.end;
         let requested = node.requested;
         let response = match Request::new(method, path, &query, body) {
-            Ok(request) if has_rights => node.serve(&request, &AllRights),
+            Ok(request) if has_rights => node.serve(&request, &AllowAll),
             Ok(request) => node.serve(&request, &|_: Operation, _: Resource<'_>| false),
             Err(response) => response,
         };

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::schema_ids::SKIPPED;
 use ottla_schemas_core::{
-    AllRights, Append, Decision, MAX_APPEND_BYTES, Notes, Record, Registry, Request, Response, Rights,
-    Settings, State,
+    AllowAll, Append, Decision, IdReservations, MAX_APPEND_BYTES, Permissions, Record, Registry, Request,
+    Response, Settings, State,
 };
 use serde_json::Value;
 
@@ -30,22 +30,25 @@ pub(crate) fn json(text: impl AsRef<[u8]>) -> Value {
 
 /// Returns the response to a request that writes nothing.
 pub(crate) fn read(registry: &Registry, target: &str) -> Response {
-    match request("GET", target, "").map(|request| registry.decide(&request, &AllRights, &Notes::new())) {
+    match request("GET", target, "")
+        .map(|request| registry.decide(&request, &AllowAll, &IdReservations::new()))
+    {
         Ok(Decision::Respond(response)) | Err(response) => response,
         Ok(Decision::Append(append)) => panic!("a read writes: {append:?}"),
     }
 }
 
 /// Stores the number of ids that all restores have skipped.
-pub(crate) fn restore(notes: &mut Notes, skipped: i32) {
+pub(crate) fn restore(notes: &mut IdReservations, skipped: i32) {
     SKIPPED.write(notes, Some(&skipped)).unwrap().apply(notes);
 }
 
 /// Stores the id reservations of an append as the controller does. Returns false on a conflict.
-pub(crate) fn store_notes(notes: &mut Notes, append: &Append) -> bool {
-    let is_accepted = append.notes.iter().all(|write| notes.get(&write.key) == write.expected.as_ref());
+pub(crate) fn store_notes(notes: &mut IdReservations, append: &Append) -> bool {
+    let is_accepted =
+        append.reservations.iter().all(|write| notes.get(&write.key) == write.expected.as_ref());
     if is_accepted {
-        append.notes.iter().for_each(|write| write.apply(notes));
+        append.reservations.iter().for_each(|write| write.apply(notes));
     }
     is_accepted
 }
@@ -99,7 +102,7 @@ impl Log {
         }
         let mut view: Vec<_> = targets.iter().map(|it| format!("{it} {}", read(registry, it).body)).collect();
         // The initial reservations reveal the highest id of each context.
-        let notes = registry.upkeep(&Notes::new()).unwrap_or_default().notes;
+        let notes = registry.next_maintenance(&IdReservations::new()).unwrap_or_default().reservations;
         view.extend(notes.iter().map(|write| format!("{write:?}")));
         view
     }
@@ -113,7 +116,7 @@ fn encode(subject: &str) -> String {
 pub(crate) struct Node {
     pub(crate) log: Log,
     pub(crate) registry: Registry,
-    pub(crate) notes: Notes,
+    pub(crate) notes: IdReservations,
     /// The appends with records so far.
     pub(crate) appends: Vec<Append>,
     /// The number of records that requests have written, excluding the maintenance records that preceded
@@ -124,7 +127,13 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(settings: Settings) -> Self {
         let registry = Registry::new(settings, State::default());
-        Self { log: Log::default(), registry, notes: Notes::new(), appends: Vec::new(), requested: 0 }
+        Self {
+            log: Log::default(),
+            registry,
+            notes: IdReservations::new(),
+            appends: Vec::new(),
+            requested: 0,
+        }
     }
 
     /// Appends a record of another registry.
@@ -137,7 +146,7 @@ impl Node {
         assert_eq!(append.expected_offset, self.log.end);
         assert!(!append.audit.contains('\n') && store_notes(&mut self.notes, &append));
         if append.records.is_empty() {
-            return assert!(!append.notes.is_empty() || append.awaited_id.is_some());
+            return assert!(!append.reservations.is_empty() || append.awaited_id.is_some());
         }
         let bytes = append.records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, Vec::len));
         assert!(bytes.sum::<usize>() <= MAX_APPEND_BYTES);
@@ -147,20 +156,23 @@ impl Node {
     }
 
     pub(crate) fn keep_up(&mut self) {
-        while let Some(append) = self.registry.upkeep(&self.notes) {
+        while let Some(append) = self.registry.next_maintenance(&self.notes) {
             self.commit(append);
         }
     }
 
     /// Serves a request as the driver does, and checks that the fast path agrees with the slow path.
-    pub(crate) fn serve(&mut self, request: &Request, rights: &dyn Rights) -> Response {
-        let quick = self.registry.answer_quickly(request, rights);
+    pub(crate) fn serve(&mut self, request: &Request, rights: &dyn Permissions) -> Response {
+        let quick = self.registry.try_fast_path(request, rights);
         let response = loop {
             match self.registry.decide(request, rights, &self.notes) {
                 Decision::Respond(response) => break response,
                 Decision::Append(append) => {
                     assert!(request.may_write());
-                    if self.registry.upkeep(&self.notes).is_none_or(|upkeep| upkeep.records != append.records)
+                    if self
+                        .registry
+                        .next_maintenance(&self.notes)
+                        .is_none_or(|upkeep| upkeep.records != append.records)
                     {
                         self.requested += append.records.len();
                     }
@@ -176,7 +188,7 @@ impl Node {
     }
 
     pub(crate) fn send(&mut self, method: &str, target: &str, body: &str) -> Response {
-        request(method, target, body).map_or_else(|error| error, |request| self.serve(&request, &AllRights))
+        request(method, target, body).map_or_else(|error| error, |request| self.serve(&request, &AllowAll))
     }
 
     /// Checks that loading the log after a compaction up to `end` yields the same state.

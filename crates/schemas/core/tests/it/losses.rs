@@ -6,7 +6,7 @@ use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
 };
 
-use ottla_schemas_core::{AllRights, Append, Decision, Notes, Registry};
+use ottla_schemas_core::{AllowAll, Append, Decision, IdReservations, Registry};
 use serde_json::json;
 
 use crate::{
@@ -23,11 +23,11 @@ struct World {
     /// False injects a bug: the id reservations are lost together with the end of the log.
     has_notes: bool,
     log: Log,
-    notes: Notes,
+    notes: IdReservations,
     /// The reservations as a node with stale metadata sees them.
-    old_notes: Notes,
+    old_notes: IdReservations,
     /// The log and the reservations in a backup are captured at different times.
-    backup: (Log, Notes),
+    backup: (Log, IdReservations),
     restores: i32,
     /// An append whose reservations are stored, but whose records are delayed.
     late: Option<Append>,
@@ -72,7 +72,7 @@ impl World {
                 self.old_notes = self.notes.clone();
             }
             let registry = Registry::new(settings(), self.log.load());
-            let Decision::Append(append) = registry.decide(&request, &AllRights, &self.old_notes) else {
+            let Decision::Append(append) = registry.decide(&request, &AllowAll, &self.old_notes) else {
                 return Ok(());
             };
             if !store_notes(&mut self.notes, &append) {

@@ -10,12 +10,12 @@ use crate::log::json;
 /// A context's prefix and an id.
 type Id = (String, i64);
 /// A subject and a version.
-type Place = (String, i64);
+type SubjectVersion = (String, i64);
 
 struct Entry {
     id: Id,
     is_deleted: bool,
-    references: Vec<Place>,
+    references: Vec<SubjectVersion>,
 }
 
 /// The model. Its errors name the violated invariant.
@@ -25,14 +25,14 @@ pub(crate) struct Oracle {
     schemas: BTreeMap<Id, String>,
     /// The ids that were deleted permanently.
     gone: BTreeSet<Id>,
-    versions: BTreeMap<Place, Entry>,
+    versions: BTreeMap<SubjectVersion, Entry>,
 }
 
 fn id_in(subject: &str, id: &Value) -> Id {
     (subject[..subject.rfind(':').map_or(0, |at| at + 1)].into(), id.as_i64().unwrap())
 }
 
-fn place(value: &Value) -> Place {
+fn place(value: &Value) -> SubjectVersion {
     (value["subject"].as_str().unwrap().into(), value["version"].as_i64().unwrap())
 }
 
@@ -86,7 +86,7 @@ impl Oracle {
         Ok(())
     }
 
-    fn removed(&mut self, at: &Place) -> Result<(), String> {
+    fn removed(&mut self, at: &SubjectVersion) -> Result<(), String> {
         let Some(entry) = self.versions.remove(at).filter(|entry| entry.is_deleted) else {
             return Err(format!("wrong removal: {at:?} was not soft-deleted"));
         };

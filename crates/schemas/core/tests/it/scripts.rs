@@ -17,7 +17,7 @@
 use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Block, Command, Context, Runner};
-use ottla_schemas_core::{Notes, Operation, Registry, Resource};
+use ottla_schemas_core::{IdReservations, Operation, Registry, Resource};
 use serde_json::Value;
 use test_each_file::test_each_path;
 
@@ -61,7 +61,7 @@ impl Script {
         let response = match request(method, target, body) {
             Ok(request) => {
                 if context.tags.contains("how") {
-                    let is_light = self.node.registry.answer_quickly(&request, &rights).is_some();
+                    let is_light = self.node.registry.try_fast_path(&request, &rights).is_some();
                     let need =
                         if is_light { "light".into() } else { format!("catch up: {:?}", request.catch_up()) };
                     return Ok(format!("{}: {need}", request.name()));
@@ -125,7 +125,12 @@ impl Runner for Script {
     }
 
     fn end_block(&mut self, _: &Block) -> Outcome<String> {
-        if self.node.registry.upkeep(&Notes::new()).is_none_or(|append| append.records.is_empty()) {
+        if self
+            .node
+            .registry
+            .next_maintenance(&IdReservations::new())
+            .is_none_or(|append| append.records.is_empty())
+        {
             self.node.check_compaction(self.node.log.end, self.node.log.end);
         }
         Ok(String::new())

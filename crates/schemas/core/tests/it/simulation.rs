@@ -3,7 +3,7 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use ottla_schemas_core::{Append, Decision, Notes, Operation, Registry, Resource, Response, State};
+use ottla_schemas_core::{Append, Decision, IdReservations, Operation, Registry, Resource, Response, State};
 use serde_json::{Value, json};
 
 use crate::{
@@ -45,9 +45,9 @@ struct World<'a> {
     seed: u64,
     draws: u64,
     log: Log,
-    notes: Notes,
+    notes: IdReservations,
     /// The id reservations as a node with stale metadata sees them.
-    old_notes: Notes,
+    old_notes: IdReservations,
     copies: [Registry; 3],
     /// The appends on their way to the leader.
     in_flight: Vec<(Call, Append)>,
@@ -117,7 +117,10 @@ impl World<'_> {
         if self.fault != Fault::None {
             // Real reservations would mask the injected bugs, so use ones that merely reflect this copy.
             self.old_notes.clear();
-            store_notes(&mut self.old_notes, &copy.upkeep(&Notes::new()).unwrap_or_default());
+            store_notes(
+                &mut self.old_notes,
+                &copy.next_maintenance(&IdReservations::new()).unwrap_or_default(),
+            );
         }
         let rights = |_: Operation, _: Resource<'_>| {
             if self.log.records.contains_key(&copy.end_offset()) {
@@ -219,8 +222,8 @@ fn run(seed: u64, fault: Fault, counts: &mut Counts) -> Result<(), String> {
         seed,
         draws: 0,
         log: Log::default(),
-        notes: Notes::new(),
-        old_notes: Notes::new(),
+        notes: IdReservations::new(),
+        old_notes: IdReservations::new(),
         copies: std::array::from_fn(|_| Registry::new(settings(), State::default())),
         in_flight: Vec::new(),
         oracle: Oracle::default(),

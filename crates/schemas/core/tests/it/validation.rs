@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use ottla_config::{BrokerConfig, SchemaValidation};
 use ottla_records::{
-    BatchBuilder, BatchHeader, Codec, Header, ProduceRules, Refusal,
+    BatchBuilder, BatchHeader, BatchRejection, Codec, Header, ProduceRules,
     validate::{Inspector as _, TargetCompression, check_inspected},
 };
-use ottla_schemas_core::{Findings, Freshness, Registry, Validation};
+use ottla_schemas_core::{Freshness, Registry, Validation, ValidationResults};
 use ottla_types::{ErrorCode, Millis, TopicPartition};
 use serde_json::{Value, json};
 
@@ -80,7 +80,7 @@ impl<'a> Check<'a> {
     }
 
     /// Returns the verdict, the findings, and whether the check has expected long work.
-    fn run(&self, records: &[Sent]) -> (Result<(), Refusal>, Option<Findings>, bool) {
+    fn run(&self, records: &[Sent]) -> (Result<(), BatchRejection>, Option<ValidationResults>, bool) {
         let mut batch = BatchBuilder::new(0).compression(self.codec, None);
         for Sent(key, value, headers) in records {
             let headers =

@@ -5,8 +5,8 @@ use serde_json::Number;
 
 use super::{MAX_NESTING, Outcome};
 use crate::{
-    graph::Role,
-    value::{Kind, Kinds, shown},
+    graph::Keyword,
+    value::{Kind, Kinds, abbreviate},
 };
 
 pub(super) struct Failure<'a> {
@@ -33,7 +33,7 @@ pub(super) enum Rule<'a> {
     Contains(&'static str, f64, f64),
     Required(&'a str),
     Name(&'a str),
-    Other(Role, &'a str),
+    Other(Keyword, &'a str),
     Not,
     OneOf(usize, usize),
 }
@@ -66,16 +66,18 @@ impl<'a> Rule<'a> {
             Self::Values => "\"enum\" or \"const\" does not have this value".into(),
             Self::Bound(keyword, bound, got) => format!("\"{keyword}\" is {bound}, but got {got}"),
             Self::Multiple(divisor, got) => format!("{got} is not a multiple of {divisor}"),
-            Self::Pattern(pattern) => format!("the string does not match the pattern '{}'", shown(pattern)),
+            Self::Pattern(pattern) => {
+                format!("the string does not match the pattern '{}'", abbreviate(pattern))
+            }
             Self::Unique(index) => {
                 format!("the items must be unique, but item {index} repeats an earlier one")
             }
             Self::Contains(side, bound, got) => {
                 format!("{side} {bound} items must fit \"contains\", but {got} do")
             }
-            Self::Required(name) => format!("missing properties '{}'", shown(name)),
-            Self::Name(name) => format!("the name '{}' does not fit \"propertyNames\"", shown(name)),
-            Self::Other(role, name) => format!("{} '{}' not allowed", role.keyword(), shown(name)),
+            Self::Required(name) => format!("missing properties '{}'", abbreviate(name)),
+            Self::Name(name) => format!("the name '{}' does not fit \"propertyNames\"", abbreviate(name)),
+            Self::Other(role, name) => format!("{} '{}' not allowed", role.keyword(), abbreviate(name)),
             Self::Not => "the value fits the schema in \"not\"".into(),
             Self::OneOf(a, b) => format!("the value fits both the branches {a} and {b} of \"oneOf\""),
         }
@@ -100,9 +102,9 @@ impl Failure<'_> {
         }
         let segments = self.path.iter().rev().map(|segment| match segment {
             Segment::Index(index) => format!("/{index}"),
-            Segment::Name(name) => format!("/{}", shown(name).replace('~', "~0").replace('/', "~1")),
+            Segment::Name(name) => format!("/{}", abbreviate(name).replace('~', "~0").replace('/', "~1")),
         });
-        let path = shown(&segments.collect::<String>());
+        let path = abbreviate(&segments.collect::<String>());
         let place = if path.is_empty() { "its top level" } else { &path };
         Invalid(format!("The payload does not fit the schema at {place}: {rule}."))
     }

@@ -3,23 +3,23 @@
 use std::collections::HashSet;
 
 use super::{
-    Check, Outcome, Verdict,
+    Check, MatchResult, Outcome,
     failure::{Rule, Segment},
 };
 use crate::{
-    graph::{BYTES_PER_STEP, Part, Role},
-    payload::Item,
+    graph::{BYTES_PER_STEP, Keyword, Subschema},
+    payload::PayloadValue,
     value::Kinds,
 };
 
 impl<'a> Check {
     /// Applies all subschemas to an array or an object. `role` is the `unevaluated…` keyword for that kind of
     /// value.
-    pub(super) fn with_rest(
+    pub(super) fn apply_with_unevaluated(
         &mut self,
-        part: Part<'a>,
-        role: Role,
-        value: &'a Item<'a>,
+        part: Subschema<'a>,
+        role: Keyword,
+        value: &'a PayloadValue<'a>,
         seen: &mut [bool],
     ) -> Outcome<'a> {
         let Some(rest) = part.child(role) else { return self.evaluate(part, value, seen) };
@@ -33,45 +33,60 @@ impl<'a> Check {
             return Ok(());
         }
         (0..own.len()).filter(|index| !own[*index]).try_for_each(|index| match value {
-            Item::Array(items) => self.within(rest, Segment::Index(index), &items[index]),
-            Item::Object(members) => self.other_member(rest, role, &members[index]),
+            PayloadValue::Array(items) => self.within(rest, Segment::Index(index), &items[index]),
+            PayloadValue::Object(members) => self.other_member(rest, role, &members[index]),
             _ => Ok(()),
         })
     }
 
-    fn evaluate(&mut self, part: Part<'a>, value: &'a Item<'a>, seen: &mut [bool]) -> Outcome<'a> {
+    fn evaluate(
+        &mut self,
+        part: Subschema<'a>,
+        value: &'a PayloadValue<'a>,
+        seen: &mut [bool],
+    ) -> Outcome<'a> {
         if part.in_place().len() < part.edges.len() {
             self.take(value.len())?;
             match value {
-                Item::Array(items) => self.array(part, items, seen)?,
-                Item::Object(members) => self.object(part, members, seen)?,
+                PayloadValue::Array(items) => self.array(part, items, seen)?,
+                PayloadValue::Object(members) => self.object(part, members, seen)?,
                 _ => {}
             }
         }
         self.in_place(part, value, seen)
     }
 
-    fn within(&mut self, part: Part<'a>, segment: Segment<'a>, value: &'a Item<'a>) -> Outcome<'a> {
+    fn within(
+        &mut self,
+        part: Subschema<'a>,
+        segment: Segment<'a>,
+        value: &'a PayloadValue<'a>,
+    ) -> Outcome<'a> {
         self.visit(part, value, &mut []).map_err(|mut failure| {
             failure.path.push(segment);
             failure
         })
     }
 
-    fn array(&mut self, part: Part<'a>, items: &'a [Item<'a>], seen: &mut [bool]) -> Outcome<'a> {
+    fn array(
+        &mut self,
+        part: Subschema<'a>,
+        items: &'a [PayloadValue<'a>],
+        seen: &mut [bool],
+    ) -> Outcome<'a> {
         for (index, item) in items.iter().enumerate() {
             let Some(inner) = part.item(index) else { break };
             self.within(inner, Segment::Index(index), item)?;
             mark(seen, index);
         }
-        let Some(wanted) = part.child(Role::Contains) else { return Ok(()) };
+        let Some(wanted) = part.child(Keyword::Contains) else { return Ok(()) };
         let mut sure = 0.0;
         let mut possible = 0.0;
         for (index, item) in items.iter().enumerate() {
             match self.attempt(wanted, item, &mut [])? {
-                Verdict::Fits => sure += 1.0,
-                Verdict::MayFit => {}
-                Verdict::Fails(_) => continue,
+                MatchResult::Fits => sure += 1.0,
+                MatchResult::MayFit => {}
+                MatchResult::Fails(_) => continue,
             }
             possible += 1.0;
             mark(seen, index);
@@ -84,27 +99,32 @@ impl<'a> Check {
         }
     }
 
-    pub(super) fn unique(&mut self, items: &[Item<'_>]) -> Outcome<'a> {
-        self.take(items.iter().map(Item::steps).sum())?;
+    pub(super) fn unique(&mut self, items: &[PayloadValue<'_>]) -> Outcome<'a> {
+        self.take(items.iter().map(PayloadValue::steps).sum())?;
         let mut earlier = HashSet::with_capacity(items.len());
         let repeated = items.iter().position(|item| !earlier.insert(item));
         repeated.map_or(Ok(()), |index| Rule::Unique(index).broken())
     }
 
-    fn object(&mut self, part: Part<'a>, members: &'a [[Item<'a>; 2]], seen: &mut [bool]) -> Outcome<'a> {
-        let other = part.child(Role::Additional);
-        let names = part.child(Role::Names);
-        let patterns = part.edges(Role::Pattern);
+    fn object(
+        &mut self,
+        part: Subschema<'a>,
+        members: &'a [[PayloadValue<'a>; 2]],
+        seen: &mut [bool],
+    ) -> Outcome<'a> {
+        let other = part.child(Keyword::Additional);
+        let names = part.child(Keyword::Names);
+        let patterns = part.edges(Keyword::Pattern);
         for (index, member @ [key, value]) in members.iter().enumerate() {
             let name = key.text();
             self.take(name.len() / BYTES_PER_STEP)?;
             if let Some(names) = names
-                && matches!(self.attempt(names, key, &mut [])?, Verdict::Fails(_))
+                && matches!(self.attempt(names, key, &mut [])?, MatchResult::Fails(_))
             {
                 return Rule::Name(name).broken();
             }
             let mut is_known = false;
-            if let Some(edge) = part.named(Role::Property, name) {
+            if let Some(edge) = part.named(Keyword::Property, name) {
                 self.within(part.at(edge), Segment::Name(name), value)?;
                 is_known = true;
             }
@@ -117,7 +137,7 @@ impl<'a> Check {
             }
             match other {
                 _ if is_known => {}
-                Some(other) => self.other_member(other, Role::Additional, member)?,
+                Some(other) => self.other_member(other, Keyword::Additional, member)?,
                 None => continue,
             }
             mark(seen, index);
@@ -127,7 +147,12 @@ impl<'a> Check {
 
     /// Checks a member that falls under `additionalProperties` or `unevaluatedProperties`, as given by
     /// `role`.
-    fn other_member(&mut self, part: Part<'a>, role: Role, [key, value]: &'a [Item<'a>; 2]) -> Outcome<'a> {
+    fn other_member(
+        &mut self,
+        part: Subschema<'a>,
+        role: Keyword,
+        [key, value]: &'a [PayloadValue<'a>; 2],
+    ) -> Outcome<'a> {
         if part.rules.kinds == Kinds::NONE {
             return Rule::Other(role, key.text()).broken();
         }

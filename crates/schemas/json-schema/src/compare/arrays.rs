@@ -2,28 +2,28 @@
 
 use super::{Comparer, Mode, Outcome, cases::Case};
 use crate::{
-    graph::{Part, Role},
+    graph::{Keyword, Subschema},
     value::Kinds,
 };
 
 /// Returns the writer's subschemas that the item at `index` must match.
-fn written_item<'a>(case: &Case<'a>, index: usize) -> Vec<Part<'a>> {
-    let unevaluated = |part: &Part<'a>| {
-        let is_alone = part.in_place().is_empty() && part.child(Role::Contains).is_none();
-        if is_alone { part.child(Role::UnevaluatedItems) } else { None }
+fn written_item<'a>(case: &Case<'a>, index: usize) -> Vec<Subschema<'a>> {
+    let unevaluated = |part: &Subschema<'a>| {
+        let is_alone = part.in_place().is_empty() && part.child(Keyword::Contains).is_none();
+        if is_alone { part.child(Keyword::UnevaluatedItems) } else { None }
     };
     case.parts.iter().filter_map(|part| part.item(index).or_else(|| unevaluated(part))).collect()
 }
 
 /// Returns `minContains` and `maxContains`.
-fn matches_wanted(part: Part<'_>) -> (f64, f64) {
+fn matches_wanted(part: Subschema<'_>) -> (f64, f64) {
     let limit = |keyword| part.rules.limits.get(keyword).copied();
     (limit("minContains").unwrap_or(1.0), limit("maxContains").unwrap_or(f64::INFINITY))
 }
 
 impl<'a> Comparer<'a> {
-    pub(super) fn array(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
-        let tuples = case.parts.iter().chain([&reader]).map(|part| part.edges(Role::Prefix).len());
+    pub(super) fn array(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
+        let tuples = case.parts.iter().chain([&reader]).map(|part| part.edges(Keyword::Prefix).len());
         // The first item after the longest tuple represents all later items.
         let rest = tuples.max().unwrap_or_default();
         let mut longest = case.longest();
@@ -34,7 +34,7 @@ impl<'a> Comparer<'a> {
                 longest = longest.min(index as f64);
                 break;
             }
-            match reader.item(index).or_else(|| reader.child(Role::UnevaluatedItems)) {
+            match reader.item(index).or_else(|| reader.child(Keyword::UnevaluatedItems)) {
                 Some(item) if item.rules.kinds == Kinds::NONE => self.problem(&format!(
                     "the writer's schema allows an item at index {index}, but the reader's schema does not"
                 ))?,
@@ -50,13 +50,13 @@ impl<'a> Comparer<'a> {
         self.contains(reader, case)
     }
 
-    fn contains(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
-        let Some(wanted) = reader.child(Role::Contains) else { return Ok(()) };
+    fn contains(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
+        let Some(wanted) = reader.child(Keyword::Contains) else { return Ok(()) };
         let (least, most) = matches_wanted(reader);
         let mut has_enough = least == 0.0;
         let mut has_few_enough = case.longest() <= most;
         for part in case.parts.iter() {
-            let Some(written) = part.child(Role::Contains) else { continue };
+            let Some(written) = part.child(Keyword::Contains) else { continue };
             let (written_least, written_most) = matches_wanted(*part);
             has_enough = has_enough
                 || written_least >= least

@@ -2,13 +2,13 @@
 
 use super::{Comparer, Mode, Outcome, cases::Case, keys::Key};
 use crate::{
-    graph::{Part, Role},
+    graph::{Keyword, Subschema},
     value::Kind,
 };
 
 impl<'a> Comparer<'a> {
     /// Proves that one branch of the reader's `anyOf` or `oneOf` accepts the whole case.
-    pub(super) fn choice(&mut self, reader: Part<'a>, role: Role, case: &Case<'a>) -> Outcome {
+    pub(super) fn choice(&mut self, reader: Subschema<'a>, role: Keyword, case: &Case<'a>) -> Outcome {
         let branches: Vec<_> = reader.edges(role).iter().map(|edge| reader.at(edge)).collect();
         if branches.is_empty() || self.has_same_branches(&branches, role, case)? {
             return Ok(());
@@ -30,16 +30,21 @@ impl<'a> Comparer<'a> {
             ))?;
             return self.nearest(&branches, case)?.map_or(Ok(()), |branch| self.accepts(branch, case));
         }
-        if role == Role::AnyOf {
+        if role == Keyword::AnyOf {
             return Ok(());
         }
-        self.exception(
+        self.accept_with_warning(
             "data of the writer's schema may fit several branches of \"oneOf\" in the reader's schema, and \
              is refused then. Use \"anyOf\", or give each branch a required property with its own \"const\"",
         )
     }
 
-    fn has_same_branches(&mut self, branches: &[Part<'a>], role: Role, case: &Case<'a>) -> Outcome<bool> {
+    fn has_same_branches(
+        &mut self,
+        branches: &[Subschema<'a>],
+        role: Keyword,
+        case: &Case<'a>,
+    ) -> Outcome<bool> {
         for part in case.parts.iter().filter(|part| part.edges(role).len() == branches.len()) {
             let mut is_same = true;
             for (branch, edge) in branches.iter().zip(part.edges(role)) {
@@ -52,7 +57,7 @@ impl<'a> Comparer<'a> {
         Ok(false)
     }
 
-    fn any_accepts(&mut self, branches: &[Part<'a>], case: &Case<'a>) -> Outcome<bool> {
+    fn any_accepts(&mut self, branches: &[Subschema<'a>], case: &Case<'a>) -> Outcome<bool> {
         for &branch in branches {
             if self.has_same(branch, &case.parts)? {
                 return Ok(true);
@@ -68,12 +73,12 @@ impl<'a> Comparer<'a> {
 
     /// Returns the branch that shares the most properties with the case, because its problems best explain
     /// the incompatibility.
-    fn nearest(&mut self, branches: &[Part<'a>], case: &Case<'a>) -> Outcome<Option<Part<'a>>> {
+    fn nearest(&mut self, branches: &[Subschema<'a>], case: &Case<'a>) -> Outcome<Option<Subschema<'a>>> {
         let mut nearest = None;
         let mut most = 0;
         for &branch in branches.iter().filter(|branch| branch.rules.kinds.has(case.kind)) {
             let mut shared = 1;
-            for edge in branch.node().edges(Role::Property) {
+            for edge in branch.node().edges(Keyword::Property) {
                 let written = self.written(case, Key::Name(&edge.name))?.unwrap_or_default();
                 shared +=
                     usize::from(!written.is_empty()) + usize::from(self.has_same(branch.at(edge), &written)?);
@@ -86,9 +91,9 @@ impl<'a> Comparer<'a> {
         Ok(nearest)
     }
 
-    pub(super) fn negation(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
-        let Some(refused) = reader.child(Role::Not) else { return Ok(()) };
-        for written in case.children(Role::Not) {
+    pub(super) fn negation(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
+        let Some(refused) = reader.child(Keyword::Not) else { return Ok(()) };
+        for written in case.children(Keyword::Not) {
             // Reader and writer swap roles here: the writer's `not` must reject everything that the reader's
             // rejects.
             if self.attempt(Mode::Exact, &|this| this.covers(written, vec![refused], ""))? {
@@ -101,20 +106,20 @@ impl<'a> Comparer<'a> {
         self.problem("\"not\" in the reader's schema refuses data that the writer's schema allows")
     }
 
-    pub(super) fn condition(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
-        let Some(test) = reader.child(Role::If) else { return Ok(()) };
+    pub(super) fn condition(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
+        let Some(test) = reader.child(Keyword::If) else { return Ok(()) };
         let mut if_true = vec![test];
         let mut if_false = Vec::new();
         for part in case.parts.iter() {
-            if self.has_same(test, part.child(Role::If).as_slice())? {
-                if_true.extend(part.child(Role::Then));
-                if_false.extend(part.child(Role::Else));
+            if self.has_same(test, part.child(Keyword::If).as_slice())? {
+                if_true.extend(part.child(Keyword::Then));
+                if_false.extend(part.child(Keyword::Else));
             }
         }
-        for (role, known) in [(Role::Then, if_true), (Role::Else, if_false)] {
+        for (role, known) in [(Keyword::Then, if_true), (Keyword::Else, if_false)] {
             let Some(wanted) = reader.child(role) else { continue };
             let never_applies = match role {
-                Role::Then => self.excludes(test, case)?,
+                Keyword::Then => self.excludes(test, case)?,
                 _ => self.attempt(Mode::Exact, &|this| this.accepts(test, case))?,
             };
             if !never_applies
@@ -131,17 +136,17 @@ impl<'a> Comparer<'a> {
     }
 
     /// True if it is certain that `reader` accepts no value of the case.
-    fn excludes(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<bool> {
+    fn excludes(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome<bool> {
         self.nested(|this| {
             if this.excludes_by_rules(reader, case)? || this.excludes_by_properties(reader, case)? {
                 return Ok(true);
             }
-            for edge in reader.edges(Role::AllOf) {
+            for edge in reader.edges(Keyword::AllOf) {
                 if this.excludes(reader.at(edge), case)? {
                     return Ok(true);
                 }
             }
-            for edges in [reader.edges(Role::AnyOf), reader.edges(Role::OneOf)] {
+            for edges in [reader.edges(Keyword::AnyOf), reader.edges(Keyword::OneOf)] {
                 let mut all_exclude = !edges.is_empty();
                 for edge in edges {
                     all_exclude = all_exclude && this.excludes(reader.at(edge), case)?;
@@ -154,7 +159,7 @@ impl<'a> Comparer<'a> {
         })
     }
 
-    fn excludes_by_rules(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<bool> {
+    fn excludes_by_rules(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome<bool> {
         if let Some(constant) = &case.value {
             return self.any_refuses(&[reader], constant);
         }
@@ -165,12 +170,12 @@ impl<'a> Comparer<'a> {
 
     /// Tries to rule out the case by discriminating properties: those with constant values, and required
     /// ones.
-    fn excludes_by_properties(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<bool> {
+    fn excludes_by_properties(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome<bool> {
         if case.kind != Kind::Object {
             return Ok(false);
         }
         let is_needed = |name| reader.rules.required.contains(name) && !reader.has_default_for(name);
-        let properties = reader.node().edges(Role::Property);
+        let properties = reader.node().edges(Keyword::Property);
         self.take(properties.len() / 4)?;
         for edge in properties.iter().filter(|edge| reader.at(edge).rules.values.is_some()) {
             let Some(written) = self.written(case, Key::Name(&edge.name))? else { continue };

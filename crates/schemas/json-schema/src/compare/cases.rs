@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::{Comparer, Outcome};
 use crate::{
-    graph::{BYTES_PER_STEP, Part, Role},
-    value::{Kind, shown},
+    graph::{BYTES_PER_STEP, Keyword, Subschema},
+    value::{Kind, abbreviate},
 };
 
 /// Once there are this many combinations of branches, the writer's remaining `anyOf` and `oneOf` are ignored.
@@ -21,7 +21,7 @@ const MAX_COMBINATIONS: usize = 1_000;
 pub(super) struct Case<'a> {
     pub(super) kind: Kind,
     /// The subschemas, including the members of each `allOf` and one branch of each `anyOf` and `oneOf`.
-    pub(super) parts: Rc<[Part<'a>]>,
+    pub(super) parts: Rc<[Subschema<'a>]>,
     /// The value, if the case consists of a single known one.
     pub(super) value: Option<Rc<Constant>>,
 }
@@ -48,13 +48,13 @@ impl<'a> Case<'a> {
 
     pub(super) fn describe(&self) -> String {
         match &self.value {
-            Some(constant) => format!("the value {}", shown(&constant.text)),
+            Some(constant) => format!("the value {}", abbreviate(&constant.text)),
             None => format!("all values of the type {}", self.type_name()),
         }
     }
 
     /// Returns the children with this role of all the case's subschemas.
-    pub(super) fn children(&self, role: Role) -> Vec<Part<'a>> {
+    pub(super) fn children(&self, role: Keyword) -> Vec<Subschema<'a>> {
         self.parts.iter().filter_map(|part| part.child(role)).collect()
     }
 }
@@ -62,13 +62,18 @@ impl<'a> Case<'a> {
 impl<'a> Comparer<'a> {
     /// Returns the cases for the values that match all of `writer`. If `within` is given, they are restricted
     /// to its kind and value.
-    pub(super) fn cases(&mut self, writer: &[Part<'a>], within: Option<&Case<'a>>) -> Outcome<Vec<Case<'a>>> {
+    pub(super) fn cases(
+        &mut self,
+        writer: &[Subschema<'a>],
+        within: Option<&Case<'a>>,
+    ) -> Outcome<Vec<Case<'a>>> {
         let mut cases = Vec::new();
         for parts in self.combinations(writer)? {
             for kind in Kind::ALL.into_iter().filter(|kind| within.is_none_or(|case| case.kind == *kind)) {
                 self.take(1 + parts.len() / 4)?;
-                let whole =
-                    |part: &Part<'_>| part.rules.limits.get("multipleOf").is_some_and(|n| n.fract() == 0.0);
+                let whole = |part: &Subschema<'_>| {
+                    part.rules.limits.get("multipleOf").is_some_and(|n| n.fract() == 0.0)
+                };
                 if parts
                     .iter()
                     .any(|part| !part.rules.kinds.has(kind) || kind == Kind::Fraction && whole(part))
@@ -94,7 +99,7 @@ impl<'a> Comparer<'a> {
     }
 
     /// Returns the possible values of this kind, if they can be enumerated.
-    fn constants(&mut self, parts: &[Part<'a>], kind: Kind) -> Outcome<Option<Vec<Rc<Constant>>>> {
+    fn constants(&mut self, parts: &[Subschema<'a>], kind: Kind) -> Outcome<Option<Vec<Rc<Constant>>>> {
         let mut constants = Vec::new();
         match (kind, parts.iter().find_map(|part| part.rules.values.as_ref())) {
             (Kind::Null, _) => constants.push(Constant::new(Value::Null)),
@@ -113,9 +118,9 @@ impl<'a> Comparer<'a> {
     }
 
     /// Returns one list of subschemas for each combination of branches.
-    fn combinations(&mut self, writer: &[Part<'a>]) -> Outcome<Vec<Rc<[Part<'a>]>>> {
+    fn combinations(&mut self, writer: &[Subschema<'a>]) -> Outcome<Vec<Rc<[Subschema<'a>]>>> {
         let mut done = Vec::new();
-        let mut waiting = vec![self.closure(writer, |role| role == Role::AllOf)?];
+        let mut waiting = vec![self.closure(writer, |role| role == Keyword::AllOf)?];
         while let Some(parts) = waiting.pop() {
             let branches = self.open_choice(&parts)?;
             if branches.is_empty() || done.len() + waiting.len() >= MAX_COMBINATIONS {
@@ -123,7 +128,7 @@ impl<'a> Comparer<'a> {
                 continue;
             }
             for branch in branches.into_iter().rev() {
-                waiting.push(self.closure(&[&parts[..], &[branch]].concat(), |role| role == Role::AllOf)?);
+                waiting.push(self.closure(&[&parts[..], &[branch]].concat(), |role| role == Keyword::AllOf)?);
             }
         }
         Ok(done)
@@ -131,10 +136,10 @@ impl<'a> Comparer<'a> {
 
     /// Returns the branches of the first `anyOf` or `oneOf` for which `parts` does not contain a chosen
     /// branch yet.
-    fn open_choice(&mut self, parts: &[Part<'a>]) -> Outcome<Vec<Part<'a>>> {
+    fn open_choice(&mut self, parts: &[Subschema<'a>]) -> Outcome<Vec<Subschema<'a>>> {
         let chosen: HashSet<_> = parts.iter().map(|part| part.identity()).collect();
         for part in parts {
-            for edges in [part.edges(Role::AnyOf), part.edges(Role::OneOf)] {
+            for edges in [part.edges(Keyword::AnyOf), part.edges(Keyword::OneOf)] {
                 self.take(edges.len() / 4)?;
                 if !edges.is_empty() && !edges.iter().any(|edge| chosen.contains(&part.at(edge).identity())) {
                     return Ok(edges.iter().map(|edge| part.at(edge)).collect());
@@ -148,9 +153,9 @@ impl<'a> Comparer<'a> {
     /// accepts, without duplicates.
     pub(super) fn closure(
         &mut self,
-        start: &[Part<'a>],
-        follows: fn(Role) -> bool,
-    ) -> Outcome<Vec<Part<'a>>> {
+        start: &[Subschema<'a>],
+        follows: fn(Keyword) -> bool,
+    ) -> Outcome<Vec<Subschema<'a>>> {
         let mut seen = HashSet::new();
         let mut parts = Vec::new();
         let mut waiting: Vec<_> = start.iter().rev().copied().collect();

@@ -2,7 +2,7 @@
 
 use super::{Comparer, Outcome, cases::Case};
 use crate::{
-    graph::{BYTES_PER_STEP, Part, Role},
+    graph::{BYTES_PER_STEP, Keyword, Subschema},
     value::Kinds,
 };
 
@@ -18,10 +18,10 @@ pub(super) enum Key<'a> {
 
 /// A subschema that applies to a key, and the keyword that it comes from.
 pub(super) struct Applied<'a> {
-    pub(super) role: Role,
+    pub(super) role: Keyword,
     /// The property or the pattern, for the roles that have one.
     pub(super) name: &'a str,
-    pub(super) part: Part<'a>,
+    pub(super) part: Subschema<'a>,
     /// False if the subschema may apply to only some of the values.
     is_certain: bool,
 }
@@ -42,12 +42,12 @@ impl Case<'_> {
 impl<'a> Comparer<'a> {
     /// Returns the writer's subschemas that a property must match, or `None` if the case cannot have that
     /// property.
-    pub(super) fn written(&mut self, case: &Case<'a>, key: Key<'a>) -> Outcome<Option<Vec<Part<'a>>>> {
+    pub(super) fn written(&mut self, case: &Case<'a>, key: Key<'a>) -> Outcome<Option<Vec<Subschema<'a>>>> {
         let mut is_described = matches!(key, Key::Name(name) if case.requires(name));
         let mut written = Vec::new();
         for part in case.parts.iter() {
             for Applied { role, part, is_certain, .. } in self.applied(*part, case, key)? {
-                is_described |= matches!(role, Role::Property | Role::Pattern) || !part.accepts_all();
+                is_described |= matches!(role, Keyword::Property | Keyword::Pattern) || !part.accepts_all();
                 written.extend(is_certain.then_some(part));
             }
         }
@@ -58,15 +58,15 @@ impl<'a> Comparer<'a> {
     /// Returns the subschemas of `owner` that may apply to a key of the case.
     pub(super) fn applied(
         &mut self,
-        owner: Part<'a>,
+        owner: Subschema<'a>,
         case: &Case<'a>,
         key: Key<'a>,
     ) -> Outcome<Vec<Applied<'a>>> {
-        let role = Role::UnevaluatedProperties;
+        let role = Keyword::UnevaluatedProperties;
         let mut found = self.declared(owner, case, key)?;
         let Some(part) = owner.child(role) else { return Ok(found) };
-        if self.evaluates(owner, |role| role == Role::AllOf, case, key)? != Some(true) {
-            let is_certain = self.evaluates(owner, Role::is_in_place, case, key)? == Some(false);
+        if self.evaluates(owner, |role| role == Keyword::AllOf, case, key)? != Some(true) {
+            let is_certain = self.evaluates(owner, Keyword::is_in_place, case, key)? == Some(false);
             found.push(Applied { role, name: "", part, is_certain });
         }
         Ok(found)
@@ -76,16 +76,16 @@ impl<'a> Comparer<'a> {
     /// `follows` accepts, or `None` if that is uncertain.
     fn evaluates(
         &mut self,
-        owner: Part<'a>,
-        follows: fn(Role) -> bool,
+        owner: Subschema<'a>,
+        follows: fn(Keyword) -> bool,
         case: &Case<'a>,
         key: Key<'a>,
     ) -> Outcome<Option<bool>> {
         let mut answer = Some(false);
         for part in self.closure(&[owner], follows)? {
             let declared = self.declared(part, case, key)?;
-            let takes_the_rest = part.child(Role::Additional).is_some()
-                || part.id != owner.id && part.child(Role::UnevaluatedProperties).is_some();
+            let takes_the_rest = part.child(Keyword::Additional).is_some()
+                || part.id != owner.id && part.child(Keyword::UnevaluatedProperties).is_some();
             if takes_the_rest || declared.iter().any(|applied| applied.is_certain) {
                 return Ok(Some(true));
             }
@@ -97,16 +97,16 @@ impl<'a> Comparer<'a> {
     }
 
     /// Returns the subschemas for a key in `properties`, `patternProperties` and `additionalProperties`.
-    fn declared(&mut self, owner: Part<'a>, case: &Case<'a>, key: Key<'a>) -> Outcome<Vec<Applied<'a>>> {
+    fn declared(&mut self, owner: Subschema<'a>, case: &Case<'a>, key: Key<'a>) -> Outcome<Vec<Applied<'a>>> {
         let mut found = Vec::new();
         self.take(1)?;
         if let Key::Name(name) = key {
             self.take(name.len() / BYTES_PER_STEP)?;
-            let role = Role::Property;
+            let role = Keyword::Property;
             let named = owner.named(role, name);
             found.extend(named.map(|edge| Applied { role, name, part: owner.at(edge), is_certain: true }));
         }
-        for edge in owner.node().edges(Role::Pattern) {
+        for edge in owner.node().edges(Keyword::Pattern) {
             self.take((1 + case.parts.len()) * (1 + edge.name.len() / BYTES_PER_STEP))?;
             let is_written = || case.parts.iter().any(|part| part.named(edge.role, &edge.name).is_some());
             let matches = match key {
@@ -120,10 +120,10 @@ impl<'a> Comparer<'a> {
                 found.push(Applied { role: edge.role, name: &edge.name, part: owner.at(edge), is_certain });
             }
         }
-        if let Some(part) = owner.child(Role::Additional)
+        if let Some(part) = owner.child(Keyword::Additional)
             && !found.iter().any(|applied| applied.is_certain)
         {
-            found.push(Applied { role: Role::Additional, name: "", part, is_certain: found.is_empty() });
+            found.push(Applied { role: Keyword::Additional, name: "", part, is_certain: found.is_empty() });
         }
         Ok(found)
     }

@@ -8,12 +8,12 @@ use super::{
     keys::{Applied, Key},
 };
 use crate::{
-    graph::{BYTES_PER_STEP, Part, Role},
-    value::{Kind, Kinds, shown},
+    graph::{BYTES_PER_STEP, Keyword, Subschema},
+    value::{Kind, Kinds, abbreviate},
 };
 
 impl<'a> Comparer<'a> {
-    pub(super) fn object(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+    pub(super) fn object(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         self.required(reader, case)?;
         let mut possible = Vec::new();
         for key in self.keys(reader, case)? {
@@ -30,15 +30,15 @@ impl<'a> Comparer<'a> {
         self.dependencies(reader, case)
     }
 
-    fn required(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+    fn required(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         self.take(reader.weight * (1 + case.parts.len()))?;
         for name in reader.rules.required.iter().filter(|name| !case.requires(name)) {
             let finding = format!(
                 "the reader's schema requires the property \"{}\", but the writer's schema does not",
-                shown(name)
+                abbreviate(name)
             );
             if reader.has_default_for(name) {
-                self.exception(&format!("{finding}. Readers must fill in its default"))?;
+                self.accept_with_warning(&format!("{finding}. Readers must fill in its default"))?;
             } else {
                 self.problem(&format!("{finding}. Make it optional, or give it a default"))?;
             }
@@ -47,19 +47,22 @@ impl<'a> Comparer<'a> {
     }
 
     /// Returns a set of keys that together cover all possible property names.
-    fn keys(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome<BTreeSet<Key<'a>>> {
+    fn keys(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome<BTreeSet<Key<'a>>> {
         // `unevaluatedProperties` also sees the names in branches that the case has not chosen.
-        let follows: fn(Role) -> bool =
-            if case.children(Role::UnevaluatedProperties).is_empty() { |_| false } else { Role::is_in_place };
+        let follows: fn(Keyword) -> bool = if case.children(Keyword::UnevaluatedProperties).is_empty() {
+            |_| false
+        } else {
+            Keyword::is_in_place
+        };
         let mut keys = BTreeSet::from([Key::Other]);
         for part in self.closure(&case.parts, follows)?.into_iter().chain([reader]) {
-            let names = part.node().edges(Role::Property).iter().map(|edge| &edge.name);
+            let names = part.node().edges(Keyword::Property).iter().map(|edge| &edge.name);
             for name in names.chain(&part.node().rules.required) {
                 self.take(1 + name.len() / BYTES_PER_STEP)?;
                 keys.insert(Key::Name(name));
             }
         }
-        for edge in case.parts.iter().flat_map(|part| part.node().edges(Role::Pattern)) {
+        for edge in case.parts.iter().flat_map(|part| part.node().edges(Keyword::Pattern)) {
             self.take(1 + edge.name.len() / BYTES_PER_STEP)?;
             keys.insert(Key::Matching(&edge.name));
         }
@@ -67,11 +70,17 @@ impl<'a> Comparer<'a> {
     }
 
     /// Proves that the reader accepts a property's values, given that they match all of `written`.
-    fn property(&mut self, reader: Part<'a>, case: &Case<'a>, key: Key<'a>, written: &[Part<'a>]) -> Outcome {
+    fn property(
+        &mut self,
+        reader: Subschema<'a>,
+        case: &Case<'a>,
+        key: Key<'a>,
+        written: &[Subschema<'a>],
+    ) -> Outcome {
         for Applied { role, name, part, .. } in self.applied(reader, case, key)? {
             let mut written = written.to_vec();
             self.take(written.len() + case.parts.len() * (1 + name.len() / BYTES_PER_STEP))?;
-            if role == Role::Pattern {
+            if role == Keyword::Pattern {
                 // If a name matches the reader's pattern, it also matches the same pattern in the writer's
                 // schema.
                 written.extend(case.parts.iter().filter_map(|own| Some(own.at(own.named(role, name)?))));
@@ -79,7 +88,7 @@ impl<'a> Comparer<'a> {
             if written.iter().any(|part| part.rules.kinds == Kinds::NONE) {
                 continue;
             }
-            let is_new = role == Role::Property
+            let is_new = role == Keyword::Property
                 && written.iter().all(|part| part.accepts_all())
                 && !case.requires(name)
                 && case.parts.iter().all(|own| own.named(role, name).is_none());
@@ -91,16 +100,16 @@ impl<'a> Comparer<'a> {
                 self.problem(&format!(
                     "the reader's schema adds the property \"{}\". The writer's schema is open, so its data \
                      may have that property with any value. Set compatibilityPolicy=LENIENT to allow this",
-                    shown(name)
+                    abbreviate(name)
                 ))?;
             }
         }
         Ok(())
     }
 
-    fn names(&mut self, reader: Part<'a>, case: &Case<'a>, possible: &[Key<'a>]) -> Outcome {
-        let Some(wanted) = reader.child(Role::Names) else { return Ok(()) };
-        let written = case.children(Role::Names);
+    fn names(&mut self, reader: Subschema<'a>, case: &Case<'a>, possible: &[Key<'a>]) -> Outcome {
+        let Some(wanted) = reader.child(Keyword::Names) else { return Ok(()) };
+        let written = case.children(Keyword::Names);
         let fits = self.attempt(Mode::Attempt, &|this| {
             possible.iter().try_for_each(|key| {
                 let value = if let Key::Name(name) = *key { Some(Constant::new(name.into())) } else { None };
@@ -114,20 +123,20 @@ impl<'a> Comparer<'a> {
         self.problem("the writer's schema allows names that \"propertyNames\" in the reader's schema refuses")
     }
 
-    fn dependencies(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
-        const ROLES: [Role; 2] = [Role::Needs, Role::Dependent];
+    fn dependencies(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
+        const ROLES: [Keyword; 2] = [Keyword::DependentRequired, Keyword::Dependent];
         for edge in ROLES.into_iter().flat_map(|role| reader.node().edges(role)) {
             if self.written(case, Key::Name(&edge.name))?.is_none() {
                 continue;
             }
             let of_part =
-                |own: &Part<'a>| ROLES.map(|role| own.named(role, &edge.name).map(|edge| own.at(edge)));
+                |own: &Subschema<'a>| ROLES.map(|role| own.named(role, &edge.name).map(|edge| own.at(edge)));
             let written: Vec<_> = case.parts.iter().flat_map(of_part).flatten().collect();
             if !self.attempt(Mode::Attempt, &|this| this.accepts_within(reader.at(edge), case, &written))? {
                 self.problem(&format!(
                     "the dependency of the property \"{}\" asks for more in the reader's schema than in the \
                      writer's schema",
-                    shown(&edge.name)
+                    abbreviate(&edge.name)
                 ))?;
             }
         }
@@ -137,8 +146,8 @@ impl<'a> Comparer<'a> {
 
 fn forbidden(key: Key<'_>) -> String {
     let allowed = match key {
-        Key::Name(name) => format!("the property \"{}\"", shown(name)),
-        Key::Matching(pattern) => format!("properties that match {}", shown(pattern)),
+        Key::Name(name) => format!("the property \"{}\"", abbreviate(name)),
+        Key::Matching(pattern) => format!("properties that match {}", abbreviate(pattern)),
         Key::Other => "additional properties".to_owned(),
     };
     format!("the writer's schema allows {allowed}, but the reader's schema does not")

@@ -7,10 +7,10 @@ use super::{
     cases::{Case, Constant},
 };
 use crate::{
-    bounds::{Bound, bounds, broken, sign},
-    graph::{BYTES_PER_STEP, Part},
+    bounds::{Bound, bounds, sign, violated_bound},
+    graph::{BYTES_PER_STEP, Subschema},
     multiple::is_multiple,
-    value::{Kind, shown},
+    value::{Kind, abbreviate},
 };
 
 /// Returns the number that bounds apply to.
@@ -47,7 +47,7 @@ impl Case<'_> {
 }
 
 impl<'a> Comparer<'a> {
-    pub(super) fn rules(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+    pub(super) fn rules(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let text = case.value.as_ref().map(|constant| &constant.text);
         self.take(reader.rules.limits.len() + text.map_or(0, String::len) / BYTES_PER_STEP)?;
         if let Some(values) = &reader.rules.values
@@ -73,7 +73,13 @@ impl<'a> Comparer<'a> {
     }
 
     /// Proves the reader's bounds. `least` and `most` are bounds implied by other keywords of the writer.
-    pub(super) fn bounds(&mut self, reader: Part<'a>, case: &Case<'a>, least: f64, most: f64) -> Outcome {
+    pub(super) fn bounds(
+        &mut self,
+        reader: Subschema<'a>,
+        case: &Case<'a>,
+        least: f64,
+        most: f64,
+    ) -> Outcome {
         for (keyword, number) in bounds(reader, case.kind) {
             let known = Bound::inclusive(if sign(keyword) > 0.0 { least } else { -most });
             if case.bound(keyword).tighter(known) < Bound::of(keyword, number) {
@@ -85,7 +91,7 @@ impl<'a> Comparer<'a> {
         Ok(())
     }
 
-    fn multiple(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+    fn multiple(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let Some(&divisor) = reader.rules.limits.get("multipleOf") else { return Ok(()) };
         self.take(4 * (2 + case.parts.len()))?;
         let mut factors = (case.parts.iter().filter_map(|part| part.rules.limits.get("multipleOf").copied()))
@@ -99,7 +105,7 @@ impl<'a> Comparer<'a> {
         ))
     }
 
-    fn pattern(&mut self, reader: Part<'a>, case: &Case<'a>) -> Outcome {
+    fn pattern(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let Some(pattern) = &reader.rules.pattern else { return Ok(()) };
         self.take(case.parts.len() * pattern.len() / BYTES_PER_STEP)?;
         if case.parts.iter().any(|part| part.rules.pattern.as_ref() == Some(pattern)) {
@@ -110,14 +116,19 @@ impl<'a> Comparer<'a> {
         {
             return Ok(());
         }
-        let pattern = shown(pattern);
+        let pattern = abbreviate(pattern);
         self.problem(&format!(
             "the reader's schema has the \"pattern\" {pattern}, but the writer's schema does not"
         ))
     }
 
     /// Matches a pattern of `owner`. Returns `None` if the pattern is unchecked.
-    pub(super) fn matches(&mut self, owner: Part<'a>, pattern: &str, text: &str) -> Outcome<Option<bool>> {
+    pub(super) fn matches(
+        &mut self,
+        owner: Subschema<'a>,
+        pattern: &str,
+        text: &str,
+    ) -> Outcome<Option<bool>> {
         self.take(1 + pattern.len() / BYTES_PER_STEP)?;
         let Some(pattern) = owner.graph.patterns.get(pattern) else { return Ok(None) };
         self.take(self.matcher.steps(pattern, text))?;
@@ -125,7 +136,7 @@ impl<'a> Comparer<'a> {
     }
 
     /// True if one of `parts` refuses the value by a keyword without subschemas.
-    pub(super) fn any_refuses(&mut self, parts: &[Part<'a>], constant: &Constant) -> Outcome<bool> {
+    pub(super) fn any_refuses(&mut self, parts: &[Subschema<'a>], constant: &Constant) -> Outcome<bool> {
         let Constant { value, text } = constant;
         let kind = Kind::of(value);
         for &part in parts {
@@ -134,7 +145,7 @@ impl<'a> Comparer<'a> {
             let divisor = rules.limits.get("multipleOf");
             if !rules.kinds.has(kind)
                 || rules.values.as_ref().is_some_and(|values| !values.contains_key(text))
-                || broken(part, kind, measure(value)).is_some()
+                || violated_bound(part, kind, measure(value)).is_some()
                 || divisor.zip(value.as_f64()).is_some_and(|(divisor, number)| !is_multiple(number, *divisor))
             {
                 return Ok(true);

@@ -4,13 +4,13 @@
 use std::collections::HashMap;
 
 use super::{Comparer, Outcome, PAIR_STEPS};
-use crate::graph::{BYTES_PER_STEP, Edge, Node, Part};
+use crate::graph::{BYTES_PER_STEP, Edge, Node, Subschema};
 
 pub(super) type Pair = [*const Node; 2];
 
 impl<'a> Comparer<'a> {
     /// True if one of `parts` is the same as `part`.
-    pub(super) fn has_same(&mut self, part: Part<'a>, parts: &[Part<'a>]) -> Outcome<bool> {
+    pub(super) fn has_same(&mut self, part: Subschema<'a>, parts: &[Subschema<'a>]) -> Outcome<bool> {
         for other in parts {
             if self.is_same(part, *other)? {
                 return Ok(true);
@@ -22,7 +22,7 @@ impl<'a> Comparer<'a> {
     /// True if both have the same rules and edges, at every depth.
     ///
     /// The results for all pairs of their descendants are cached too, so no pair is examined twice.
-    pub(super) fn is_same(&mut self, a: Part<'a>, b: Part<'a>) -> Outcome<bool> {
+    pub(super) fn is_same(&mut self, a: Subschema<'a>, b: Subschema<'a>) -> Outcome<bool> {
         let mut waiting = vec![(a, b)];
         let mut parents: HashMap<Pair, Vec<Pair>> = HashMap::new();
         let mut different = Vec::new();

@@ -1,7 +1,7 @@
 //! Schemas and payloads that would take unbounded time, memory or stack.
 
 use ottla_schema_format::{
-    Referenced,
+    SchemaReference,
     limits::{MAX_DEPTH, MAX_FINDINGS, MAX_SCHEMA_BYTES, MAX_STEPS, count_steps},
 };
 
@@ -32,7 +32,7 @@ fn refuses_schema_when_it_is_too_large() {
     let patterns = format!("{{'pattern':'{}'}}", "a".repeat(MAX_STEPS / 4));
     assert!(refusal(&patterns).contains("too much work"));
     let text = " ".repeat(MAX_SCHEMA_BYTES - 2) + "{}";
-    let error = JsonSchema::parse("{}", &[Referenced { name: "a", text: &text }; 8]).unwrap_err();
+    let error = JsonSchema::parse("{}", &[SchemaReference { name: "a", text: &text }; 8]).unwrap_err();
     assert!(error.0.contains("too much work"));
 }
 
@@ -57,7 +57,7 @@ fn refuses_payload_when_its_check_is_exponential() {
     for (keyword, payload) in [("allOf", "1"), ("anyOf", "0"), ("oneOf", "0")] {
         let doubling = schema(&chain(18, &format!("{{'{keyword}':[NEXT,NEXT,NEXT,NEXT]}}"), "{'minimum':1}"));
         assert_refused(&doubling, payload, "too much work");
-        assert_eq!(doubling.reads(&doubling, Policy::Strict), Comparison::default());
+        assert_eq!(doubling.can_read(&doubling, Policy::Strict), Comparison::default());
     }
     let twice = schema("{'items':{'$ref':'#'},'contains':{'$ref':'#'}}");
     assert_eq!(check(&twice, "[[1]]"), Ok(()));
@@ -131,7 +131,7 @@ fn refuses_payload_when_it_needs_too_much_memory() {
     let objects = |count| format!("[{}1]", "{'':0},".repeat(count));
     assert_eq!(check(&schema("true"), &objects(MAX_VALUES / 3)), Ok(()));
     assert_refused(&schema("true"), &objects(MAX_VALUES / 3 + 1), "too many values");
-    assert_eq!(size_of::<crate::payload::Item<'_>>(), 24);
+    assert_eq!(size_of::<crate::payload::PayloadValue<'_>>(), 24);
 }
 
 /// boon would collect every one of these failures, each with its full path.
@@ -211,8 +211,8 @@ fn compares_and_checks_when_a_schema_is_huge() {
     let numbers = wide("number");
     assert_eq!(check(&numbers, "{'5000':0.5}"), Ok(()));
     assert_refused(&integers, "{'5000':0.5}", "/5000: want integer");
-    assert_eq!(numbers.reads(&integers, Policy::Strict), Comparison::default());
-    assert_eq!(integers.reads(&numbers, Policy::Strict).problems.len(), MAX_FINDINGS);
+    assert_eq!(numbers.can_read(&integers, Policy::Strict), Comparison::default());
+    assert_eq!(integers.can_read(&numbers, Policy::Strict).problems.len(), MAX_FINDINGS);
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn keeps_messages_short_when_names_are_long() {
     };
     let parsed = schema(&text("null"));
     assert!(check(&parsed, &format!("{{'{name}':[1]}}")).unwrap_err().len() < 500);
-    assert!(parsed.reads(&schema(&text("string")), Policy::Strict).problems[0].len() < 500);
+    assert!(parsed.can_read(&schema(&text("string")), Policy::Strict).problems[0].len() < 500);
 }
 
 #[test]
@@ -234,8 +234,8 @@ fn compares_long_and_branching_chains_of_references() {
     let link = "{'properties':{'a':NEXT,'b':{'oneOf':[{'type':'null'},NEXT]}},'type':'object'}";
     let integers = schema(&chain(sized(300, 3_000), link, "{'type':'integer'}"));
     let numbers = schema(&chain(sized(300, 3_000), link, "{'type':'number'}"));
-    assert_eq!(numbers.reads(&integers, Policy::Strict), Comparison::default());
-    assert!(integers.reads(&numbers, Policy::Strict).problems[0].contains("type number"));
+    assert_eq!(numbers.can_read(&integers, Policy::Strict), Comparison::default());
+    assert!(integers.can_read(&numbers, Policy::Strict).problems[0].contains("type number"));
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn judge_changes(seed: u64) -> usize {
         let old = (document, parsed, fitted);
         let new = (changed.clone(), other, fits(&changed));
         for (reader, writer) in [(&old, &new), (&new, &old)] {
-            if reader.1.reads(&writer.1, Policy::Strict) == Comparison::default() {
+            if reader.1.can_read(&writer.1, Policy::Strict) == Comparison::default() {
                 let lost = (0..values.len()).find(|at| writer.2[*at] && !reader.2[*at]).map(|at| &values[at]);
                 assert_eq!(lost, None, "\nwriter {}\nreader {}", writer.0, reader.0);
                 widened += usize::from(reader.2 != writer.2);
@@ -75,7 +75,7 @@ fn judge_changes(seed: u64) -> usize {
 }
 
 /// Returns a text with a few pieces replaced.
-fn damaged(text: &str, random: &mut Random) -> String {
+fn corrupted(text: &str, random: &mut Random) -> String {
     const PIECES: [&str; 14] = [
         "",
         "1e999",
@@ -135,8 +135,8 @@ proptest! {
             let printed = parsed.print(form);
             let again = JsonSchema::parse(&printed, &[]).unwrap();
             prop_assert_eq!(&again.print(form), &printed);
-            prop_assert_eq!(again.reads(&parsed, Policy::Strict), Comparison::default());
-            prop_assert_eq!(parsed.reads(&again, Policy::Lenient), Comparison::default());
+            prop_assert_eq!(again.can_read(&parsed, Policy::Strict), Comparison::default());
+            prop_assert_eq!(parsed.can_read(&again, Policy::Lenient), Comparison::default());
             let mut members: serde_json::Map<_, _> = serde_json::from_str(&printed).unwrap();
             prop_assert_eq!(members.remove("z").unwrap().as_f64(), number.parse().ok());
             prop_assert_eq!(&Value::from(members), &document);
@@ -156,20 +156,20 @@ proptest! {
     }
 
     #[test]
-    fn nothing_panics_when_text_is_damaged(seed: u64, bytes: Vec<u8>, odd in ODD) {
+    fn nothing_panics_when_text_is_corrupt(seed: u64, bytes: Vec<u8>, odd in ODD) {
         let mut random = Random::new(seed);
         let (document, whole) = next_schema(&mut random);
         let texts = [
-            damaged(&document.to_string(), &mut random),
+            corrupted(&document.to_string(), &mut random),
             String::from_utf8_lossy(&bytes).into_owned(),
             serde_json::json!({ "$id": odd, "not": { "$ref": odd } }).to_string(),
             serde_json::json!({ "pattern": odd, "patternProperties": { &odd: {} } }).to_string(),
         ];
         for parsed in texts.iter().filter_map(|text| JsonSchema::parse(text, &[]).ok()) {
-            parsed.reads(&whole, Policy::Strict);
-            whole.reads(&parsed, Policy::Lenient);
+            parsed.can_read(&whole, Policy::Strict);
+            whole.can_read(&parsed, Policy::Lenient);
             let _ = parsed.decode(&[], &bytes, 100);
-            let _ = parsed.encode(&[], &damaged(&random.value(2).to_string(), &mut random));
+            let _ = parsed.encode(&[], &corrupted(&random.value(2).to_string(), &mut random));
             if let Err(error) = parsed.check(&[], br#""a""#) {
                 prop_assert!(error.0.contains("does not fit"), "{:?}: {}", parsed, error);
             }

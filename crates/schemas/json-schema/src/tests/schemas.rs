@@ -1,6 +1,6 @@
 //! Parsing, printing and references.
 
-use ottla_schema_format::{Form, Referenced};
+use ottla_schema_format::{Form, SchemaReference};
 
 use super::*;
 
@@ -74,7 +74,7 @@ fn accepts_schemas_in_use_that_boon_refuses() {
 fn with_references(text: &str, references: &[(&str, &str)]) -> Result<JsonSchema, String> {
     let texts: Vec<_> = references.iter().map(|(_, text)| json(text)).collect();
     let references: Vec<_> =
-        references.iter().zip(&texts).map(|((name, _), text)| Referenced { name, text }).collect();
+        references.iter().zip(&texts).map(|((name, _), text)| SchemaReference { name, text }).collect();
     JsonSchema::parse(&json(text), &references).map_err(|error| error.0)
 }
 
@@ -152,6 +152,6 @@ fn compares_the_content_of_references() {
     let version = |text| with_references("{'items':{'$ref':'n'}}", &[("n", text)]).unwrap();
     let narrow = version("{'type':'integer'}");
     let wide = version("{'type':'number'}");
-    assert_eq!(wide.reads(&narrow, Policy::Strict), Comparison::default());
-    assert_eq!(narrow.reads(&wide, Policy::Strict).problems.len(), 1);
+    assert_eq!(wide.can_read(&narrow, Policy::Strict), Comparison::default());
+    assert_eq!(narrow.can_read(&wide, Policy::Strict).problems.len(), 1);
 }

@@ -8,9 +8,9 @@ use std::{
     },
 };
 
-use ottla_metrics::{Counter, Labels, Source, Text};
+use ottla_metrics::{Counter, Labels, MetricsSource, MetricsWriter};
 use ottla_replica_manager::{Replica, ReplicaManager};
-use ottla_schemas_core::{Findings, Reason};
+use ottla_schemas_core::{InvalidReason, ValidationResults};
 use ottla_types::{Millis, TopicId, WarnEachMinute};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -33,7 +33,7 @@ pub(super) struct Topic {
     name: Arc<str>,
     checked: Counter,
     unchecked: Counter,
-    invalid: [Counter; Reason::NAMES.len()],
+    invalid: [Counter; InvalidReason::NAMES.len()],
     /// The monotonic time in milliseconds from which a batch of this topic may wait again.
     next_wait: AtomicI64,
     pub(super) warning: WarnEachMinute,
@@ -89,7 +89,7 @@ impl Topic {
         self.next_wait.store(now.plus(WAIT_PAUSE_MS).0, Ordering::Relaxed);
     }
 
-    pub(super) fn count(&self, findings: &Findings) {
+    pub(super) fn count(&self, findings: &ValidationResults) {
         let checked = findings.valid + findings.invalid.iter().sum::<usize>();
         let totals = [(&self.checked, checked), (&self.unchecked, findings.unchecked)];
         for (counter, count) in totals.into_iter().chain(self.invalid.iter().zip(findings.invalid)) {
@@ -100,8 +100,8 @@ impl Topic {
     }
 }
 
-impl Source for Validator {
-    fn write(&self, text: &mut Text) {
+impl MetricsSource for Validator {
+    fn write(&self, text: &mut MetricsWriter) {
         let checks = &self.0.checks;
         text.counter("ottla_schema_validation_failed_waits_total", "Requests that could not get new schemas")
             .value(checks.failed_waits.get());
@@ -116,7 +116,7 @@ impl Source for Validator {
         topics.values().for_each(|topic| unchecked.sample(&label(topic), topic.unchecked.get()));
         let mut invalid = text.counter("ottla_schema_validation_invalid_records_total", "Invalid records");
         for topic in topics.values() {
-            for (reason, count) in Reason::NAMES.iter().zip(&topic.invalid) {
+            for (reason, count) in InvalidReason::NAMES.iter().zip(&topic.invalid) {
                 invalid.sample(&label(topic).with("reason", reason), count.get());
             }
         }

@@ -11,18 +11,18 @@ use ottla_schema_format::Invalid;
 use crate::{
     check::Rules,
     descriptor::{Enum, Field, File, Message},
-    names::{self, Meaning, Names, join},
+    names::{self, NameResolver, SymbolKind, join},
     options::{self, Flag},
     refuse,
-    types::{EnumType, FieldType, Kind, Label, MessageType, Nested, Scalar, Types},
+    types::{EnumType, FieldType, Kind, Label, MessageType, Scalar, ScopeMessages, TypeTable},
     wire::MAX_NUMBER,
 };
 
 /// Adds a file's types. Its imports must already be linked, and `names` must resolve names from this file's
 /// point of view.
 pub(super) fn file(
-    types: &mut Types,
-    names: &mut Names,
+    types: &mut TypeTable,
+    names: &mut NameResolver,
     file: &File,
     is_well_known: bool,
 ) -> Result<(), Invalid> {
@@ -50,14 +50,14 @@ pub(super) fn file(
     }
     // The schema's own file is linked last, so its values are the ones that remain.
     types.package.clone_from(&file.package);
-    types.own = first..types.messages.len();
+    types.own_messages = first..types.messages.len();
     types.outermost = outermost;
     Ok(())
 }
 
 struct Definer<'a> {
-    types: &'a mut Types,
-    names: &'a mut Names,
+    types: &'a mut TypeTable,
+    names: &'a mut NameResolver,
     is_proto3: bool,
     is_well_known: bool,
     /// The file's messages, in the order of their types.
@@ -67,13 +67,18 @@ struct Definer<'a> {
 impl<'a> Definer<'a> {
     /// Registers the names of a scope's types, so that fields can refer to them. Returns the scope's
     /// messages.
-    fn declare(&mut self, scope: &str, messages: &'a [Message], enums: &[Enum]) -> Result<Nested, Invalid> {
-        let mut indexes = Nested::default();
+    fn declare(
+        &mut self,
+        scope: &str,
+        messages: &'a [Message],
+        enums: &[Enum],
+    ) -> Result<ScopeMessages, Invalid> {
+        let mut indexes = ScopeMessages::default();
         for message in messages {
             names::check(scope, &message.name)?;
             let name = join(scope, &message.name);
             let index = self.types.messages.len();
-            self.names.declare(&name, Meaning::Type(Kind::Message(index)))?;
+            self.names.declare(&name, SymbolKind::Type(Kind::Message(index)))?;
             self.declared.push(message);
             self.types.messages.push(Arc::default());
             let nested = self.declare(&name, &message.messages, &message.enums)?;
@@ -107,7 +112,7 @@ impl<'a> Definer<'a> {
             refuse!("The enum {name} needs at least one constant.");
         }
         check_members(&name, declared.constants.iter().map(|constant| &constant.name).collect())?;
-        self.names.declare(&name, Meaning::Type(Kind::Enum(self.types.enums.len())))?;
+        self.names.declare(&name, SymbolKind::Type(Kind::Enum(self.types.enums.len())))?;
         let constants = declared.constants.iter().map(|constant| (constant.name.clone(), constant.number));
         self.types.enums.push(Arc::new(EnumType { name, constants: constants.collect() }));
         Ok(())
@@ -140,7 +145,7 @@ impl<'a> Definer<'a> {
 
     fn field(&self, scope: &str, field: &Field, oneofs: usize) -> Result<FieldType, Invalid> {
         let name = || join(scope, &field.name);
-        self.names.spend(1 + scope.len() / 16)?;
+        self.names.charge_steps(1 + scope.len() / 16)?;
         if !(1..=MAX_NUMBER).contains(&field.number) || (19_000..20_000).contains(&field.number) {
             refuse!("The field {} needs a number from 1 to {MAX_NUMBER}, outside 19000 to 19999.", name());
         }
@@ -163,7 +168,7 @@ impl<'a> Definer<'a> {
             kind,
             label,
             oneof,
-            is_packed: is_packed && label == Label::Repeated && kind.is_number(),
+            is_packed: is_packed && label == Label::Repeated && kind.is_packable(),
             is_extension: false,
         })
     }
@@ -181,11 +186,11 @@ impl<'a> Definer<'a> {
             let field = self.field(scope, extension, 0)?;
             let extendee = self.names.message(scope, &extension.extendee)?;
             let target = &self.types.messages[extendee];
-            self.names.spend(target.extension_ranges.len() / 16)?;
+            self.names.charge_steps(target.extension_ranges.len() / 16)?;
             if !target.extension_ranges.iter().any(|range| range.contains(&extension.number)) {
                 refuse!("The number of {name} is not in any extension range of {}.", target.name);
             }
-            self.names.declare(&name, Meaning::Extension { extendee, number: field.number })?;
+            self.names.declare(&name, SymbolKind::Extension { extendee, number: field.number })?;
             let label = if field.label == Label::Repeated { Label::Repeated } else { Label::Optional };
             let field =
                 FieldType { json_name: format!("[{name}]"), name, label, is_extension: true, ..field };
@@ -199,7 +204,7 @@ impl<'a> Definer<'a> {
     /// earlier one is kept.
     fn finish(&mut self, index: usize) -> Result<(), Invalid> {
         let message = Arc::make_mut(&mut self.types.messages[index]);
-        self.names.spend(message.fields.len())?;
+        self.names.charge_steps(message.fields.len())?;
         message.fields.sort_by_key(|field| field.number);
         message.fields.dedup_by_key(|field| field.number);
         message.rules = Rules::new(&message.name, &message.fields)?;

@@ -13,22 +13,22 @@ use std::{
 };
 
 use ottla_schema_format::{
-    Invalid, Referenced,
-    limits::{MAX_DEPTH, MAX_SCHEMA_BYTES, MAX_STEPS, Steps},
+    Invalid, SchemaReference,
+    limits::{MAX_DEPTH, MAX_SCHEMA_BYTES, MAX_STEPS, StepBudget},
 };
 
 use crate::{
     built_in,
     descriptor::File,
-    names::{Names, Symbols},
+    names::{NameResolver, Symbols},
     refuse, text,
-    types::{MessageType, Types},
+    types::{MessageType, TypeTable},
 };
 
 /// `descriptor.proto`, linked once. Each schema needs it for the standard options.
-static BASE: LazyLock<(Types, Symbols)> = LazyLock::new(|| {
+static BASE: LazyLock<(TypeTable, Symbols)> = LazyLock::new(|| {
     let unknown = MessageType { name: "a group".into(), ..MessageType::default() };
-    let types = Types { messages: vec![Arc::new(unknown)], ..Types::default() };
+    let types = TypeTable { messages: vec![Arc::new(unknown)], ..TypeTable::default() };
     let mut linker = Linker::with(types, Symbols::new());
     let bytes = built_in::descriptor(built_in::DESCRIPTOR).expect("prost-reflect has this file");
     let file = File::from_bytes(&bytes).expect("this file is well-formed");
@@ -38,8 +38,8 @@ static BASE: LazyLock<(Types, Symbols)> = LazyLock::new(|| {
 
 /// Links one schema. Afterwards, `names` resolves names from the point of view of the schema's own file.
 pub(crate) struct Linker<'a> {
-    pub(crate) types: Types,
-    pub(crate) names: Names,
+    pub(crate) types: TypeTable,
+    pub(crate) names: NameResolver,
     references: HashMap<&'a str, &'a str>,
     /// The index of each imported file. It is `None` while the file's own imports are being loaded, which
     /// detects cycles.
@@ -49,7 +49,7 @@ pub(crate) struct Linker<'a> {
 }
 
 impl<'a> Linker<'a> {
-    pub(crate) fn new(references: &[Referenced<'a>]) -> Self {
+    pub(crate) fn new(references: &[SchemaReference<'a>]) -> Self {
         Self {
             references: references.iter().map(|reference| (reference.name, reference.text)).collect(),
             loaded: HashMap::from([(built_in::DESCRIPTOR.to_owned(), Some(0))]),
@@ -58,9 +58,9 @@ impl<'a> Linker<'a> {
         }
     }
 
-    fn with(types: Types, symbols: Symbols) -> Self {
-        let steps = RefCell::new(Steps::new(MAX_STEPS));
-        let names = Names { symbols, file: 0, visible: HashSet::new(), missing: Vec::new(), steps };
+    fn with(types: TypeTable, symbols: Symbols) -> Self {
+        let steps = RefCell::new(StepBudget::new(MAX_STEPS));
+        let names = NameResolver { symbols, file: 0, visible: HashSet::new(), missing: Vec::new(), steps };
         Self { types, names, references: HashMap::new(), loaded: HashMap::new(), exports: Vec::new() }
     }
 
@@ -99,17 +99,17 @@ impl<'a> Linker<'a> {
         }
         let public = file.public_imports.iter().filter_map(|&import| imports[import as usize]).collect();
         self.names.file = index;
-        self.names.visible = self.seen_through(index, imports.into_iter().flatten().collect())?;
-        self.exports.push(self.seen_through(index, public)?);
+        self.names.visible = self.visible_files(index, imports.into_iter().flatten().collect())?;
+        self.exports.push(self.visible_files(index, public)?);
         define::file(&mut self.types, &mut self.names, file, is_well_known)?;
         Ok(index)
     }
 
     /// Returns `file` together with all files that `imports` make visible to it.
-    fn seen_through(&self, file: usize, imports: Vec<usize>) -> Result<HashSet<usize>, Invalid> {
+    fn visible_files(&self, file: usize, imports: Vec<usize>) -> Result<HashSet<usize>, Invalid> {
         let mut seen = HashSet::from([file]);
         for import in imports {
-            self.names.spend(self.exports[import].len())?;
+            self.names.charge_steps(self.exports[import].len())?;
             seen.extend(&self.exports[import]);
         }
         Ok(seen)

@@ -6,26 +6,26 @@ use ottla_schema_format::Invalid;
 
 use super::{
     Options,
-    value::{MAX_LEVELS, Setting, Value, sort_by_key},
+    value::{MAX_LEVELS, OptionEntry, Value, sort_by_key},
 };
 use crate::{
     literal,
     names::short,
     refuse,
     types::{FieldType, Kind, Label, Scalar},
-    wire::{self, Raw},
+    wire::{self, WireValue},
 };
 
 impl Options<'_> {
-    pub(super) fn decode(&self, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
+    pub(super) fn decode(&self, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
         let entries = self.entries(self.linker.options_type(self.kind), bytes, MAX_LEVELS)?;
         let setting = |(key, value): (String, Value)| {
             let Some(name) = key.strip_prefix('[').and_then(|key| key.strip_suffix(']')) else {
-                return Setting { path: vec![key], value };
+                return OptionEntry { path: vec![key], value };
             };
             let is_hidden =
                 self.linker.names.extension(self.scope, name).is_some_and(|found| found.0 != name);
-            Setting { path: vec![format!("({}{name})", if is_hidden { "." } else { "" })], value }
+            OptionEntry { path: vec![format!("({}{name})", if is_hidden { "." } else { "" })], value }
         };
         Ok(entries.into_iter().map(setting).collect())
     }
@@ -49,7 +49,7 @@ impl Options<'_> {
                 _ => field.name.clone(),
             };
             for value in self.values(field, &occurrences, levels_left)? {
-                self.linker.names.spend(4 + key.len() / 8)?;
+                self.linker.names.charge_steps(4 + key.len() / 8)?;
                 entries.push((key.clone(), value));
             }
         }
@@ -62,10 +62,10 @@ impl Options<'_> {
         &self,
         message: usize,
         mut rest: &'b [u8],
-    ) -> Result<BTreeMap<u32, (&FieldType, Vec<Raw<'b>>)>, Invalid> {
+    ) -> Result<BTreeMap<u32, (&FieldType, Vec<WireValue<'b>>)>, Invalid> {
         let message = &self.linker.types.messages[message];
         let broken = || Invalid(format!("The descriptor has a malformed option of {}.", message.name));
-        self.linker.names.spend(1 + rest.len() / 8)?;
+        self.linker.names.charge_steps(1 + rest.len() / 8)?;
         let mut found = BTreeMap::new();
         while !rest.is_empty() {
             let (number, wire_type, raw) = wire::field(&mut rest).ok_or_else(broken)?;
@@ -77,8 +77,8 @@ impl Options<'_> {
             let (_, values) = found.entry(number).or_insert((field, Vec::new()));
             match raw {
                 _ if wire_type == field.kind.wire_type() => values.push(raw),
-                Raw::Bytes(mut packed) if field.kind.is_number() => {
-                    self.linker.names.spend(4 * packed.len())?;
+                WireValue::Bytes(mut packed) if field.kind.is_packable() => {
+                    self.linker.names.charge_steps(4 * packed.len())?;
                     while !packed.is_empty() {
                         values.push(wire::value(&mut packed, field.kind.wire_type()).ok_or_else(broken)?);
                     }
@@ -93,7 +93,7 @@ impl Options<'_> {
     fn values(
         &self,
         field: &FieldType,
-        occurrences: &[Raw<'_>],
+        occurrences: &[WireValue<'_>],
         levels_left: usize,
     ) -> Result<Vec<Value>, Invalid> {
         let is_repeated = field.label == Label::Repeated;
@@ -101,13 +101,14 @@ impl Options<'_> {
         let Some(message) = field.kind.message() else {
             let skipped = if is_repeated { 0 } else { occurrences.len().saturating_sub(1) };
             for &raw in &occurrences[skipped..] {
-                if !(field.omits_zero() && matches!(raw, Raw::Number(0) | Raw::Bytes([]))) {
+                if !(field.omits_zero() && matches!(raw, WireValue::Number(0) | WireValue::Bytes([]))) {
                     values.push(self.scalar(field.kind, raw)?);
                 }
             }
             return Ok(values);
         };
-        let parts = occurrences.iter().map(|&raw| if let Raw::Bytes(bytes) = raw { bytes } else { &[] });
+        let parts =
+            occurrences.iter().map(|&raw| if let WireValue::Bytes(bytes) = raw { bytes } else { &[] });
         let parts: Vec<&[u8]> = parts.collect();
         for parts in parts.chunks(if is_repeated { 1 } else { usize::MAX }) {
             values.push(Value::Message(self.entries(message, &parts.concat(), levels_left)?));
@@ -118,17 +119,19 @@ impl Options<'_> {
         Ok(values)
     }
 
-    fn scalar(&self, kind: Kind, raw: Raw<'_>) -> Result<Value, Invalid> {
+    fn scalar(&self, kind: Kind, raw: WireValue<'_>) -> Result<Value, Invalid> {
         let bits = match raw {
-            Raw::Bytes(bytes) => return Ok(Value::Text(bytes.to_vec())),
-            Raw::Number(bits) => bits,
+            WireValue::Bytes(bytes) => return Ok(Value::Text(bytes.to_vec())),
+            WireValue::Number(bits) => bits,
         };
         let unzigzag = |bits: u64| i128::from((bits >> 1) as i64 ^ -((bits & 1) as i64));
         Ok(match kind {
             Kind::Enum(index) => {
                 let constants = &self.linker.types.enums[index].constants;
                 let name = constants.iter().find(|(_, number)| *number == bits as i32).map(|(name, _)| name);
-                self.linker.names.spend(constants.len() / 16 + name.map_or(0, |name| name.len() / 8))?;
+                self.linker
+                    .names
+                    .charge_steps(constants.len() / 16 + name.map_or(0, |name| name.len() / 8))?;
                 name.map_or(Value::Integer((bits as i32).into()), |name| Value::Word(name.clone()))
             }
             Kind::Scalar(Scalar::Double) => Value::Float(f64::from_bits(bits)),

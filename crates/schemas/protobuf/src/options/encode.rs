@@ -3,16 +3,16 @@
 
 use super::{
     Options, UNINTERPRETED,
-    value::{Setting, Value},
+    value::{OptionEntry, Value},
 };
 use crate::{
-    names::{Meaning, short},
+    names::{SymbolKind, short},
     types::{FieldType, Kind, Scalar},
-    wire::{self, Raw},
+    wire::{self, WireValue},
 };
 
 impl Options<'_> {
-    pub(super) fn encode(&self, setting: &Setting) -> Option<Vec<u8>> {
+    pub(super) fn encode(&self, setting: &OptionEntry) -> Option<Vec<u8>> {
         let mut fields = Vec::new();
         let mut message = Some(self.linker.options_type(self.kind));
         for part in &setting.path {
@@ -30,7 +30,7 @@ impl Options<'_> {
         self.put(&mut bytes, last, &setting.value)?;
         for field in outer.iter().rev() {
             let inner = std::mem::take(&mut bytes);
-            wire::put(&mut bytes, field.number, field.kind.wire_type(), Raw::Bytes(&inner));
+            wire::put(&mut bytes, field.number, field.kind.wire_type(), WireValue::Bytes(&inner));
         }
         Some(bytes)
     }
@@ -40,7 +40,7 @@ impl Options<'_> {
         let types = &self.linker.types;
         let fields = &types.messages[message].fields;
         if !key.starts_with(['(', '[']) {
-            self.linker.names.spend(1 + fields.len() / 16).ok()?;
+            self.linker.names.charge_steps(1 + fields.len() / 16).ok()?;
             return fields.iter().filter(|field| !field.is_extension).find(|field| {
                 field.name == key
                     || matches!(field.kind, Kind::Group(group) if short(&types.messages[group].name) == key)
@@ -49,7 +49,7 @@ impl Options<'_> {
         let name = &key[1..key.len() - 1];
         let by_full_name = if key.starts_with('[') { self.linker.names.extension("", name) } else { None };
         match by_full_name.or_else(|| self.linker.names.extension(self.scope, name))? {
-            (name, Meaning::Extension { extendee, number }) if extendee == message => {
+            (name, SymbolKind::Extension { extendee, number }) if extendee == message => {
                 types.messages[message].field(number).filter(|field| field.name == name)
             }
             _ => None,
@@ -63,19 +63,19 @@ impl Options<'_> {
                 for (key, value) in entries {
                     self.put(&mut inner, self.field(message, key)?, value)?;
                 }
-                Raw::Bytes(&inner)
+                WireValue::Bytes(&inner)
             }
-            (Kind::Scalar(Scalar::Bytes), Value::Text(bytes)) => Raw::Bytes(bytes),
+            (Kind::Scalar(Scalar::Bytes), Value::Text(bytes)) => WireValue::Bytes(bytes),
             (Kind::Scalar(Scalar::String), Value::Text(bytes)) => {
-                Raw::Bytes(str::from_utf8(bytes).ok()?.as_bytes())
+                WireValue::Bytes(str::from_utf8(bytes).ok()?.as_bytes())
             }
             (Kind::Enum(index), Value::Word(word)) => {
                 let constants = &self.linker.types.enums[index].constants;
-                self.linker.names.spend(constants.len() / 16).ok()?;
-                Raw::Number(constants.iter().find(|(name, _)| name == word)?.1 as u64)
+                self.linker.names.charge_steps(constants.len() / 16).ok()?;
+                WireValue::Number(constants.iter().find(|(name, _)| name == word)?.1 as u64)
             }
-            (Kind::Enum(_), _) => Raw::Number(bits(Scalar::Int32, value)?),
-            (Kind::Scalar(scalar), _) => Raw::Number(bits(scalar, value)?),
+            (Kind::Enum(_), _) => WireValue::Number(bits(Scalar::Int32, value)?),
+            (Kind::Scalar(scalar), _) => WireValue::Number(bits(scalar, value)?),
             _ => return None,
         };
         wire::put(out, field.number, field.kind.wire_type(), raw);

@@ -12,11 +12,11 @@ mod value;
 use ottla_schema_format::Invalid;
 use prost_reflect::{prost::Message as _, prost_types::UninterpretedOption};
 
-pub(crate) use self::value::Setting;
+pub(crate) use self::value::OptionEntry;
 use crate::{
     link::Linker,
     refuse,
-    wire::{self, Raw},
+    wire::{self, WireValue},
 };
 
 /// The field of each options message that holds the uninterpreted options.
@@ -38,8 +38,8 @@ pub(crate) fn flag(mut options: &[u8], flag: Flag) -> Option<bool> {
     let mut value = None;
     while let Some(field) = wire::field(&mut options) {
         match field {
-            (found, _, Raw::Number(bits)) if found == number => value = Some(bits != 0),
-            (UNINTERPRETED, _, Raw::Bytes(bytes)) => {
+            (found, _, WireValue::Number(bits)) if found == number => value = Some(bits != 0),
+            (UNINTERPRETED, _, WireValue::Bytes(bytes)) => {
                 let option = UninterpretedOption::decode(bytes).ok()?;
                 if matches!(&option.name[..], [part] if part.name_part == name && !part.is_extension) {
                     value = option.identifier_value().parse().ok().or(value);
@@ -62,20 +62,20 @@ pub(crate) struct Options<'a> {
 
 impl Options<'_> {
     /// Returns the options as they were written. Interpreted options come first, sorted by name.
-    pub(crate) fn written(&self, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
+    pub(crate) fn written(&self, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
         if bytes.is_empty() {
             return Ok(Vec::new());
         }
         let (fields, uninterpreted) = split(bytes)?;
         let mut settings = self.decode(&fields)?;
         for option in uninterpreted {
-            settings.push(Setting::parse(option, &self.linker.names)?);
+            settings.push(OptionEntry::parse(option, &self.linker.names)?);
         }
         Ok(settings)
     }
 
     /// Returns the options in an order and a spelling that do not depend on how they were written.
-    pub(crate) fn normalized(&self, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
+    pub(crate) fn normalized(&self, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
         let mut settings = self.written(&self.interpreted(bytes)?)?;
         settings.iter_mut().for_each(|setting| setting.value.sort());
         settings.sort_by(|left, right| left.path.cmp(&right.path));
@@ -87,13 +87,13 @@ impl Options<'_> {
     pub(crate) fn interpreted(&self, bytes: &[u8]) -> Result<Vec<u8>, Invalid> {
         let (mut out, uninterpreted) = split(bytes)?;
         for option in uninterpreted {
-            match self.encode(&Setting::parse(option, &self.linker.names)?) {
+            match self.encode(&OptionEntry::parse(option, &self.linker.names)?) {
                 Some(field) => out.extend(field),
-                None => wire::put(&mut out, UNINTERPRETED, wire::LENGTH, Raw::Bytes(option)),
+                None => wire::put(&mut out, UNINTERPRETED, wire::LENGTH, WireValue::Bytes(option)),
             }
         }
         // `encode` also returns `None` when the step budget is exhausted, which must be reported as an error.
-        self.linker.names.spend(0)?;
+        self.linker.names.charge_steps(0)?;
         Ok(out)
     }
 }
@@ -104,7 +104,7 @@ fn split(mut rest: &[u8]) -> Result<(Vec<u8>, Vec<&[u8]>), Invalid> {
     let mut uninterpreted = Vec::new();
     while !rest.is_empty() {
         match wire::field(&mut rest) {
-            Some((UNINTERPRETED, wire::LENGTH, Raw::Bytes(option))) => uninterpreted.push(option),
+            Some((UNINTERPRETED, wire::LENGTH, WireValue::Bytes(option))) => uninterpreted.push(option),
             Some((number, wire_type, value)) => wire::put(&mut fields, number, wire_type, value),
             None => refuse!("The descriptor has options with malformed bytes."),
         }

@@ -7,7 +7,7 @@ use prost_reflect::{prost::Message as _, prost_types::UninterpretedOption};
 
 use crate::{
     literal,
-    names::{MAX_NAME_BYTES, Names, is_identifier},
+    names::{MAX_NAME_BYTES, NameResolver, is_identifier},
     refuse,
 };
 
@@ -16,7 +16,7 @@ pub(super) const MAX_LEVELS: usize = 32;
 
 /// One option. `Display` prints `name = value`.
 #[derive(Debug)]
-pub(crate) struct Setting {
+pub(crate) struct OptionEntry {
     /// The components of the name. The name of an extension includes its parentheses.
     pub(crate) path: Vec<String>,
     pub(super) value: Value,
@@ -32,13 +32,13 @@ pub(super) enum Value {
     Message(Vec<(String, Self)>),
 }
 
-impl Setting {
+impl OptionEntry {
     /// Reads the bytes of an `UninterpretedOption`.
-    pub(super) fn parse(bytes: &[u8], names: &Names) -> Result<Self, Invalid> {
-        names.spend(1 + bytes.len() / 8)?;
+    pub(super) fn parse(bytes: &[u8], names: &NameResolver) -> Result<Self, Invalid> {
+        names.charge_steps(1 + bytes.len() / 8)?;
         let option = UninterpretedOption::decode(bytes).unwrap_or_default();
         // Each item of a list gets a copy of its key.
-        names.spend(4 * option.aggregate_value().matches(',').count())?;
+        names.charge_steps(4 * option.aggregate_value().matches(',').count())?;
         let part =
             |name: &str, is_extension| if is_extension { format!("({name})") } else { name.to_owned() };
         let path: Vec<_> = option.name.iter().map(|name| part(&name.name_part, name.is_extension)).collect();
@@ -173,7 +173,7 @@ impl<'a> Tokens<'a> {
     }
 }
 
-impl fmt::Display for Setting {
+impl fmt::Display for OptionEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} = {}", self.path.join("."), self.value)
     }

@@ -79,7 +79,7 @@ impl Printer<'_> {
         let fields = self.members(body.scope, body.fields, &mut unclaimed)?;
         let extensions = self.members(body.scope, body.extensions, &mut unclaimed)?;
         let mut queue: Queue<'_> = VecDeque::new();
-        let placed = fields.iter().chain(&extensions).filter(|member| self.has_place(member));
+        let placed = fields.iter().chain(&extensions).filter(|member| self.keeps_message_position(member));
         let placed: HashSet<_> = placed.filter_map(|member| Some(&member.declares?.name)).collect();
         for message in body.messages {
             if unclaimed.contains_key(message.name.as_str()) {
@@ -134,25 +134,25 @@ impl Printer<'_> {
     ///
     /// In the normalized form, the entry message of a map does not keep it, because other registries print
     /// all fields first, and a lookup by a client's descriptor must match the text that they have stored.
-    fn has_place(&self, member: &Member<'_>) -> bool {
+    fn keeps_message_position(&self, member: &Member<'_>) -> bool {
         member.declares.is_some() && (!self.normalize || matches!(member.kind, Kind::Group(_)))
     }
 
     /// Prints the messages that precede the ones that these fields declare.
-    fn make_place(
+    fn print_preceding_messages(
         &mut self,
         scope: &str,
         members: &[&Member<'_>],
         queue: &mut Queue<'_>,
     ) -> Result<(), Invalid> {
-        let count = members.iter().filter(|member| self.has_place(member)).count();
+        let count = members.iter().filter(|member| self.keeps_message_position(member)).count();
         if count > 0 {
             while let Some(Some(message)) = queue.pop_front() {
                 self.message(scope, &format!("message {}", message.name), message)?;
             }
         }
         for _ in 1..count {
-            self.linker.names.spend(queue.len() / 16)?;
+            self.linker.names.charge_steps(queue.len() / 16)?;
             queue.iter().position(Option::is_none).and_then(|place| queue.remove(place));
         }
         Ok(())
@@ -173,12 +173,12 @@ impl Printer<'_> {
         }
         for member in fields {
             let Some(oneof) = member.field.real_oneof() else {
-                self.make_place(body.scope, &[member], queue)?;
+                self.print_preceding_messages(body.scope, &[member], queue)?;
                 self.field(body.scope, member)?;
                 continue;
             };
             let Some(members) = oneofs.remove(&oneof) else { continue };
-            self.make_place(body.scope, &members, queue)?;
+            self.print_preceding_messages(body.scope, &members, queue)?;
             self.open(&format!("oneof {}", body.oneofs[oneof].name))?;
             self.option_lines(body.scope, "OneofOptions", &body.oneofs[oneof].options)?;
             members.iter().try_for_each(|member| self.field(body.scope, member))?;
@@ -204,7 +204,7 @@ impl Printer<'_> {
         }
         let named = self.ordered(&named, |(extendee, _)| (0, extendee));
         for run in named.chunk_by(|left, right| left.0 == right.0 && right.1.declares.is_none()) {
-            self.make_place(scope, &[run[0].1], queue)?;
+            self.print_preceding_messages(scope, &[run[0].1], queue)?;
             self.open(&format!("extend {}", run[0].0))?;
             run.iter().try_for_each(|(_, member)| self.field(scope, member))?;
             self.close()?;

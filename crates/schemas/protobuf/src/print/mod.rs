@@ -13,7 +13,7 @@ use crate::{
     link::Linker,
     literal::quote,
     names::join,
-    options::{Options, Setting},
+    options::{OptionEntry, Options},
     types::Kind,
 };
 
@@ -32,7 +32,7 @@ pub(crate) fn text(linker: &Linker<'_>, file: &File, form: Form) -> Result<Strin
         wants_gap: false,
     };
     printer.file(file)?;
-    linker.names.spend(0)?;
+    linker.names.charge_steps(0)?;
     Ok(printer.out)
 }
 
@@ -145,7 +145,7 @@ impl Printer<'_> {
         }
     }
 
-    fn settings(&self, scope: &str, kind: &str, bytes: &[u8]) -> Result<Vec<Setting>, Invalid> {
+    fn settings(&self, scope: &str, kind: &str, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
         let options = Options { linker: self.linker, scope, kind };
         if self.normalize { options.normalized(bytes) } else { options.written(bytes) }
     }
@@ -170,7 +170,7 @@ impl Printer<'_> {
             self.out.push('\n');
         }
         self.out.extend(std::iter::repeat_n("  ", self.depth).chain([text, "\n"]));
-        self.linker.names.spend((self.depth + text.len()) / 16)
+        self.linker.names.charge_steps((self.depth + text.len()) / 16)
     }
 
     fn open(&mut self, head: &str) -> Result<(), Invalid> {
@@ -187,8 +187,8 @@ impl Printer<'_> {
 }
 
 /// Returns the options of a field or constant in brackets, or nothing.
-fn list(mut items: Vec<String>, settings: &[Setting]) -> String {
-    items.extend(settings.iter().map(Setting::to_string));
+fn list(mut items: Vec<String>, settings: &[OptionEntry]) -> String {
+    items.extend(settings.iter().map(OptionEntry::to_string));
     if items.is_empty() { String::new() } else { format!(" [{}]", items.join(", ")) }
 }
 

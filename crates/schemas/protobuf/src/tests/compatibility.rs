@@ -6,7 +6,7 @@ use super::{parse, proto3, references};
 use crate::Protobuf;
 
 fn compare(writer: &str, reader: &str) -> Comparison {
-    parse(reader).reads(&parse(writer), Policy::Strict)
+    parse(reader).can_read(&parse(writer), Policy::Strict)
 }
 
 fn message(fields: &str) -> String {
@@ -105,8 +105,8 @@ fn follows_fields_when_a_reference_changes() {
         let other = proto3(&format!("message O {{ O next = 1; {kind} n = 2; }}"));
         Protobuf::parse(&proto3("import 'o'; message M { O o = 1; }"), &references(&[("o", &other)])).unwrap()
     };
-    assert_finds(&with("int64").reads(&with("int32"), Policy::Strict).problems, "");
-    assert_finds(&with("string").reads(&with("int32"), Policy::Strict).problems, "O.n (2) is string");
+    assert_finds(&with("int64").can_read(&with("int32"), Policy::Strict).problems, "");
+    assert_finds(&with("string").can_read(&with("int32"), Policy::Strict).problems, "O.n (2) is string");
 }
 
 #[test]

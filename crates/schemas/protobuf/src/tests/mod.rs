@@ -10,7 +10,7 @@ mod random;
 mod size;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use ottla_schema_format::{Form, Referenced, Schema};
+use ottla_schema_format::{Form, Schema, SchemaReference};
 use prost_reflect::{DescriptorError, DescriptorPool, FileDescriptor};
 
 use crate::Protobuf;
@@ -29,8 +29,8 @@ fn refusal(text: &str) -> String {
     Protobuf::parse(text, &[]).map(|schema| schema.print(Form::Stored)).unwrap_err().0
 }
 
-fn references<'a>(files: &[(&'a str, &'a str)]) -> Vec<Referenced<'a>> {
-    files.iter().map(|&(name, text)| Referenced { name, text }).collect()
+fn references<'a>(files: &[(&'a str, &'a str)]) -> Vec<SchemaReference<'a>> {
+    files.iter().map(|&(name, text)| SchemaReference { name, text }).collect()
 }
 
 /// Links files with the libraries alone, and returns the last one. It is the oracle of many tests.
@@ -50,7 +50,7 @@ fn base64(bytes: &[u8]) -> String {
 
 /// Checks that each printed form parses to the same schema, and prints as itself.
 #[track_caller]
-fn assert_stable(schema: &Protobuf, references: &[Referenced<'_>]) {
+fn assert_stable(schema: &Protobuf, references: &[SchemaReference<'_>]) {
     for form in [Form::Stored, Form::Normalized, Form::Serialized] {
         let text = schema.print(form);
         let again = Protobuf::parse(&text, references).unwrap_or_else(|error| panic!("{error}\n{text}"));

@@ -111,11 +111,11 @@ proptest! {
         let model = Model::new(&mut dice);
         let writer = parse(&model.text());
         let written = compiled(&model.text());
-        assert_eq!(writer.reads(&writer, Policy::Strict), Default::default());
+        assert_eq!(writer.can_read(&writer, Policy::Strict), Default::default());
         for replaces in [true, true, true, false] {
             let mut changed = model.clone();
             changed.change(&mut dice, replaces);
-            let found = parse(&changed.text()).reads(&writer, Policy::Strict);
+            let found = parse(&changed.text()).can_read(&writer, Policy::Strict);
             // The one exception: bytes may become a string, although they need not be UTF-8.
             let is_exception = found.warnings.iter().any(|warning| warning.contains("but bytes in"));
             if !found.problems.is_empty() || is_exception {
@@ -147,7 +147,7 @@ proptest! {
             for text in [text, base64(&dice.mutate(&descriptor))] {
                 let Ok(schema) = Protobuf::parse(&text, references) else { continue };
                 assert_stable(&schema, references);
-                assert_eq!(schema.reads(&schema, Policy::Strict).problems, [""; 0]);
+                assert_eq!(schema.can_read(&schema, Policy::Strict).problems, [""; 0]);
                 assert_eq!(schema.decode(&[0], b"", 99).is_ok(), schema.check(&[0], b"").is_ok(), "{text}");
             }
         }

@@ -11,7 +11,7 @@ use ottla_codec::persisted::metadata::AccessControlEntryRecord;
 
 use super::{
     Operation, Resource, ResourceKind,
-    entry::{Entry, Shown},
+    entry::{AclDisplay, Entry},
     index::Index,
 };
 use crate::Principal;
@@ -40,16 +40,16 @@ const KINDS: usize = 8;
 
 /// The result of an authorization check.
 #[derive(Clone, Copy, Debug)]
-pub struct Verdict<'a> {
+pub struct AuthorizationResult<'a> {
     /// True if the client may perform the operation.
     pub allowed: bool,
     /// The reason.
-    pub rule: Rule<'a>,
+    pub rule: AuthorizationReason<'a>,
 }
 
-/// The reason for a [`Verdict`].
+/// The reason for a [`AuthorizationResult`].
 #[derive(Clone, Copy, Debug)]
-pub enum Rule<'a> {
+pub enum AuthorizationReason<'a> {
     /// The principal is listed in `super.users`.
     SuperUser,
     /// The node has not loaded all ACLs yet.
@@ -60,24 +60,24 @@ pub enum Rule<'a> {
     Acl(&'a AccessControlEntryRecord),
 }
 
-impl Verdict<'_> {
+impl AuthorizationResult<'_> {
     /// True if the operation is allowed explicitly, by `super.users` or an ACL, rather than by the default
     /// for resources without ACLs.
     #[must_use]
-    pub fn is_granted(&self) -> bool {
-        self.allowed && !matches!(self.rule, Rule::Default)
+    pub fn is_explicitly_allowed(&self) -> bool {
+        self.allowed && !matches!(self.rule, AuthorizationReason::Default)
     }
 }
 
 /// Prints the reason as Kafka's log lines do.
-impl fmt::Display for Verdict<'_> {
+impl fmt::Display for AuthorizationResult<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.rule {
-            Rule::SuperUser => f.write_str("SuperUser"),
-            Rule::NotReady => f.write_str("AuthorizerNotReady"),
-            Rule::Default if self.allowed => f.write_str("DefaultAllow"),
-            Rule::Default => f.write_str("DefaultDeny"),
-            Rule::Acl(acl) => write!(f, "MatchingAcl(acl={})", Shown(acl)),
+            AuthorizationReason::SuperUser => f.write_str("SuperUser"),
+            AuthorizationReason::NotReady => f.write_str("AuthorizerNotReady"),
+            AuthorizationReason::Default if self.allowed => f.write_str("DefaultAllow"),
+            AuthorizationReason::Default => f.write_str("DefaultDeny"),
+            AuthorizationReason::Acl(acl) => write!(f, "MatchingAcl(acl={})", AclDisplay(acl)),
         }
     }
 }
@@ -110,12 +110,12 @@ impl Authorizer {
         host: IpAddr,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Verdict<'_> {
+    ) -> AuthorizationResult<'_> {
         if self.options.super_users.iter().any(|user| user == principal.as_str()) {
-            return Verdict { allowed: true, rule: Rule::SuperUser };
+            return AuthorizationResult { allowed: true, rule: AuthorizationReason::SuperUser };
         }
         if !self.is_ready {
-            return Verdict { allowed: false, rule: Rule::NotReady };
+            return AuthorizationResult { allowed: false, rule: AuthorizationReason::NotReady };
         }
         let host = host.to_canonical();
         let mut has_rules = false;
@@ -124,19 +124,22 @@ impl Authorizer {
             has_rules = true;
             for entry in rules.of(principal.as_str()).filter(|entry| entry.applies(host, operation)) {
                 if !entry.allows {
-                    return Verdict { allowed: false, rule: self.rule(entry) };
+                    return AuthorizationResult { allowed: false, rule: self.rule(entry) };
                 }
                 allowing = Some(entry);
             }
         }
         match allowing {
-            Some(entry) => Verdict { allowed: true, rule: self.rule(entry) },
-            None => Verdict { allowed: !has_rules && self.options.allows_without_acls, rule: Rule::Default },
+            Some(entry) => AuthorizationResult { allowed: true, rule: self.rule(entry) },
+            None => AuthorizationResult {
+                allowed: !has_rules && self.options.allows_without_acls,
+                rule: AuthorizationReason::Default,
+            },
         }
     }
 
-    fn rule(&self, entry: &Entry) -> Rule<'_> {
-        Rule::Acl(&self.acls[entry.acl as usize])
+    fn rule(&self, entry: &Entry) -> AuthorizationReason<'_> {
+        AuthorizationReason::Acl(&self.acls[entry.acl as usize])
     }
 
     /// True if a principal may perform the operation on at least one resource of this type, whether or not
@@ -158,7 +161,7 @@ impl Authorizer {
         let index = &self.by_kind[kind as usize];
         let applies = |entry: &&Entry| entry.covers(operation) && entry.applies(host, operation);
         index.allowing(principal.as_str()).filter(applies).any(|entry| {
-            let around = index.around(&self.acls[entry.acl as usize]);
+            let around = index.covering(&self.acls[entry.acl as usize]);
             around.flat_map(|rules| rules.of(principal.as_str())).filter(applies).all(|entry| entry.allows)
         })
     }

@@ -102,9 +102,9 @@ impl Entry {
 }
 
 /// Formats an ACL the way Kafka logs it.
-pub(super) struct Shown<'a>(pub(super) &'a AccessControlEntryRecord);
+pub(super) struct AclDisplay<'a>(pub(super) &'a AccessControlEntryRecord);
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for AclDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let acl = self.0;
         let kind = ResourceKind::ALL.into_iter().find(|kind| *kind as i8 == acl.resource_type);

@@ -9,23 +9,23 @@ use super::entry::{EVERY_USER, Entry, LITERAL, PREFIXED, WILDCARD};
 /// The ACLs of one resource type.
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    exact: HashMap<Box<str>, Rules>,
+    exact: HashMap<Box<str>, PatternAcls>,
     /// ACLs for the name `*`, which apply to every resource.
-    every: Option<Rules>,
+    every: Option<PatternAcls>,
     prefixes: Prefixes,
     /// The ALLOW ACLs of all patterns.
-    allowing: Rules,
+    allowing: PatternAcls,
 }
 
 /// The ACLs of one pattern.
 #[derive(Debug, Default)]
-pub(super) struct Rules {
+pub(super) struct PatternAcls {
     by_principal: HashMap<Box<str>, Vec<Entry>>,
     /// ACLs for all users (`User:*`).
     everyone: Vec<Entry>,
 }
 
-impl Rules {
+impl PatternAcls {
     /// Returns the ACLs that apply to a principal, including those for all users.
     pub(super) fn of(&self, principal: &str) -> impl Iterator<Item = &Entry> {
         let own = if self.by_principal.is_empty() { None } else { self.by_principal.get(principal) };
@@ -43,7 +43,7 @@ impl Rules {
 /// Prefixed patterns, sorted.
 ///
 /// Let `p` be the greatest pattern that sorts at or before a name. Every pattern that is a prefix of the name
-/// is then either `p` itself or a prefix of `p`, so one binary search followed by a walk along the `outer`
+/// is then either `p` itself or a prefix of `p`, so one binary search followed by a walk along the `parent`
 /// links finds them all.
 #[derive(Debug, Default)]
 struct Prefixes {
@@ -65,25 +65,25 @@ fn start_of(text: &str) -> u64 {
 struct Prefix {
     text: Box<str>,
     /// Position of the longest other pattern that this pattern begins with.
-    outer: Option<usize>,
-    rules: Rules,
+    parent: Option<usize>,
+    rules: PatternAcls,
 }
 
 impl Prefixes {
-    fn new(sorted: BTreeMap<&str, Rules>) -> Self {
+    fn new(sorted: BTreeMap<&str, PatternAcls>) -> Self {
         let mut found: Vec<Prefix> = Vec::with_capacity(sorted.len());
         for (text, rules) in sorted {
             let mut outer = found.len().checked_sub(1);
             while let Some(at) = outer.filter(|at| !text.starts_with(&*found[*at].text)) {
-                outer = found[at].outer;
+                outer = found[at].parent;
             }
-            found.push(Prefix { text: text.into(), outer, rules });
+            found.push(Prefix { text: text.into(), parent: outer, rules });
         }
         Self { starts: found.iter().map(|prefix| start_of(&prefix.text)).collect(), patterns: found }
     }
 
     /// Returns the ACLs of every pattern that the name begins with.
-    fn of(&self, name: &str) -> impl Iterator<Item = &Rules> {
+    fn of(&self, name: &str) -> impl Iterator<Item = &PatternAcls> {
         let all = &self.patterns;
         let start = start_of(name);
         let smaller = self.starts.partition_point(|other| *other < start);
@@ -93,7 +93,7 @@ impl Prefixes {
         };
         let similar = &all[smaller..smaller + same];
         let last = (smaller + similar.partition_point(|prefix| &*prefix.text <= name)).checked_sub(1);
-        let walk = std::iter::successors(last.map(|at| &all[at]), |prefix| Some(&all[prefix.outer?]));
+        let walk = std::iter::successors(last.map(|at| &all[at]), |prefix| Some(&all[prefix.parent?]));
         walk.filter(move |prefix| name.starts_with(&*prefix.text)).map(|prefix| &prefix.rules)
     }
 }
@@ -103,7 +103,7 @@ impl Index {
     /// ACLs.
     pub(super) fn new<'a>(acls: impl Iterator<Item = (u32, &'a AccessControlEntryRecord)>) -> Self {
         let mut index = Self::default();
-        let mut prefixes: BTreeMap<&str, Rules> = BTreeMap::new();
+        let mut prefixes: BTreeMap<&str, PatternAcls> = BTreeMap::new();
         for (position, acl) in acls {
             let name = acl.resource_name.as_str();
             let rules = match acl.pattern_type {
@@ -123,7 +123,7 @@ impl Index {
     }
 
     /// Returns the ACLs of every pattern that matches the name.
-    pub(super) fn of(&self, name: &str) -> impl Iterator<Item = &Rules> {
+    pub(super) fn of(&self, name: &str) -> impl Iterator<Item = &PatternAcls> {
         let exact = if self.exact.is_empty() { None } else { self.exact.get(name) };
         exact.into_iter().chain(self.prefixes.of(name)).chain(&self.every)
     }
@@ -135,7 +135,7 @@ impl Index {
 
     /// Returns the ACLs of every pattern that covers this ACL's pattern, that is, matches every name that it
     /// matches.
-    pub(super) fn around(&self, acl: &AccessControlEntryRecord) -> impl Iterator<Item = &Rules> {
+    pub(super) fn covering(&self, acl: &AccessControlEntryRecord) -> impl Iterator<Item = &PatternAcls> {
         let name = acl.resource_name.as_str();
         let is_literal = acl.pattern_type == LITERAL;
         let exact = if is_literal { self.exact.get(name) } else { None };

@@ -42,7 +42,8 @@ impl ClientQuotas {
     pub fn charge_fetch(&self, now: Millis, bytes: usize, for_time: i32) -> FetchCharge {
         let usage = self.of(QuotaType::Fetch);
         let bytes = bytes as f64;
-        let is_exception = usage.is_some_and(|usage| bytes > usage.largest() && usage.throttle_ms(now) == 0);
+        let is_exception =
+            usage.is_some_and(|usage| bytes > usage.window_capacity() && usage.throttle_ms(now) == 0);
         let for_bytes = usage.map_or(0, |usage| usage.charge(now, bytes));
         let (kind, throttle_ms) =
             if for_bytes > for_time { (QuotaType::Fetch, for_bytes) } else { (QuotaType::Request, for_time) };

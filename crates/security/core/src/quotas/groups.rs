@@ -17,14 +17,14 @@ const MAX_NAME_BYTES: usize = 8 << 20;
 /// The clients that share a quota. An empty user or client id means that the group is not restricted by that
 /// field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Group {
+pub struct QuotaGroup {
     /// Name of the user.
     pub user: Box<str>,
     /// Client id.
     pub client_id: Box<str>,
 }
 
-impl Group {
+impl QuotaGroup {
     fn name_bytes(&self) -> usize {
         self.user.len() + self.client_id.len()
     }
@@ -37,20 +37,20 @@ pub(super) trait LastUsed {
 
 /// The state of each group. The map is bounded, because a client can send a new client id with every request.
 #[derive(Debug)]
-pub(super) struct Groups<T> {
-    held: HashMap<Group, T>,
+pub(super) struct QuotaGroupMap<T> {
+    held: HashMap<QuotaGroup, T>,
     name_bytes: usize,
     searched: Millis,
 }
 
-impl<T> Default for Groups<T> {
+impl<T> Default for QuotaGroupMap<T> {
     fn default() -> Self {
         Self { held: HashMap::new(), name_bytes: 0, searched: Millis::default() }
     }
 }
 
-impl<T: LastUsed> Groups<T> {
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Group, &T)> {
+impl<T: LastUsed> QuotaGroupMap<T> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&QuotaGroup, &T)> {
         self.held.iter()
     }
 
@@ -58,7 +58,7 @@ impl<T: LastUsed> Groups<T> {
     /// evicted.
     pub(super) fn get_or_insert(
         &mut self,
-        group: Group,
+        group: QuotaGroup,
         now: Millis,
         new: impl FnOnce() -> T,
     ) -> (&mut T, bool) {
@@ -96,7 +96,7 @@ impl<T: LastUsed> Groups<T> {
     pub(super) fn keep(&mut self, is_kept: impl Fn(&T) -> bool) -> bool {
         let before = self.held.len();
         self.held.retain(|_, state| is_kept(state));
-        self.name_bytes = self.held.keys().map(Group::name_bytes).sum();
+        self.name_bytes = self.held.keys().map(QuotaGroup::name_bytes).sum();
         self.held.len() < before
     }
 }
@@ -111,13 +111,13 @@ mod tests {
         }
     }
 
-    fn client(client_id: &str) -> Group {
-        Group { user: "".into(), client_id: client_id.into() }
+    fn client(client_id: &str) -> QuotaGroup {
+        QuotaGroup { user: "".into(), client_id: client_id.into() }
     }
 
     #[test]
     fn forgets_groups_after_an_hour_without_use() {
-        let mut groups = Groups::default();
+        let mut groups = QuotaGroupMap::default();
         groups.get_or_insert(client("old"), Millis(0), || Millis(0));
         let (_, forgot) =
             groups.get_or_insert(client("new"), Millis(EXPIRY_MS - 1), || Millis(EXPIRY_MS - 1));
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn limits_the_size_of_all_names() {
-        let mut groups = Groups::default();
+        let mut groups = QuotaGroupMap::default();
         let mut longest = 0;
         for now in 0..1000 {
             let name = format!("{now}{}", "x".repeat(32_000));

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use ottla_codec::persisted::metadata::ClientQuotaRecord;
 
-use super::Group;
+use super::QuotaGroup;
 
 /// The configured limits of one quota type, for users, client ids, and pairs of both.
 ///
@@ -107,9 +107,9 @@ impl Limits {
     /// Returns the group of clients that share a quota with this one. As in Kafka, this depends on which
     /// levels have limits.
     #[must_use]
-    pub fn group(&self, user: &str, client_id: &str) -> Group {
+    pub fn group(&self, user: &str, client_id: &str) -> QuotaGroup {
         let (by_user, by_client) = self.scope(user, client_id);
-        Group {
+        QuotaGroup {
             user: if by_user { user } else { "" }.into(),
             client_id: if by_client { client_id } else { "" }.into(),
         }
@@ -135,7 +135,7 @@ impl Limits {
 
     /// Returns the limit of a group. `None` if the group has no quota.
     #[must_use]
-    pub fn of_group(&self, Group { user, client_id }: &Group) -> Option<f64> {
+    pub fn of_group(&self, QuotaGroup { user, client_id }: &QuotaGroup) -> Option<f64> {
         let mut of_user = self.users.get(user).into_iter().chain([&self.any_user]);
         match (user.is_empty(), client_id.is_empty()) {
             (false, false) => of_user.find_map(|user| user.clients.of(client_id)),

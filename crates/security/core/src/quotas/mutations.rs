@@ -13,7 +13,7 @@ use ottla_types::Millis;
 
 use super::{
     Limits, Window,
-    groups::{Groups, LastUsed},
+    groups::{LastUsed, QuotaGroupMap},
 };
 
 /// The name of the quota's config.
@@ -31,31 +31,31 @@ pub struct Requester {
     pub client_id: String,
     /// True if the client's request version supports THROTTLING_QUOTA_EXCEEDED. The mutations of older
     /// clients are executed even if they exceed the quota.
-    pub knows_refusals: bool,
+    pub supports_quota_error: bool,
 }
 
 /// The token buckets of all clients.
 #[derive(Debug, Default)]
-pub struct Mutations {
+pub struct MutationQuotas {
     /// The records that `limits` was read from.
     source: Records,
     limits: Limits,
-    buckets: Groups<Bucket>,
+    buckets: QuotaGroupMap<TokenBucket>,
 }
 
 #[derive(Debug)]
-struct Bucket {
+struct TokenBucket {
     permits: f64,
     updated: Millis,
 }
 
-impl LastUsed for Bucket {
+impl LastUsed for TokenBucket {
     fn last_used(&self) -> Millis {
         self.updated
     }
 }
 
-impl Mutations {
+impl MutationQuotas {
     /// Takes the permits for creating or deleting `partitions` partitions. Returns the throttle time in
     /// milliseconds, which is 0 if the client need not wait.
     ///
@@ -77,7 +77,8 @@ impl Mutations {
         let group = self.limits.group(&client.user, &client.client_id);
         let Some(rate) = self.limits.of_group(&group) else { return Ok(0) };
         let most = rate * window.samples as f64 * window.sample_ms as f64 / 1000.0;
-        let (bucket, _) = self.buckets.get_or_insert(group, now, || Bucket { permits: most, updated: now });
+        let (bucket, _) =
+            self.buckets.get_or_insert(group, now, || TokenBucket { permits: most, updated: now });
         let seconds = now.since(bucket.updated).max(0) as f64 / 1000.0;
         bucket.permits = (bucket.permits + rate * seconds).min(most);
         bucket.updated = now;
@@ -85,11 +86,11 @@ impl Mutations {
         let wait_ms = |permits: f64| (-permits / rate * 1000.0).round().max(0.0) as i32;
         match wait_ms(bucket.permits) {
             0 => {}
-            ms if client.knows_refusals => return Err(ms),
+            ms if client.supports_quota_error => return Err(ms),
             _ => {}
         }
         bucket.permits -= partitions as f64;
-        Ok(if client.knows_refusals { 0 } else { wait_ms(bucket.permits) })
+        Ok(if client.supports_quota_error { 0 } else { wait_ms(bucket.permits) })
     }
 }
 
@@ -105,12 +106,12 @@ mod tests {
     }
 
     fn client(user: &str, knows_refusals: bool) -> Requester {
-        Requester { user: user.into(), client_id: "admin".into(), knows_refusals }
+        Requester { user: user.into(), client_id: "admin".into(), supports_quota_error: knows_refusals }
     }
 
     #[test]
     fn refuses_changes_until_budget_has_recovered() {
-        let mut budgets = Mutations::default();
+        let mut budgets = MutationQuotas::default();
         let records = records(5.0);
         let ann = client("ann", true);
         let mut charge = |at, count| budgets.charge(&records, &ann, WINDOW, Millis(at), count);
@@ -126,7 +127,7 @@ mod tests {
 
     #[test]
     fn only_delays_old_clients() {
-        let mut budgets = Mutations::default();
+        let mut budgets = MutationQuotas::default();
         let records = records(5.0);
         let ann = client("ann", false);
         let mut charge = |count| budgets.charge(&records, &ann, WINDOW, Millis(0), count);
@@ -135,7 +136,7 @@ mod tests {
 
     #[test]
     fn applies_new_quotas_at_once() {
-        let mut budgets = Mutations::default();
+        let mut budgets = MutationQuotas::default();
         let slow = records(1.0);
         let fast = records(100.0);
         let ann = client("ann", true);

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
-use ottla_metrics::Samples;
+use ottla_metrics::SlidingWindow;
 use ottla_types::Millis;
 
 use super::{Window, groups::LastUsed};
@@ -18,14 +18,14 @@ pub struct Usage {
     limit: AtomicU64,
     /// Time of the last use, or the end of a client's throttle time, in milliseconds.
     last_used: AtomicI64,
-    measured: Mutex<Measured>,
+    measured: Mutex<UsageSamples>,
 }
 
 #[derive(Debug)]
-struct Measured {
-    amounts: Samples,
+struct UsageSamples {
+    amounts: SlidingWindow,
     /// The sum and the count of the throttle times.
-    throttled: [Samples; 2],
+    throttled: [SlidingWindow; 2],
 }
 
 impl Usage {
@@ -36,9 +36,9 @@ impl Usage {
             window,
             limit: AtomicU64::default(),
             last_used: AtomicI64::new(now.0),
-            measured: Mutex::new(Measured {
-                amounts: Samples::new(window.samples, window.sample_ms),
-                throttled: [(); 2].map(|()| Samples::new(window.samples, window.sample_ms)),
+            measured: Mutex::new(UsageSamples {
+                amounts: SlidingWindow::new(window.samples, window.sample_ms),
+                throttled: [(); 2].map(|()| SlidingWindow::new(window.samples, window.sample_ms)),
             }),
         };
         usage.set_limit(limit);
@@ -47,7 +47,7 @@ impl Usage {
 
     /// Averages the throttle times over a different window than the usage.
     pub(super) fn with_throttle_window(self, window: Window) -> Self {
-        self.lock().throttled = [(); 2].map(|()| Samples::new(window.samples, window.sample_ms));
+        self.lock().throttled = [(); 2].map(|()| SlidingWindow::new(window.samples, window.sample_ms));
         self
     }
 
@@ -88,7 +88,7 @@ impl Usage {
     /// Returns the time until the average rate is back within the limit, assuming no further usage.
     ///
     /// For an observed rate O over the window W and the limit T, this is the X for which O * W / (W + X) = T.
-    fn excess_ms(&self, measured: &mut Measured, now: Millis) -> i32 {
+    fn excess_ms(&self, measured: &mut UsageSamples, now: Millis) -> i32 {
         let limit = self.limit();
         let window_ms = measured.amounts.window_ms(now.0) as f64;
         let rate = measured.amounts.sum(now.0) * 1000.0 / window_ms;
@@ -102,7 +102,7 @@ impl Usage {
 
     /// Returns the largest amount that does not exceed the quota by itself. Infinity if there is no limit.
     #[must_use]
-    pub fn largest(&self) -> f64 {
+    pub fn window_capacity(&self) -> f64 {
         let limit = self.limit();
         if limit.is_finite() { limit * self.window.seconds_of_complete_samples() } else { f64::INFINITY }
     }
@@ -110,7 +110,7 @@ impl Usage {
     /// Returns the amount that is left of the quota now. Infinity if there is no limit.
     #[must_use]
     pub fn left(&self, now: Millis) -> f64 {
-        (self.largest() - self.lock().amounts.sum(now.0)).max(0.0)
+        (self.window_capacity() - self.lock().amounts.sum(now.0)).max(0.0)
     }
 
     /// Records that a client was told to wait.
@@ -131,12 +131,12 @@ impl Usage {
 
     /// Returns the average of the recent throttle times in milliseconds. As in Kafka, NaN if there are none.
     #[must_use]
-    pub fn throttle_time(&self, now: Millis) -> f64 {
+    pub fn average_throttle_ms(&self, now: Millis) -> f64 {
         let [sum, count] = &mut self.lock().throttled;
         sum.sum(now.0) / count.sum(now.0)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Measured> {
+    fn lock(&self) -> MutexGuard<'_, UsageSamples> {
         self.measured.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -181,7 +181,7 @@ mod tests {
         let usage = usage(100.0);
         assert_eq!(usage.charge(Millis(0), 2000.0), 10_000);
         usage.add(Millis(0), -2000.0);
-        assert_eq!((usage.throttle_ms(Millis(0)), usage.largest()), (0, 1000.0));
+        assert_eq!((usage.throttle_ms(Millis(0)), usage.window_capacity()), (0, 1000.0));
         assert_eq!(usage.charge(Millis(0), 1000.0), 0, "the largest amount is within the quota");
     }
 
@@ -191,17 +191,17 @@ mod tests {
             let usage = usage(limit);
             let ms = usage.charge(Millis(0), 1e300);
             assert_eq!(ms, if limit == f64::MIN_POSITIVE { i32::MAX } else { 0 }, "{limit}");
-            let _ = usage.largest();
+            let _ = usage.window_capacity();
         }
     }
 
     #[test]
     fn averages_recent_throttle_times() {
         let usage = usage(1.0);
-        assert!(usage.throttle_time(Millis(0)).is_nan());
+        assert!(usage.average_throttle_ms(Millis(0)).is_nan());
         usage.throttled(Millis(0), 100);
         usage.throttled(Millis(10), 300);
-        assert_eq!(usage.throttle_time(Millis(20)), 200.0);
-        assert!(usage.throttle_time(Millis(100_000)).is_nan());
+        assert_eq!(usage.average_throttle_ms(Millis(20)), 200.0);
+        assert!(usage.average_throttle_ms(Millis(100_000)).is_nan());
     }
 }

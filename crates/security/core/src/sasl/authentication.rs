@@ -10,14 +10,14 @@ use ottla_types::Millis;
 
 use super::{
     TokenError,
-    exchange::{Exchange, Identity, Refusal, Step, Surroundings},
+    exchange::{Exchange, Identity, Refusal, SaslContext, Step},
 };
 use crate::Principal;
 
 /// Minimum time between re-authentications of a connection, in milliseconds. Earlier attempts are refused.
 const MIN_INTERVAL: i64 = 1000;
 /// The name of an unknown mechanism is truncated to this many characters in error messages.
-const SHOWN: usize = 100;
+const MAX_LOGGED_CHARS: usize = 100;
 
 /// The kind of frame that a connection expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,27 +34,27 @@ pub enum Stage {
 
 /// The server's response to a token that has not failed the exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Accepted {
+pub struct TokenResponse {
     /// Token for the client.
     pub token: Vec<u8>,
     /// Time in milliseconds until the client must authenticate again. 0 if there is no limit, or if the
     /// exchange has not ended.
     pub lifetime_ms: i64,
     /// Why the client's OAuth token is invalid. The client must acknowledge this response, and then gets a
-    /// [`Failure`].
+    /// [`AuthenticationFailure`].
     pub problem: Option<TokenError>,
 }
 
 /// Why authentication failed. The connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct AuthenticationFailure {
     /// Message for the client.
     pub message: String,
     /// Details for the log only, because they could help an attacker.
     pub details: Option<String>,
 }
 
-impl Failure {
+impl AuthenticationFailure {
     fn new(message: String) -> Self {
         Self { message, details: None }
     }
@@ -127,7 +127,7 @@ impl Authentication {
 
     /// Starts the re-authentication of a client. Returns false if that is not allowed, because the session
     /// does not expire or the previous re-authentication started less than a second ago.
-    pub fn restart(&mut self, now: Millis) -> bool {
+    pub fn begin_reauthentication(&mut self, now: Millis) -> bool {
         let is_limited = self.session.as_ref().is_some_and(|session| session.expires.is_some());
         let is_early = self.restarted.is_some_and(|last| now.since(last) < MIN_INTERVAL);
         if !is_limited || is_early {
@@ -142,10 +142,15 @@ impl Authentication {
     ///
     /// # Errors
     /// The mechanism is not enabled.
-    pub fn handshake(&mut self, rules: &SaslListener, mechanism: &str, version: i16) -> Result<(), Failure> {
+    pub fn handshake(
+        &mut self,
+        rules: &SaslListener,
+        mechanism: &str,
+        version: i16,
+    ) -> Result<(), AuthenticationFailure> {
         let refuse = || {
-            let shown: String = mechanism.chars().take(SHOWN).collect();
-            Failure::new(format!("Unsupported SASL mechanism {}", shown.escape_debug()))
+            let shown: String = mechanism.chars().take(MAX_LOGGED_CHARS).collect();
+            AuthenticationFailure::new(format!("Unsupported SASL mechanism {}", shown.escape_debug()))
         };
         let chosen = rules.mechanism(mechanism).ok_or_else(refuse)?.mechanism;
         let framed = version >= 1;
@@ -171,9 +176,9 @@ impl Authentication {
         &mut self,
         rules: &SaslListener,
         token: &[u8],
-        around: &Surroundings<'_>,
-    ) -> Result<Accepted, Failure> {
-        let failure = Failure::new;
+        around: &SaslContext<'_>,
+    ) -> Result<TokenResponse, AuthenticationFailure> {
+        let failure = AuthenticationFailure::new;
         let (mechanism, exchange) = match &mut self.progress {
             Progress::Tokens { mechanism, exchange, .. } => (*mechanism, exchange),
             Progress::OtherMechanism { message, .. } => return Err(failure(std::mem::take(message))),
@@ -183,23 +188,23 @@ impl Authentication {
         let own = rules.mechanism(mechanism.name());
         let own = own.ok_or_else(|| failure(format!("Unsupported SASL mechanism {}", mechanism.name())))?;
         match exchange.step(token, own, around) {
-            Ok(Step::Challenge(token)) => Ok(Accepted { token, lifetime_ms: 0, problem: None }),
+            Ok(Step::Challenge(token)) => Ok(TokenResponse { token, lifetime_ms: 0, problem: None }),
             Ok(Step::Refused(token, problem)) => {
-                Ok(Accepted { token, lifetime_ms: 0, problem: Some(problem) })
+                Ok(TokenResponse { token, lifetime_ms: 0, problem: Some(problem) })
             }
             Ok(Step::Done(token, identity)) => {
                 let lifetime = lifetime(&identity, own.max_reauth_ms, around.wall);
                 self.succeed(mechanism, identity.principal, lifetime.map(|ms| around.now.plus(ms)))?;
-                Ok(Accepted { token, lifetime_ms: lifetime.unwrap_or(0), problem: None })
+                Ok(TokenResponse { token, lifetime_ms: lifetime.unwrap_or(0), problem: None })
             }
-            Err(Refusal::Told(message)) => Err(failure(message)),
-            Err(Refusal::Hidden(details)) => {
+            Err(Refusal::Public(message)) => Err(failure(message)),
+            Err(Refusal::LogOnly(details)) => {
                 let again = if self.session.is_some() { "re-" } else { "" };
                 let message = format!(
                     "Authentication failed during {again}authentication due to invalid credentials with SASL mechanism {}",
                     mechanism.name()
                 );
-                Err(Failure { message, details: Some(details) })
+                Err(AuthenticationFailure { message, details: Some(details) })
             }
         }
     }
@@ -209,14 +214,14 @@ impl Authentication {
         mechanism: SaslMechanism,
         principal: Principal,
         expires: Option<Millis>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), AuthenticationFailure> {
         // Compare only the names, because a client may switch from a password to a token of the same user.
         if let Some(before) = self.principal().filter(|before| before.as_str() != principal.as_str()) {
             let name = |principal: &Principal| format!("{}.{}", principal.kind(), principal.name());
             let before = name(before);
             let after = name(&principal);
             let message = format!("Cannot change principals during re-authentication from {before}: {after}");
-            return Err(Failure::new(message));
+            return Err(AuthenticationFailure::new(message));
         }
         self.session = Some(Session { mechanism, principal, expires });
         self.progress = Progress::Done;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::BearerRules;
+use ottla_config::TokenValidationConfig;
 
 use super::{
-    exchange::{Refusal, Step, Surroundings},
+    exchange::{Refusal, SaslContext, Step},
     jwt::{self, TokenError},
 };
 
@@ -24,24 +24,24 @@ impl Server {
     pub(super) fn step(
         &mut self,
         message: &[u8],
-        rules: &BearerRules,
-        around: &Surroundings<'_>,
+        rules: &TokenValidationConfig,
+        around: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
         if let Some(answer) = &self.refused {
             // Kafka accepts another token here, which lets a client try any number of tokens without the
             // delay that follows a failed authentication.
             return Err(match message == [SEPARATOR as u8] {
-                true => Refusal::Told(answer.clone()),
-                false => Refusal::Hidden("the client did not acknowledge its token's rejection".into()),
+                true => Refusal::Public(answer.clone()),
+                false => Refusal::LogOnly("the client did not acknowledge its token's rejection".into()),
             });
         }
-        let malformed = || Refusal::Hidden("Invalid OAUTHBEARER client first message".into());
+        let malformed = || Refusal::LogOnly("Invalid OAUTHBEARER client first message".into());
         let (authorization_id, token) = parse(message).ok_or_else(malformed)?;
         match jwt::check(token, rules, around.keys, around.wall) {
             Ok(identity) => {
                 let user = identity.principal.name();
                 if !authorization_id.is_empty() && authorization_id != user {
-                    return Err(Refusal::Told(format!(
+                    return Err(Refusal::Public(format!(
                         "Authentication failed: Client requested an authorization id ({}) that is different from the \
                          token's principal name ({})",
                         authorization_id.escape_debug(),
@@ -50,8 +50,8 @@ impl Server {
                 }
                 Ok(Step::Done(Vec::new(), identity))
             }
-            Err(fault) => {
-                let answer = match fault {
+            Err(error) => {
+                let answer = match error {
                     TokenError::MissingScope(_) => {
                         let scope = rules.required_scopes.join(" ");
                         format!(r#"{{"status":"insufficient_scope", "scope":"{scope}"}}"#)
@@ -63,7 +63,7 @@ impl Server {
                 self.refused = Some(answer.clone());
                 // Report the problem now, because some clients close the connection instead of acknowledging
                 // it.
-                Ok(Step::Refused(answer.into(), fault))
+                Ok(Step::Refused(answer.into(), error))
             }
         }
     }
@@ -117,7 +117,7 @@ fn bearer_token(value: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_config::{Claim, KeySource, Location};
+    use ottla_config::{Claim, JwksSource, Location};
     use ottla_metadata::Image;
     use ottla_types::Millis;
 
@@ -128,38 +128,38 @@ mod tests {
     fn reports_a_missing_key_before_the_client_confirms() {
         let url = "file:///keys".into();
         let location = Location::File("/keys".into());
-        let source = KeySource {
+        let source = JwksSource {
             url,
             location,
             tls: Default::default(),
             refresh_ms: 1,
             backoff: ottla_types::Backoff::from_millis(1, 1),
         };
-        let rules = BearerRules { keys: Some(source), ..BearerRules::default() };
+        let rules = TokenValidationConfig { keys: Some(source), ..TokenValidationConfig::default() };
         let image = Image::new();
-        let around = Surroundings::of(&image);
+        let around = SaslContext::of(&image);
         let token = jwt::unsigned_token(&BTreeMap::new(), Millis(0), 60);
         let mut server = Server::default();
         let refused = server.step(&message(&token, &BTreeMap::new()), &rules, &around);
         assert!(matches!(refused, Ok(Step::Refused(_, TokenError::NoKey(_)))), "{refused:?}");
         let answer = r#"{"status":"invalid_token"}"#;
-        assert_eq!(server.step(&confirmation(), &rules, &around), Err(Refusal::Told(answer.into())));
+        assert_eq!(server.step(&confirmation(), &rules, &around), Err(Refusal::Public(answer.into())));
     }
 
     #[test]
     fn fails_when_another_token_follows_a_refused_one() {
-        let rules = BearerRules { user_claim: "sub".into(), ..BearerRules::default() };
+        let rules = TokenValidationConfig { user_claim: "sub".into(), ..TokenValidationConfig::default() };
         let image = Image::new();
         let claims = BTreeMap::from([("sub".to_owned(), Claim::Text("ann".into()))]);
         let send = |server: &mut Server, seconds| {
             let token = jwt::unsigned_token(&claims, Millis(0), seconds);
-            server.step(&message(&token, &BTreeMap::new()), &rules, &Surroundings::of(&image))
+            server.step(&message(&token, &BTreeMap::new()), &rules, &SaslContext::of(&image))
         };
         assert!(matches!(send(&mut Server::default(), 60), Ok(Step::Done(..))));
         for seconds in [60, -60] {
             let mut server = Server::default();
             assert!(matches!(send(&mut server, -60), Ok(Step::Refused(..))));
-            assert!(matches!(send(&mut server, seconds), Err(Refusal::Hidden(_))));
+            assert!(matches!(send(&mut server, seconds), Err(Refusal::LogOnly(_))));
         }
     }
 

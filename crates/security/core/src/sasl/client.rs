@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use ottla_config::{PasswordLogin, SaslMechanism, Secret};
+use ottla_config::{PasswordCredentials, SaslMechanism, Secret};
 use subtle::ConstantTimeEq;
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
 /// Maximum SCRAM iteration count that a server may request. More would block a thread for too long.
 const MAX_ITERATIONS: i32 = 1 << 17;
 /// A server's error message is truncated to this many characters for the log.
-const SHOWN: usize = 200;
+const MAX_LOGGED_CHARS: usize = 200;
 
 /// A client's exchange with a server.
 #[derive(Debug)]
@@ -38,18 +38,18 @@ enum State {
 
 impl Client {
     /// Begins an exchange with a user name and a password. Returns the first token for the server, too.
-    pub fn with_password(login: &PasswordLogin, random: &Random) -> (Self, Vec<u8>) {
-        let hash = match login.mechanism {
+    pub fn with_password(credentials: &PasswordCredentials, random: &Random) -> (Self, Vec<u8>) {
+        let hash = match credentials.mechanism {
             SaslMechanism::ScramSha256 => Hash::Sha256,
             SaslMechanism::ScramSha512 => Hash::Sha512,
             // The other mechanisms have constructors of their own.
-            _ => return (Self(State::Last), plain::message(&login.username, &login.password.0)),
+            _ => return (Self(State::Last), plain::message(&credentials.username, &credentials.password.0)),
         };
         let nonce = random_text(random);
-        let extension = if login.is_token { ",tokenauth=true" } else { "" };
-        let message = ClientFirst::write(&login.username, &nonce) + extension;
+        let extension = if credentials.is_token { ",tokenauth=true" } else { "" };
+        let message = ClientFirst::write(&credentials.username, &nonce) + extension;
         let bare = message["n,,".len()..].to_owned();
-        let password = login.password.clone();
+        let password = credentials.password.clone();
         (Self(State::First { hash, password, nonce, bare }), message.into_bytes())
     }
 
@@ -88,7 +88,9 @@ impl Client {
             }
             State::Token if challenge.is_empty() => Ok(None),
             State::Token => {
-                self.0 = State::Refused(String::from_utf8_lossy(challenge).chars().take(SHOWN).collect());
+                self.0 = State::Refused(
+                    String::from_utf8_lossy(challenge).chars().take(MAX_LOGGED_CHARS).collect(),
+                );
                 Ok(Some(bearer::confirmation()))
             }
             State::Refused(why) => Err(format!("the server refused the token: {why}")),
@@ -136,9 +138,9 @@ mod tests {
 
     #[test]
     fn refuses_too_few_and_too_many_iterations() {
-        let login = PasswordLogin::new(SaslMechanism::ScramSha256, "ann", "secret");
+        let credentials = PasswordCredentials::new(SaslMechanism::ScramSha256, "ann", "secret");
         for (iterations, accepted) in [(1, false), (4095, false), (4096, true), (1 << 18, false)] {
-            let (mut client, _) = Client::with_password(&login, &[1; 32]);
+            let (mut client, _) = Client::with_password(&credentials, &[1; 32]);
             let challenge = ServerFirst::write(&format!("{}1", random_text(&[1; 32])), b"salt", iterations);
             assert_eq!(client.answer(challenge.as_bytes()).is_ok(), accepted, "{iterations}");
         }

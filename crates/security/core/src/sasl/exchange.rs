@@ -1,6 +1,6 @@
 //! The server side of a SASL exchange, for all mechanisms.
 
-use ottla_config::{SaslMechanism, SaslRules};
+use ottla_config::{SaslMechanism, SaslMechanismConfig};
 use ottla_metadata::Image;
 use ottla_types::Millis;
 
@@ -16,7 +16,7 @@ const MAX_TICKET: usize = 64 << 10;
 
 /// The external inputs that are needed to verify a token.
 #[derive(Clone, Copy, Debug)]
-pub struct Surroundings<'a> {
+pub struct SaslContext<'a> {
     /// The cluster's metadata, which has the credentials of users.
     pub image: &'a Image,
     /// `delegation.token.secret.key`. `None` if there are no delegation tokens.
@@ -36,7 +36,7 @@ pub struct Surroundings<'a> {
 }
 
 #[cfg(test)]
-impl<'a> Surroundings<'a> {
+impl<'a> SaslContext<'a> {
     /// Returns inputs for tests: time 0, no identity provider keys, and `secret` as the delegation token
     /// secret.
     pub(super) fn of(image: &'a Image) -> Self {
@@ -83,9 +83,9 @@ impl Identity {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
     /// The client gets this message.
-    Told(String),
+    Public(String),
     /// The client gets a generic message instead of this one, which could help an attacker.
-    Hidden(String),
+    LogOnly(String),
 }
 
 /// An exchange in progress.
@@ -112,17 +112,17 @@ impl Exchange {
     pub(super) fn step(
         &mut self,
         token: &[u8],
-        rules: &SaslRules,
-        around: &Surroundings<'_>,
+        rules: &SaslMechanismConfig,
+        around: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
         let most = match self {
             Self::Plain | Self::Scram(_) => MAX_TOKEN,
             Self::Bearer(_) | Self::Kerberos(_) => MAX_TICKET,
         };
         if token.len() > most {
-            return Err(Refusal::Hidden(format!("the token has more than {most} bytes")));
+            return Err(Refusal::LogOnly(format!("the token has more than {most} bytes")));
         }
-        let missing = || Refusal::Hidden("the mechanism is not configured".into());
+        let missing = || Refusal::LogOnly("the mechanism is not configured".into());
         match self {
             Self::Plain => plain::check(token, &rules.users),
             Self::Scram(server) => server.step(token, rules, around),

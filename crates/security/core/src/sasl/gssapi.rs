@@ -6,10 +6,10 @@
 
 use std::fmt;
 
-use ottla_config::{KerberosIdentity, KerberosRules};
+use ottla_config::{KerberosIdentity, KerberosServerConfig};
 
-use super::exchange::{Identity, Refusal, Step, Surroundings};
-use crate::{KerberosNames, Principal};
+use super::exchange::{Identity, Refusal, SaslContext, Step};
+use crate::{KerberosNameRules, Principal};
 
 /// The bit that means "no security layer".
 const NO_PROTECTION: u8 = 1;
@@ -61,8 +61,8 @@ impl Server {
     pub(super) fn step(
         &mut self,
         token: &[u8],
-        rules: &KerberosRules,
-        around: &Surroundings<'_>,
+        rules: &KerberosServerConfig,
+        around: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
         let step = match std::mem::take(self) {
             Self::New => around
@@ -74,7 +74,7 @@ impl Server {
             Self::Established(context) => self.offer(context),
             Self::Offered(context) => choose(context, token, rules),
         };
-        step.map_err(Refusal::Hidden)
+        step.map_err(Refusal::LogOnly)
     }
 
     fn negotiate(&mut self, mut context: Box<dyn SecurityContext>, token: &[u8]) -> Result<Step, String> {
@@ -100,7 +100,7 @@ impl Server {
 fn choose(
     mut context: Box<dyn SecurityContext>,
     token: &[u8],
-    rules: &KerberosRules,
+    rules: &KerberosServerConfig,
 ) -> Result<Step, String> {
     let message = context.unwrap(token)?;
     if message.len() < 4 || message[0] != NO_PROTECTION {
@@ -108,7 +108,7 @@ fn choose(
     }
     let (client, server) = context.principals()?;
     let realm = server.rsplit_once('@').map_or("", |(_, realm)| realm);
-    let user = KerberosNames::parse(&rules.local_rules).and_then(|names| names.user(&client, realm));
+    let user = KerberosNameRules::parse(&rules.local_rules).and_then(|names| names.user(&client, realm));
     let user = user.map_err(|why| {
         format!("Failed to set name for '{client}' based on Kerberos authentication rules: {why}")
     })?;
@@ -209,9 +209,10 @@ mod tests {
     }
 
     fn step(server: &mut Server, token: &[u8]) -> Result<Step, Refusal> {
-        let rules = KerberosRules { local_rules: vec!["DEFAULT".into()], ..KerberosRules::default() };
+        let rules =
+            KerberosServerConfig { local_rules: vec!["DEFAULT".into()], ..KerberosServerConfig::default() };
         let image = Image::new();
-        let around = Surroundings { kerberos: Some(&Fake), ..Surroundings::of(&image) };
+        let around = SaslContext { kerberos: Some(&Fake), ..SaslContext::of(&image) };
         server.step(token, &rules, &around)
     }
 

@@ -1,20 +1,20 @@
 //! Validates the JSON Web Tokens (RFC 7519) that identity providers issue.
 
-mod form;
 mod keys;
+mod well_formed;
 
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 pub use keys::{KeySet, KeySets};
-use ottla_config::{BearerRules, Claim};
+use ottla_config::{Claim, TokenValidationConfig};
 use ottla_types::Millis;
 use serde_json::{Map, Value, json};
 
 use super::exchange::Identity;
 
 /// Strings supplied by a client are truncated to this many characters for the log.
-const SHOWN: usize = 100;
+const MAX_LOGGED_CHARS: usize = 100;
 /// Maximum remaining lifetime of a token in milliseconds, about 292 years. Longer-lived tokens are rejected,
 /// as in Kafka, which holds a session's lifetime as 64-bit nanoseconds. This catches an `exp` that is given
 /// in milliseconds instead of seconds, and would never expire.
@@ -49,7 +49,7 @@ impl From<&str> for TokenError {
 /// Checks a token. Returns the user and the time at which the token expires.
 pub(super) fn check(
     token: &str,
-    rules: &BearerRules,
+    rules: &TokenValidationConfig,
     keys: &KeySets,
     wall: Millis,
 ) -> Result<Identity, TokenError> {
@@ -66,7 +66,7 @@ pub(super) fn check(
     match &rules.keys {
         Some(source) => {
             check_signature(&header, signed, signature, keys.get(&source.url).map(|set| &**set))?;
-            form::check_claims(&claims, rules)?;
+            well_formed::check_claims(&claims, rules)?;
             check_origin(&claims, rules)?;
         }
         None if signature.is_empty() && text(&header, "alg") == Some("none") => {}
@@ -75,7 +75,8 @@ pub(super) fn check(
     let expires = check_time(&claims, rules, wall)?;
     check_scope(&claims, rules)?;
     // Kafka trims the user name only in signed tokens.
-    let user = text(&claims, &rules.user_claim).map(|user| if is_signed { form::trim(user) } else { user });
+    let user =
+        text(&claims, &rules.user_claim).map(|user| if is_signed { well_formed::trim(user) } else { user });
     let user = user.filter(|user| !user.trim().is_empty());
     let user = user.ok_or_else(|| format!("the token has no claim {}", rules.user_claim))?;
     Ok(Identity { expires: Some(expires), ..Identity::user(user) })
@@ -101,12 +102,12 @@ fn check_signature(
 }
 
 /// Truncates a string supplied by a client or a provider for the log.
-fn shown(text: &str) -> String {
-    text.chars().take(SHOWN).collect()
+fn truncate_for_log(text: &str) -> String {
+    text.chars().take(MAX_LOGGED_CHARS).collect()
 }
 
 /// Checks the issuer and the audience, if expected values are configured.
-fn check_origin(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), TokenError> {
+fn check_origin(claims: &Map<String, Value>, rules: &TokenValidationConfig) -> Result<(), TokenError> {
     if let Some(issuer) = &rules.issuer
         && text(claims, "iss") != Some(issuer.as_str())
     {
@@ -122,7 +123,11 @@ fn check_origin(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), 
 }
 
 /// Validates the time claims, and returns the time at which the token expires.
-fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) -> Result<Millis, TokenError> {
+fn check_time(
+    claims: &Map<String, Value>,
+    rules: &TokenValidationConfig,
+    wall: Millis,
+) -> Result<Millis, TokenError> {
     let time = |name: &str| {
         claims.get(name).and_then(Value::as_f64).map(|seconds| Millis((seconds * 1000.0) as i64))
     };
@@ -152,7 +157,7 @@ fn check_time(claims: &Map<String, Value>, rules: &BearerRules, wall: Millis) ->
     Ok(expires)
 }
 
-fn check_scope(claims: &Map<String, Value>, rules: &BearerRules) -> Result<(), TokenError> {
+fn check_scope(claims: &Map<String, Value>, rules: &TokenValidationConfig) -> Result<(), TokenError> {
     let scopes = list(claims, &rules.scope_claim);
     let has =
         |wanted: &&String| scopes.iter().any(|scope| scope.split_whitespace().any(|one| one == *wanted));
@@ -203,7 +208,7 @@ fn object(part: &str, is_signed: bool) -> Result<Map<String, Value>, TokenError>
     let malformed = "a part of the token is malformed";
     let json = BASE64_URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).map_err(|_| malformed)?;
     let object = serde_json::from_slice(&json).map_err(|_| malformed)?;
-    if is_signed && form::repeats_name(&json, &object) {
+    if is_signed && well_formed::repeats_name(&json, &object) {
         return Err("the token has a claim or header twice".into());
     }
     Ok(object)
@@ -226,7 +231,7 @@ fn list<'a>(object: &'a Map<String, Value>, name: &str) -> Vec<&'a str> {
 mod tests {
     use std::sync::Arc;
 
-    use ottla_config::{KeySource, Location};
+    use ottla_config::{JwksSource, Location};
     use proptest::prelude::*;
     use ring::{
         hmac,
@@ -282,22 +287,22 @@ mod tests {
     const HEADER: &str = r#"{"alg":"ES256","kid":"k"}"#;
     const ID: &str = r#""kid":"k","#;
 
-    fn rules() -> BearerRules {
-        let source = KeySource {
+    fn rules() -> TokenValidationConfig {
+        let source = JwksSource {
             url: URL.into(),
             location: Location::File("/keys".into()),
             tls: Default::default(),
             refresh_ms: 1,
             backoff: ottla_types::Backoff::from_millis(1, 1),
         };
-        BearerRules {
+        TokenValidationConfig {
             keys: Some(source),
             audiences: vec!["kafka".into()],
             issuer: Some("me".into()),
             clock_skew_ms: 1000,
             user_claim: "sub".into(),
             scope_claim: "scope".into(),
-            ..BearerRules::default()
+            ..TokenValidationConfig::default()
         }
     }
 
@@ -333,7 +338,7 @@ mod tests {
         let keys = provider.keys(ID);
         let result = |header: &str, claims: &str| {
             check(&provider.sign(header, claims), &rules(), &keys, Millis(100_000))
-                .map_err(|fault| fault.to_string())
+                .map_err(|error| error.to_string())
         };
         let with = |more: &str| GOOD.replace('}', &format!(",{more}}}"));
         for more in [r#""nbf":null"#, r#""scope":["a","b"]"#, r#""scope":"a a""#, r#""scope":1"#] {
@@ -375,21 +380,21 @@ mod tests {
         let other = Provider::new();
         let keys = provider.keys(ID);
         let unsigned = format!("{}.{}.", part(r#"{"alg":"none"}"#), part(GOOD));
-        let fault = |token: &str| {
-            check(token, &rules(), &keys, Millis(0)).err().map(|fault| matches!(fault, TokenError::NoKey(_)))
+        let error = |token: &str| {
+            check(token, &rules(), &keys, Millis(0)).err().map(|error| matches!(error, TokenError::NoKey(_)))
         };
         let token = provider.sign(HEADER, GOOD);
-        assert_eq!(fault(&token), None);
-        assert_eq!(fault(&other.sign(HEADER, GOOD)), Some(false));
-        assert_eq!(fault(&unsigned), Some(true));
-        assert_eq!(fault(&token[..token.len() - 4]), Some(false));
-        assert_eq!(fault(&format!("{token}.")), Some(false));
-        assert_eq!(fault(&provider.sign(r#"{"alg":"ES256","kid":"k","crit":["b64"]}"#, GOOD)), Some(false));
+        assert_eq!(error(&token), None);
+        assert_eq!(error(&other.sign(HEADER, GOOD)), Some(false));
+        assert_eq!(error(&unsigned), Some(true));
+        assert_eq!(error(&token[..token.len() - 4]), Some(false));
+        assert_eq!(error(&format!("{token}.")), Some(false));
+        assert_eq!(error(&provider.sign(r#"{"alg":"ES256","kid":"k","crit":["b64"]}"#, GOOD)), Some(false));
         // The provider may have a new key.
-        assert_eq!(fault(&provider.sign(r#"{"alg":"ES256","kid":"new"}"#, GOOD)), Some(true));
+        assert_eq!(error(&provider.sign(r#"{"alg":"ES256","kid":"new"}"#, GOOD)), Some(true));
         assert!(check(&token, &rules(), &KeySets::default(), Millis(0)).is_err());
         // Without keys, only unsigned tokens are valid.
-        let open = BearerRules { keys: None, ..rules() };
+        let open = TokenValidationConfig { keys: None, ..rules() };
         assert!(check(&unsigned, &open, &keys, Millis(50_000)).is_ok());
         assert!(check(&token, &open, &keys, Millis(50_000)).is_err());
     }
@@ -426,11 +431,11 @@ mod tests {
         let token = unsigned_token(&claims, Millis(5000), 10);
         let scope_claim = "scope".to_owned();
         let user_claim = "sub".to_owned();
-        let wants = |scope: &str| BearerRules {
+        let wants = |scope: &str| TokenValidationConfig {
             required_scopes: vec![scope.into()],
             scope_claim: scope_claim.clone(),
             user_claim: user_claim.clone(),
-            ..BearerRules::default()
+            ..TokenValidationConfig::default()
         };
         let identity = check(&token, &wants("b"), &KeySets::default(), Millis(5000)).expect("valid");
         assert_eq!((identity.expires, expiry(&token)), (Some(Millis(15_000)), Some(Millis(15_000))));

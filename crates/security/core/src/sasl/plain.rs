@@ -19,9 +19,9 @@ pub(super) fn check(message: &[u8], users: &BTreeMap<String, Secret>) -> Result<
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
     let [authorization_id, username, password] = parts[..] else {
         let count = parts.len();
-        return Err(Refusal::Told(format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}")));
+        return Err(Refusal::Public(format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}")));
     };
-    let failed = |why: &str| Refusal::Told(format!("Authentication failed: {why}"));
+    let failed = |why: &str| Refusal::Public(format!("Authentication failed: {why}"));
     if username.is_empty() {
         return Err(failed("username not specified"));
     }
@@ -72,7 +72,7 @@ mod tests {
             ("\0a\0b\0c\0d", "Invalid SASL/PLAIN response: expected 3 tokens, got 4"),
         ];
         for (message, text) in cases {
-            assert_eq!(answer(message), Err(Refusal::Told(text.into())), "{message:?}");
+            assert_eq!(answer(message), Err(Refusal::Public(text.into())), "{message:?}");
         }
     }
 }

@@ -19,11 +19,14 @@ use std::{collections::BTreeMap, error::Error, path::Path, sync::Arc};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use goldenscript::{Command, Context};
 use ottla_codec::persisted::metadata::{DelegationTokenRecord, FeatureLevelRecord};
-use ottla_config::{BearerRules, Claim, PasswordLogin, SaslListener, SaslMechanism, SaslRules, Secret};
-use ottla_metadata::{Fact, Image, feature::METADATA_VERSION};
+use ottla_config::{
+    Claim, PasswordCredentials, SaslListener, SaslMechanism, SaslMechanismConfig, Secret,
+    TokenValidationConfig,
+};
+use ottla_metadata::{Image, MetadataEntry, feature::METADATA_VERSION};
 use ottla_security_core::{
     sasl::{
-        Authentication, Client, Failure, KeySets, Surroundings, TokenError,
+        Authentication, AuthenticationFailure, Client, KeySets, SaslContext, TokenError,
         scram::{Credential, Hash, MIN_ITERATIONS, TokenCredentials},
         unsigned_token,
     },
@@ -65,22 +68,32 @@ impl Connection {
         for hash in [Hash::Sha256, Hash::Sha512] {
             let salted = hash.salted_password(password, b"salt", MIN_ITERATIONS);
             let record = Credential::new(hash, &salted, b"salt", MIN_ITERATIONS).record(hash, name);
-            self.image.apply(&Fact::at_level(record, i16::MAX));
+            self.image.apply(&MetadataEntry::at_level(record, i16::MAX));
         }
     }
 
     fn enable(&mut self, mechanism: SaslMechanism, max_reauth_ms: i64) {
         let users = if mechanism == SaslMechanism::Plain { &self.users } else { &self.node }.clone();
         // Without keys, tokens must be unsigned.
-        let rules = BearerRules { user_claim: "sub".into(), clock_skew_ms: 1000, ..BearerRules::default() };
+        let rules = TokenValidationConfig {
+            user_claim: "sub".into(),
+            clock_skew_ms: 1000,
+            ..TokenValidationConfig::default()
+        };
         let bearer = (mechanism == SaslMechanism::OauthBearer).then(|| Arc::new(rules));
-        self.rules.mechanisms.push(SaslRules { mechanism, users, max_reauth_ms, bearer, kerberos: None });
+        self.rules.mechanisms.push(SaslMechanismConfig {
+            mechanism,
+            users,
+            max_reauth_ms,
+            bearer,
+            kerberos: None,
+        });
     }
 
     /// Sends a token, and returns the server's response token and the session lifetime.
-    fn token(&mut self, token: &[u8]) -> Result<(Vec<u8>, i64), Failure> {
+    fn token(&mut self, token: &[u8]) -> Result<(Vec<u8>, i64), AuthenticationFailure> {
         self.drawn += 1;
-        let around = Surroundings {
+        let around = SaslContext {
             image: &self.image,
             token_secret: Some("secret"),
             token_credentials: &self.token_credentials,
@@ -131,7 +144,7 @@ fn show(token: &[u8]) -> String {
     String::from_utf8_lossy(token).replace(['\0', '\u{1}'], "|")
 }
 
-fn refused(failure: &Failure) -> String {
+fn refused(failure: &AuthenticationFailure) -> String {
     let details = failure.details.as_ref().map_or(String::new(), |details| format!(" ({details})"));
     format!("refused: {}{details}", failure.message)
 }
@@ -168,19 +181,21 @@ impl goldenscript::Runner for Connection {
                     .with_owner(format!("User:{owner}").into())
                     .with_max_timestamp(i64::MAX)
                     .with_expiration_timestamp(self.wall().plus(ms).0);
-                self.image.apply(&Fact::at_level(token, i16::MAX));
+                self.image.apply(&MetadataEntry::at_level(token, i16::MAX));
                 return Ok(String::new());
             }
             "joined" => {
                 let version = FeatureLevelRecord::default().with_name(METADATA_VERSION.into());
-                self.image.apply(&Fact::at_level(version.with_feature_level(25), i16::MAX));
+                self.image.apply(&MetadataEntry::at_level(version.with_feature_level(25), i16::MAX));
                 return Ok(String::new());
             }
             "tick" => {
                 self.now += next()?.parse::<i64>()?;
                 String::new()
             }
-            "again" => if self.authentication.restart(Millis(self.now)) { "yes" } else { "no" }.into(),
+            "again" => {
+                if self.authentication.begin_reauthentication(Millis(self.now)) { "yes" } else { "no" }.into()
+            }
             "handshake" => {
                 let name = next()?;
                 let version = args.take_key("v").map_or(Ok(1), str::parse)?;
@@ -192,14 +207,17 @@ impl goldenscript::Runner for Connection {
                 Err(failure) => refused(&failure),
             },
             "login" => {
-                let login = PasswordLogin::new(mechanism(&next()?)?, &next()?, &next()?);
+                let login = PasswordCredentials::new(mechanism(&next()?)?, &next()?, &next()?);
                 self.login(Client::with_password(&login, &[200; 32]))
             }
             "token_login" => {
                 let id = next()?;
                 let password = BASE64_STANDARD.encode(token::hmac("secret", &id));
-                let login = PasswordLogin::new(SaslMechanism::ScramSha256, &id, &password);
-                self.login(Client::with_password(&PasswordLogin { is_token: true, ..login }, &[200; 32]))
+                let login = PasswordCredentials::new(SaslMechanism::ScramSha256, &id, &password);
+                self.login(Client::with_password(
+                    &PasswordCredentials { is_token: true, ..login },
+                    &[200; 32],
+                ))
             }
             "bearer" => {
                 let claims = [("sub".to_owned(), Claim::Text(next()?))].into();
@@ -242,7 +260,7 @@ proptest! {
             connection.user(&name, &password);
             connection.enable(mechanism, 0);
             connection.authentication.handshake(&connection.rules, mechanism.name(), 1).expect("enabled");
-            let login = PasswordLogin::new(mechanism, &name, tried);
+            let login = PasswordCredentials::new(mechanism, &name, tried);
             let shown = connection.login(Client::with_password(&login, &[200; 32]));
             prop_assert_eq!(connection.authentication.principal().is_some(), right, "{}", shown);
             prop_assert_eq!(shown.ends_with("satisfied"), right);
@@ -282,7 +300,7 @@ proptest! {
         connection.user("ann", "secret");
         connection.enable(SaslMechanism::ScramSha256, 0);
         connection.authentication.handshake(&connection.rules, "SCRAM-SHA-256", 1).expect("enabled");
-        let login = PasswordLogin::new(SaslMechanism::ScramSha256, "ann", "secret");
+        let login = PasswordCredentials::new(SaslMechanism::ScramSha256, "ann", "secret");
         let (mut client, first) = Client::with_password(&login, &[1; 32]);
         let (challenge, _) = connection.token(&first).expect("a challenge");
         let mut proof = client.answer(&challenge).expect("valid").expect("a proof");

@@ -10,7 +10,7 @@ fn with_files(names: &[&str]) -> TlsConfig {
     TlsConfig { revocation_lists, ..config("server.pem") }
 }
 
-fn read(config: &TlsConfig, files: Files<'_>) -> Result<RevocationLists, String> {
+fn read(config: &TlsConfig, files: ReadFile<'_>) -> Result<RevocationLists, String> {
     trusting("cases/trusted.pem").read_lists(config, files).map_err(|error| error.to_string())
 }
 

@@ -30,7 +30,7 @@ const BLOCK: usize = 8;
 const JCEKS_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.19.1");
 
 /// Reason why a key cannot be decrypted.
-pub(super) enum Failure {
+pub(super) enum DecryptError {
     Malformed,
     WrongPassword,
     /// The scheme with this OID, or one of its parameters, is not supported.
@@ -38,21 +38,21 @@ pub(super) enum Failure {
 }
 
 /// Returns the key in an `EncryptedPrivateKeyInfo`. Both are in DER encoding.
-pub(super) fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
-    let info = EncryptedPrivateKeyInfo::from_der(encrypted).map_err(|_| Failure::Malformed)?;
+pub(super) fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, DecryptError> {
+    let info = EncryptedPrivateKeyInfo::from_der(encrypted).map_err(|_| DecryptError::Malformed)?;
     let scheme = info.encryption_algorithm.oid;
     let data = info.encrypted_data.as_bytes();
     let parameters = || {
         let any = info.encryption_algorithm.parameters.as_ref();
         let parameters: Pkcs12PbeParams =
-            any.and_then(|any| any.decode_as().ok()).ok_or(Failure::Malformed)?;
+            any.and_then(|any| any.decode_as().ok()).ok_or(DecryptError::Malformed)?;
         let is_bounded = (1..=MAX_ITERATIONS).contains(&parameters.iterations);
-        is_bounded.then_some(parameters).ok_or(Failure::Unsupported(scheme))
+        is_bounded.then_some(parameters).ok_or(DecryptError::Unsupported(scheme))
     };
     let key = match scheme {
         PBES2_OID => {
-            let info =
-                EncryptedPrivateKeyInfoRef::try_from(encrypted).map_err(|_| Failure::Unsupported(scheme))?;
+            let info = EncryptedPrivateKeyInfoRef::try_from(encrypted)
+                .map_err(|_| DecryptError::Unsupported(scheme))?;
             info.decrypt(password).ok().map(|key| key.as_bytes().to_vec())
         }
         PKCS_12_PBE_WITH_SHAAND3_KEY_TRIPLE_DES_CBC => {
@@ -62,10 +62,10 @@ pub(super) fn decrypt(encrypted: &[u8], password: &str) -> Result<Vec<u8>, Failu
         PKCS_12_PBEWITH_SHAAND40_BIT_RC2_CBC => with_sha1::<Rc2>(data, password, &parameters()?, 5),
         PBE_WITH_MD5_AND_DES_CBC_OID => with_md5(data, password, &parameters()?),
         JCEKS_OID => with_md5_twice(data, password, &parameters()?),
-        _ => return Err(Failure::Unsupported(scheme)),
+        _ => return Err(DecryptError::Unsupported(scheme)),
     };
     // A wrong password can lead to valid padding by chance.
-    key.filter(|key| PrivateKeyInfoRef::try_from(&key[..]).is_ok()).ok_or(Failure::WrongPassword)
+    key.filter(|key| PrivateKeyInfoRef::try_from(&key[..]).is_ok()).ok_or(DecryptError::WrongPassword)
 }
 
 /// Decrypts with a scheme of RFC 7292, appendix C.

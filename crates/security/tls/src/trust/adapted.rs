@@ -32,7 +32,7 @@ const X400_ADDRESS: u8 = 0xa3;
 
 /// A certificate and its patched copy for webpki. A malformed certificate is copied unchanged.
 #[derive(Debug)]
-pub(super) struct Adapted<'a> {
+pub(super) struct AdaptedCertificate<'a> {
     original: &'a [u8],
     pub(super) copy: CertificateDer<'static>,
     /// True if `CA:TRUE` was cleared in the copy.
@@ -41,9 +41,9 @@ pub(super) struct Adapted<'a> {
     signed: Range<usize>,
 }
 
-impl<'a> Adapted<'a> {
+impl<'a> AdaptedCertificate<'a> {
     /// Adapts a peer's end-entity certificate.
-    pub(super) fn own(original: &'a [u8]) -> Self {
+    pub(super) fn end_entity(original: &'a [u8]) -> Self {
         Self::new(original, true)
     }
 
@@ -87,7 +87,7 @@ impl<'a> Adapted<'a> {
 
 /// True if the copies of two different certificates have the same signed part. The signature of one could
 /// then be accepted for the other.
-pub(super) fn has_twins(all: &[Adapted<'_>]) -> bool {
+pub(super) fn has_colliding_copies(all: &[AdaptedCertificate<'_>]) -> bool {
     all.iter().any(|one| {
         let copy = &one.copy[one.signed.clone()];
         let original = &one.original[one.signed.clone()];

@@ -70,9 +70,10 @@ fn with_wrong_signature(certificate: &[u8]) -> CertificateDer<'static> {
 
 /// Verifies `shown` against a self-signed root, bypassing the special rule for certificates that are
 /// themselves in the trust store.
-fn verify_with(root: &CertificateDer<'_>, shown: &CertificateDer<'_>, owner: Owner) -> Result<(), String> {
-    let trust = Trust::new(vec![root.clone().into_owned()], provider().signature_verification_algorithms);
-    let shown = Chain { owner, own: shown, others: &[], now: in_year(2050) };
+fn verify_with(root: &CertificateDer<'_>, shown: &CertificateDer<'_>, owner: PeerRole) -> Result<(), String> {
+    let trust =
+        TrustStore::new(vec![root.clone().into_owned()], provider().signature_verification_algorithms);
+    let shown = Chain { owner, end_entity: shown, intermediates: &[], now: in_year(2050) };
     let result = chain::verify(&shown, &trust, &RevocationLists::default());
     result.map(drop).map_err(|error| error.to_string())
 }
@@ -96,7 +97,7 @@ fn refuses_chain_when_a_signature_is_wrong() {
 fn refuses_chain_when_the_peer_has_changed_a_flag() {
     for family in ["ca-flag", "policy"] {
         let good = Case::new(family, "good");
-        Case { own: Adapted::own(&good.own).copy, ..good }.assert_refused("is wrong");
+        Case { own: AdaptedCertificate::end_entity(&good.own).copy, ..good }.assert_refused("is wrong");
     }
 }
 
@@ -167,8 +168,8 @@ fn refuses_chain_when_an_extension_forbids_it() {
 #[test]
 fn verifies_each_signature_that_ring_lacks() {
     for one in read("signatures") {
-        assert_eq!(verify_with(&one, &one, Owner::Client), Ok(()), "{:?}", CertificateNames::read(&one));
-        assert_refused(&verify_with(&one, &with_wrong_signature(&one), Owner::Client), "is wrong");
+        assert_eq!(verify_with(&one, &one, PeerRole::Client), Ok(()), "{:?}", CertificateNames::read(&one));
+        assert_refused(&verify_with(&one, &with_wrong_signature(&one), PeerRole::Client), "is wrong");
     }
 }
 
@@ -182,7 +183,7 @@ fn refuses_weak_signatures_and_further_conditions() {
         ("explicit", "critical extension"),
     ] {
         let one = named("refused", name);
-        for owner in [Owner::Client, Owner::Server] {
+        for owner in [PeerRole::Client, PeerRole::Server] {
             assert_refused(&verify_with(&one, &one, owner), cause);
         }
     }
@@ -229,16 +230,16 @@ fn gives_up_when_many_cas_have_the_same_name() {
 }
 
 #[test]
-fn changes_only_the_flag_when_a_certificate_is_damaged() {
+fn changes_only_the_flag_when_a_certificate_is_corrupt() {
     for family in ["ca-flag", "policy"] {
         let good = named(family, "good");
         for (position, byte) in
             (0..good.len()).flat_map(|position| [0, 1, 0x30, 0xff].map(|byte| (position, byte)))
         {
-            let mut damaged = good.to_vec();
-            damaged[position] = byte;
-            let copy = Adapted::own(&damaged).copy;
-            let changes: Vec<_> = damaged.iter().zip(copy.iter()).filter(|(old, new)| old != new).collect();
+            let mut corrupted = good.to_vec();
+            corrupted[position] = byte;
+            let copy = AdaptedCertificate::end_entity(&corrupted).copy;
+            let changes: Vec<_> = corrupted.iter().zip(copy.iter()).filter(|(old, new)| old != new).collect();
             assert!(matches!(changes[..], [] | [(0xff, 0)]), "{family} {position}");
         }
     }

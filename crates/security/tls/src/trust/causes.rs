@@ -6,7 +6,7 @@ use rustls::{CertificateError, Error, OtherError, pki_types::CertificateDer};
 use webpki::DerTypeId;
 use x509_cert::name::Name;
 
-use super::{Chain, Trust};
+use super::{Chain, TrustStore};
 use crate::certificate::{distinguished_name, is_ca, parse};
 
 pub(super) const MAY_NOT_SIGN: &str = "an issuer in its chain may not sign certificates. Issuers need CA:TRUE, and \
@@ -22,7 +22,7 @@ pub(crate) fn refusal(why: &str) -> Error {
 
 /// Turns a webpki error into the error that is logged. Its kind also determines the TLS alert that the peer
 /// receives.
-pub(super) fn explain(error: webpki::Error, chain: &Chain<'_>, trust: &Trust) -> Error {
+pub(super) fn explain(error: webpki::Error, chain: &Chain<'_>, trust: &TrustStore) -> Error {
     use webpki::Error as E;
     refusal(match error {
         E::UnknownIssuer => {
@@ -42,7 +42,7 @@ pub(super) fn explain(error: webpki::Error, chain: &Chain<'_>, trust: &Trust) ->
         // webpki also tries the other CA of the same name, and the resulting signature error hides the real
         // one.
         E::InvalidSignatureForPublicKey
-            if chain.others.iter().any(|one| is_self_issued(one) && !trust.has(one)) =>
+            if chain.intermediates.iter().any(|one| is_self_issued(one) && !trust.has(one)) =>
         {
             "its chain has a self-issued certificate that has version 1 or exceeds a pathlen, or a signature is \
              wrong. Check the trust store"
@@ -76,10 +76,10 @@ pub(super) fn explain(error: webpki::Error, chain: &Chain<'_>, trust: &Trust) ->
 
 /// Explains an unknown issuer whose name matches, exactly or nearly, a certificate in the trust store or in
 /// the chain.
-fn similar_issuer(chain: &Chain<'_>, trust: &Trust) -> Option<&'static str> {
+fn similar_issuer(chain: &Chain<'_>, trust: &TrustStore) -> Option<&'static str> {
     let trusted = trust.subjects.get_or_init(|| subjects(&trust.certificates));
-    let sent = subjects(chain.others);
-    let all = [chain.own].into_iter().chain(chain.others);
+    let sent = subjects(chain.intermediates);
+    let all = [chain.end_entity].into_iter().chain(chain.intermediates);
     all.filter(|one| !is_self_issued(one)).find_map(|one| {
         let certificate = parse(one).ok()?;
         let issuer = certificate.tbs_certificate().issuer();

@@ -12,11 +12,11 @@ use rustls::{
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeId, KeyPurposeIdIter, VerifiedPath};
 
 use super::{
-    Chain, Owner, Trust,
-    adapted::{Adapted, has_twins},
+    Chain, PeerRole, TrustStore,
+    adapted::{AdaptedCertificate, has_colliding_copies},
     causes::{MAY_NOT_SIGN, explain, refusal},
     constraints::Constraints,
-    signatures::{Budget, Limited},
+    signatures::{Budget, BudgetedAlgorithm},
 };
 use crate::{
     RevocationLists,
@@ -33,7 +33,7 @@ const FOR_SERVERS: [KeyPurposeId<'static>; 2] =
 const MIN_RSA_KEY_BYTES: usize = 268;
 
 /// webpki calls this for each certificate that it adds to a path.
-impl ExtendedKeyUsageValidator for &Search<'_> {
+impl ExtendedKeyUsageValidator for &PathSearch<'_> {
     fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
         if !self.budget.step() {
             return Err(webpki::Error::MaximumPathBuildCallsExceeded);
@@ -41,13 +41,15 @@ impl ExtendedKeyUsageValidator for &Search<'_> {
         let purposes = purposes.collect::<Result<Vec<_>, _>>()?;
         match self.chain.owner {
             // Java checks the usage only of the client's end-entity certificate, which `verify` does.
-            Owner::Client => Ok(()),
+            PeerRole::Client => Ok(()),
             // Servers are often verified against the system's CAs, which rely on extended key usages to
             // restrict their intermediates.
-            Owner::Server if purposes.is_empty() || purposes.iter().any(|one| FOR_SERVERS.contains(one)) => {
+            PeerRole::Server
+                if purposes.is_empty() || purposes.iter().any(|one| FOR_SERVERS.contains(one)) =>
+            {
                 Ok(())
             }
-            Owner::Server => {
+            PeerRole::Server => {
                 Err(webpki::Error::RequiredEkuNotFoundContext(webpki::RequiredEkuNotFoundContext {
                     required: webpki::KeyUsage::server_auth(),
                     present: Vec::new(),
@@ -61,48 +63,50 @@ impl ExtendedKeyUsageValidator for &Search<'_> {
 /// to a trusted CA. Returns the name constraints of the CAs on the path.
 pub(super) fn verify(
     chain: &Chain<'_>,
-    trust: &Trust,
+    trust: &TrustStore,
     lists: &RevocationLists,
 ) -> Result<Constraints, Error> {
-    let search = Search { chain, trust, lists, budget: Budget::default() };
-    let constraints =
-        search.run(chain.own, chain.others, None).or_else(|refused| search.run_adapted(refused))?;
+    let search = PathSearch { chain, trust, lists, budget: Budget::default() };
+    let constraints = search
+        .run(chain.end_entity, chain.intermediates, None)
+        .or_else(|refused| search.run_adapted(refused))?;
     // The handshake would fail later, with an error that hides the cause.
-    if PublicKey::of(chain.own).is_some_and(|key| is_short(&key)) {
+    if PublicKey::of(chain.end_entity).is_some_and(|key| is_short(&key)) {
         return Err(refusal("its RSA key has fewer than 2048 bits. Create a longer key"));
     }
-    if matches!(chain.owner, Owner::Client) {
-        check_client_usage(chain.own).map_err(refusal)?;
+    if matches!(chain.owner, PeerRole::Client) {
+        check_client_usage(chain.end_entity).map_err(refusal)?;
     }
     Ok(constraints)
 }
 
 /// The state of path building for one chain.
-struct Search<'a> {
+struct PathSearch<'a> {
     chain: &'a Chain<'a>,
-    trust: &'a Trust,
+    trust: &'a TrustStore,
     lists: &'a RevocationLists,
     budget: Budget,
 }
 
-impl Search<'_> {
+impl PathSearch<'_> {
     /// Searches again with adapted copies, if the chain contains something that only Java accepts.
     ///
     /// This is tried after any error, because webpki reports only one error for all the paths that it tried,
     /// so the error does not show whether adapting would help.
     fn run_adapted(&self, refused: Error) -> Result<Constraints, Error> {
         let Self { chain, trust, .. } = *self;
-        let issuers = chain.others.iter().map(|other| Adapted::issuer(other));
-        let all: Vec<_> = [Adapted::own(chain.own)].into_iter().chain(issuers).collect();
-        if !all.iter().any(Adapted::is_changed) {
+        let issuers = chain.intermediates.iter().map(|other| AdaptedCertificate::issuer(other));
+        let all: Vec<_> =
+            [AdaptedCertificate::end_entity(chain.end_entity)].into_iter().chain(issuers).collect();
+        if !all.iter().any(AdaptedCertificate::is_changed) {
             return Err(refused);
         }
-        if has_twins(&all) {
+        if has_colliding_copies(&all) {
             return Err(explain(webpki::Error::InvalidSignatureForPublicKey, chain, trust));
         }
         let others: Vec<_> = all[1..].iter().map(|one| CertificateDer::from(&*one.copy)).collect();
         let constraints = self.run(&all[0].copy, &others, Some(&all[..]))?;
-        if all[0].hides_ca && !may_sign_handshakes(chain.own) {
+        if all[0].hides_ca && !may_sign_handshakes(chain.end_entity) {
             return Err(refusal(
                 "it has CA:TRUE, and its key usage lacks digitalSignature. Issue it with that usage",
             ));
@@ -110,19 +114,23 @@ impl Search<'_> {
         Ok(constraints)
     }
 
-    /// Lets webpki find and validate a path. `own` and `others` are the certificates of the chain, or their
+    /// Lets webpki find and validate a path. `end_entity` and `intermediates` are the certificates of the chain, or their
     /// adapted copies if `copies` is set.
     fn run(
         &self,
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        copies: Option<&[Adapted<'_>]>,
+        copies: Option<&[AdaptedCertificate<'_>]>,
     ) -> Result<Constraints, Error> {
         let chain = self.chain;
         let trust = self.trust;
         let budget = &self.budget;
-        let limited: Vec<_> =
-            trust.algorithms.all.iter().map(|one| Limited { algorithm: *one, budget, copies }).collect();
+        let limited: Vec<_> = trust
+            .algorithms
+            .all
+            .iter()
+            .map(|one| BudgetedAlgorithm { algorithm: *one, budget, copies })
+            .collect();
         let algorithms: Vec<_> =
             limited.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
         // A webpki error cannot carry our explanations, so keep the result for the last path that webpki
@@ -148,15 +156,15 @@ impl Search<'_> {
         }
     }
 
-    /// Performs the checks that webpki lacks, on the original certificates of a path. `others` are the
+    /// Performs the checks that webpki lacks, on the original certificates of a path. `intermediates` are the
     /// intermediates as they were passed to webpki.
     fn check(&self, path: &VerifiedPath<'_>, others: &[CertificateDer<'_>]) -> Result<Constraints, Error> {
         let Self { chain, trust, lists, .. } = *self;
-        let own: &[u8] = chain.own;
+        let own: &[u8] = chain.end_entity;
         let mut originals = vec![own];
         for issuer in path.intermediate_certificates() {
             let position = others.iter().position(|other| **other == *issuer.der());
-            let original: &[u8] = &chain.others[position.ok_or(CertificateError::UnknownIssuer)?];
+            let original: &[u8] = &chain.intermediates[position.ok_or(CertificateError::UnknownIssuer)?];
             if !is_ca(original) {
                 return Err(refusal(MAY_NOT_SIGN));
             }

@@ -20,7 +20,7 @@ pub(super) fn verify_tls12(
     signature: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let Some(key) = unreachable_key(certificate) else {
+    let Some(key) = key_if_unparsable_by_webpki(certificate) else {
         return verify_tls12_signature(message, certificate, signature, algorithms);
     };
     let schemes = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
@@ -39,7 +39,7 @@ pub(super) fn verify_tls13(
     signature: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let Some(key) = unreachable_key(certificate) else {
+    let Some(key) = key_if_unparsable_by_webpki(certificate) else {
         return verify_tls13_signature(message, certificate, signature, algorithms);
     };
     verify_tls13_signature_with_raw_key(
@@ -52,6 +52,6 @@ pub(super) fn verify_tls13(
 
 /// Returns the public key of a certificate that webpki cannot parse, because of an old X.509 version or a
 /// critical policy. Returns `None` if webpki can parse it.
-fn unreachable_key(certificate: &CertificateDer<'_>) -> Option<PublicKey> {
+fn key_if_unparsable_by_webpki(certificate: &CertificateDer<'_>) -> Option<PublicKey> {
     EndEntityCert::try_from(certificate).err().and_then(|_| PublicKey::of(certificate))
 }

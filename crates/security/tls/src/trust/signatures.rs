@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm};
 
-use super::adapted::Adapted;
+use super::adapted::AdaptedCertificate;
 use crate::algorithms;
 
 /// Maximum number of signatures verified for one chain; any further ones are treated as invalid. webpki has
@@ -45,14 +45,14 @@ impl Budget {
 
 /// An algorithm that verifies signatures while the budget lasts.
 #[derive(Debug)]
-pub(super) struct Limited<'a> {
+pub(super) struct BudgetedAlgorithm<'a> {
     pub(super) algorithm: &'a dyn SignatureVerificationAlgorithm,
     pub(super) budget: &'a Budget,
     /// The adapted copies that webpki was given, or `None` if it was given the originals.
-    pub(super) copies: Option<&'a [Adapted<'a>]>,
+    pub(super) copies: Option<&'a [AdaptedCertificate<'a>]>,
 }
 
-impl SignatureVerificationAlgorithm for Limited<'_> {
+impl SignatureVerificationAlgorithm for BudgetedAlgorithm<'_> {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
         self.budget.all.fetch_add(1, Relaxed);
         self.budget.slow.fetch_add(usize::from(algorithms::is_slow(self.algorithm)), Relaxed);

@@ -21,7 +21,7 @@ fn decides_each_prepared_chain_and_names_the_cause() {
     let all = prepared();
     let mut wrong = Vec::new();
     assert!(all.len() > 150);
-    for Prepared { name, results, chain } in all {
+    for ChainCase { name, results, chain } in all {
         let found = verify_at(&settings, &Arc::default(), &chain, "localhost", 2050);
         for (expected, found) in results.iter().zip(found) {
             let found = found.err().unwrap_or("accepted".into());
@@ -37,8 +37,8 @@ fn decides_each_prepared_chain_and_names_the_cause() {
 fn checks_identity_providers_with_the_rules_of_rustls() {
     let accepts = |name: &str, checks_host_names: bool| {
         let trust_store = store("PEM", "cases/trusted.pem", None);
-        let verifier =
-            usable(TlsConfig { trust_store, checks_host_names, ..config("server.pem") }).provider_verifier();
+        let verifier = usable(TlsConfig { trust_store, checks_host_names, ..config("server.pem") })
+            .identity_provider_verifier();
         let chain = prepared_chain(name);
         let host = ServerName::try_from("localhost").expect("a host");
         verifier.verify_server_cert(&chain[0], &chain[1..], &host, &[], in_year(2050)).is_ok()
@@ -55,7 +55,7 @@ fn checks_identity_providers_with_the_rules_of_rustls() {
 }
 
 #[test]
-fn refuses_old_certificates_that_are_damaged_or_expired() {
+fn refuses_old_certificates_that_are_corrupt_or_expired() {
     let clients = trusting("ca.pem").client_verifier(&Arc::default()).expect("roots");
     let valid = certificates("version1.pem").remove(0);
     clients.verify_client_cert(&valid, &[], in_year(2050)).expect("signed by the CA");
@@ -63,9 +63,9 @@ fn refuses_old_certificates_that_are_damaged_or_expired() {
         clients.verify_client_cert(&valid, &[], in_year(year)).expect_err("not valid at that time");
     }
     for byte in 0..valid.len() {
-        let mut damaged = valid.to_vec();
-        damaged[byte] ^= 1;
-        clients.verify_client_cert(&damaged.into(), &[], in_year(2050)).expect_err("damaged");
+        let mut corrupted = valid.to_vec();
+        corrupted[byte] ^= 1;
+        clients.verify_client_cert(&corrupted.into(), &[], in_year(2050)).expect_err("damaged");
     }
 }
 

@@ -15,13 +15,13 @@ use rustls::{
     },
 };
 
-use super::{Chain, Owner, Trust, adapted::Adapted, constraints::Constraints, handshake};
+use super::{Chain, PeerRole, TrustStore, adapted::AdaptedCertificate, constraints::Constraints, handshake};
 use crate::{CertificateNames, RevocationLists, SettingsError};
 
 /// Verifies client certificates.
 #[derive(Debug)]
-pub(crate) struct Clients {
-    trust: Arc<Trust>,
+pub(crate) struct ClientVerifier {
+    trust: Arc<TrustStore>,
     lists: Arc<RevocationLists>,
     /// True if clients without a certificate are refused.
     required: bool,
@@ -30,9 +30,9 @@ pub(crate) struct Clients {
     subjects: Vec<DistinguishedName>,
 }
 
-impl Clients {
+impl ClientVerifier {
     pub(crate) fn new(
-        trust: Arc<Trust>,
+        trust: Arc<TrustStore>,
         lists: Arc<RevocationLists>,
         required: bool,
     ) -> Result<Self, SettingsError> {
@@ -45,7 +45,7 @@ impl Clients {
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.required
     }
@@ -60,7 +60,10 @@ impl ClientCertVerifier for Clients {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust.verify(&Chain { owner: Owner::Client, own, others, now }, &self.lists)?;
+        self.trust.verify(
+            &Chain { owner: PeerRole::Client, end_entity: own, intermediates: others, now },
+            &self.lists,
+        )?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -89,8 +92,8 @@ impl ClientCertVerifier for Clients {
 
 /// Verifies the server certificates of other nodes, or of identity providers.
 #[derive(Debug)]
-pub(crate) struct Servers {
-    trust: Arc<Trust>,
+pub(crate) struct ServerVerifier {
+    trust: Arc<TrustStore>,
     lists: Arc<RevocationLists>,
     checks_host_names: bool,
     /// If set, certificates are verified against these CAs by rustls' rules instead of Java's, unless the
@@ -98,18 +101,22 @@ pub(crate) struct Servers {
     strict: Option<RootCertStore>,
 }
 
-impl Servers {
-    pub(crate) fn nodes(trust: Arc<Trust>, lists: Arc<RevocationLists>, checks_host_names: bool) -> Self {
+impl ServerVerifier {
+    pub(crate) fn nodes(
+        trust: Arc<TrustStore>,
+        lists: Arc<RevocationLists>,
+        checks_host_names: bool,
+    ) -> Self {
         Self { trust, lists, checks_host_names, strict: None }
     }
 
-    pub(crate) fn identity_providers(trust: Arc<Trust>, checks_host_names: bool) -> Self {
+    pub(crate) fn identity_providers(trust: Arc<TrustStore>, checks_host_names: bool) -> Self {
         let strict = Some(store_of(&trust.cas));
         Self { trust, lists: Arc::default(), checks_host_names, strict }
     }
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
@@ -134,8 +141,10 @@ impl ServerCertVerifier for Servers {
                 verify_server_name(&parsed, host)?;
             }
         } else {
-            let constraints =
-                self.trust.verify(&Chain { owner: Owner::Server, own, others, now }, &self.lists)?;
+            let constraints = self.trust.verify(
+                &Chain { owner: PeerRole::Server, end_entity: own, intermediates: others, now },
+                &self.lists,
+            )?;
             if self.checks_host_names {
                 verify_host(own, host, &constraints)?;
             }
@@ -182,7 +191,9 @@ fn verify_host(
         |one: &CertificateDer<'_>| Some(verify_server_name(&ParsedCertificate::try_from(one).ok()?, host));
     // webpki can parse a certificate with a critical policy only as an adapted copy, and cannot parse an old
     // X.509 version at all.
-    let error = match verify(certificate).or_else(|| verify(&Adapted::own(certificate).copy)) {
+    let error = match verify(certificate)
+        .or_else(|| verify(&AdaptedCertificate::end_entity(certificate).copy))
+    {
         Some(Ok(())) => return Ok(()),
         Some(Err(error)) => error,
         None => CertificateError::NotValidForNameContext { expected: host.to_owned(), presented: Vec::new() }

@@ -4,14 +4,14 @@
 
 use rustls::{CertificateError, Error, pki_types::UnixTime};
 
-use super::{Trust, refusal};
-use crate::{old_certificate::OldCertificate, signed::PublicKey};
+use super::{TrustStore, refusal};
+use crate::{legacy_certificate::LegacyCertificate, signed::PublicKey};
 
 /// Checks that the certificate is valid at `now`. Returns the certificate of the trusted CA that has signed
 /// it.
 pub(super) fn signer<'a>(
-    certificate: &OldCertificate,
-    trust: &'a Trust,
+    certificate: &LegacyCertificate,
+    trust: &'a TrustStore,
     now: UnixTime,
 ) -> Result<&'a [u8], Error> {
     if now.as_secs() < *certificate.valid.start() {
@@ -29,7 +29,7 @@ pub(super) fn signer<'a>(
         if *anchor.subject != certificate.issuer[..] || anchor.name_constraints.is_some() {
             continue;
         }
-        if PublicKey::of(ca).is_some_and(|key| certificate.signed.is_by(&key, &trust.algorithms)) {
+        if PublicKey::of(ca).is_some_and(|key| certificate.signed.is_signed_by(&key, &trust.algorithms)) {
             return Ok(&**ca);
         }
         error = CertificateError::BadSignature.into();

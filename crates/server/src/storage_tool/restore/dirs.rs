@@ -64,12 +64,12 @@ fn check_contents(dirs: &[String]) -> Result<(), String> {
 }
 
 /// Locked and marked log directories with empty stages.
-pub(super) struct Claim {
+pub(super) struct LockedDirs {
     dirs: Vec<PathBuf>,
     _locks: Vec<File>,
 }
 
-impl Claim {
+impl LockedDirs {
     /// Locks and marks the directories, and removes the files of an unfinished restore. `ids` are their new
     /// ids.
     pub(super) fn new(paths: &[String], ids: &[Uuid]) -> Result<Self, String> {
@@ -181,8 +181,8 @@ mod tests {
         ["metadata", "data"].map(|name| root.join(name).to_string_lossy().into_owned())
     }
 
-    fn staged(dirs: &[String], cluster_id: &str) -> Claim {
-        let claim = Claim::new(dirs, &IDS).expect("claims");
+    fn staged(dirs: &[String], cluster_id: &str) -> LockedDirs {
+        let claim = LockedDirs::new(dirs, &IDS).expect("claims");
         for (stage, id) in claim.stages().iter().zip(IDS) {
             format_one(stage, cluster_id, 1, id).expect("formats");
             fs::write(Path::new(stage).join(cluster_id), "records").expect("writes");
@@ -215,11 +215,11 @@ mod tests {
     fn keeps_other_data_when_a_restore_is_unfinished() {
         let root = tempfile::tempdir().expect("a directory");
         let dirs = two_dirs(root.path());
-        drop(Claim::new(&dirs[..1], &IDS[..1]).expect("claims"));
+        drop(LockedDirs::new(&dirs[..1], &IDS[..1]).expect("claims"));
         fs::create_dir_all(Path::new(&dirs[1]).join("t-0")).expect("creates");
-        assert!(Claim::new(&dirs, &IDS).is_err_and(|problem| problem.contains("is not empty")));
+        assert!(LockedDirs::new(&dirs, &IDS).is_err_and(|problem| problem.contains("is not empty")));
         format_one(&dirs[1], "other", 1, Uuid::from_u128(3000)).expect("formats");
-        assert!(Claim::new(&dirs, &IDS).is_err_and(|problem| problem.contains("already formatted")));
+        assert!(LockedDirs::new(&dirs, &IDS).is_err_and(|problem| problem.contains("already formatted")));
         assert!(Path::new(&dirs[1]).join("t-0").exists());
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_backup::restore::Plan;
 use ottla_bucket::Bucket;
-use ottla_tiered_core::owner::Identity;
+use ottla_tiered_core::owner::ClusterIdentity;
 use ottla_tiered_manager::owner::Takeover;
 use ottla_types::TopicId;
 use tokio::runtime::Runtime;
@@ -32,7 +32,7 @@ pub(super) fn take(
         ));
     }
     runtime.block_on(takeover.refuse_live_owner(bucket, Duration::ZERO))?;
-    let identity = Identity { cluster_id: plan.cluster_id().to_owned(), incarnation };
+    let identity = ClusterIdentity { cluster_id: plan.cluster_id().to_owned(), incarnation };
     runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source(args.from)))?;
     // A broker finishes no upload without a recent heartbeat, so the plan is still complete unless an old
     // broker has come back in the meantime.

@@ -9,7 +9,7 @@ use ottla_records::{BatchHeader, Codec, Producer, compression::Encoder};
 
 use crate::size::sized;
 use crate::support::{
-    Client, Home, MIB,
+    Client, MIB, NodeDir,
     requests::{PRODUCE, batch, create_topic, produce, produce_request, read_all, topic_name},
 };
 
@@ -65,7 +65,7 @@ fn search(client: &mut Client, timestamp: i64) -> i16 {
 
 #[test]
 fn refuses_or_stores_bombs_without_decompressing_them() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&["message.max.bytes=8388608"]);
     let mut client = node.connect();
     create_topic(&mut client, "bombs", 1, &[]);
@@ -112,7 +112,7 @@ fn refuses_or_stores_bombs_without_decompressing_them() {
 
 #[test]
 fn serves_other_clients_while_it_checks_a_bomb() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&["message.max.bytes=8388608"]);
     let mut client = node.connect();
     create_topic(&mut client, "bombs", 1, &[]);
@@ -134,7 +134,7 @@ fn serves_other_clients_while_it_checks_a_bomb() {
 
 #[test]
 fn allocates_nothing_for_announced_gigabytes() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let mut client = node.connect();
     create_topic(&mut client, "bombs", 1, &[]);

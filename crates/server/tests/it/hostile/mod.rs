@@ -1,8 +1,8 @@
 //! Malicious requests. The process must keep running and serve an ordinary client meanwhile, and its memory
 //! must stay within a small multiple of the bytes sent.
 
-mod announcements;
 mod bombs;
+mod declared_lengths;
 mod mutations;
 mod pressure;
 mod repeats;

@@ -22,8 +22,8 @@ use ottla_types::TopicId;
 use super::Random;
 use crate::size::sized;
 use crate::support::{
-    Client, Home, MIB, Node,
-    cluster::{CLUSTER_ID, Three},
+    Client, MIB, Node, NodeDir,
+    cluster::{CLUSTER_ID, ThreeNodeCluster},
     requests::{
         api_versions, await_coordinator, batch, commit_request, create_topic, create_topics_request,
         fetch_request, group_id, join_request, produce, produce_request, read_all, topic_name,
@@ -73,9 +73,9 @@ fn of_shapes(address: SocketAddr) -> Vec<Vec<u8>> {
 
 /// Requests that name existing things, in all versions that can do that.
 #[derive(Default)]
-struct Sensible(Vec<Vec<u8>>);
+struct ValidRequests(Vec<Vec<u8>>);
 
-impl Sensible {
+impl ValidRequests {
     fn add<R: Request + Message + HeaderVersion>(&mut self, request: &R) {
         let versions = R::VERSIONS;
         for version in versions.min..=versions.max {
@@ -103,7 +103,7 @@ impl Sensible {
 }
 
 fn sensible(id: TopicId) -> Vec<Vec<u8>> {
-    let mut all = Sensible::default();
+    let mut all = ValidRequests::default();
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let mut builder = BatchBuilder::new(0).compression(codec, None);
         for n in 0..6_u8 {
@@ -228,7 +228,7 @@ fn sweep(
 }
 
 /// Starts a node with a topic, records and a group. Sends the requests once, so that their caches are filled.
-fn prepared(home: &Home) -> (Node, TopicId) {
+fn prepared(home: &NodeDir) -> (Node, TopicId) {
     let node = home.start(&[]);
     let mut client = node.connect();
     let id = create_topic(&mut client, "live", 1, &[]);
@@ -250,7 +250,7 @@ fn finish(node: &Node, before: u64, what: usize) {
 
 #[test]
 fn survives_truncated_requests() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let (node, id) = prepared(&home);
     let requests = [of_shapes(node.address), sensible(id)].concat();
     node.reset_peak();
@@ -268,7 +268,7 @@ fn survives_truncated_requests() {
 
 #[test]
 fn survives_requests_with_a_changed_byte() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let (node, id) = prepared(&home);
     let requests = [of_shapes(node.address), sensible(id)].concat();
     node.reset_peak();
@@ -284,7 +284,7 @@ fn survives_requests_with_a_changed_byte() {
 /// Returns Ottla's private Raft requests between controllers: from a possible member, to another node, and
 /// without a sender.
 fn of_raft() -> Vec<Vec<u8>> {
-    let mut all = Sensible::default();
+    let mut all = ValidRequests::default();
     for from in [1, 2, 7] {
         let endpoint = OttlaRaftEndpoint {
             name: StrBytes::from_static_str("CONTROLLER"),
@@ -307,7 +307,7 @@ fn of_raft() -> Vec<Vec<u8>> {
 
 #[test]
 fn survives_changed_requests_to_the_controller() {
-    let mut cluster = Three::start("");
+    let mut cluster = ThreeNodeCluster::start("");
     let node = cluster.nodes.remove(&1).expect("it runs");
     let address = cluster.places[&1].controller();
     let requests = [of_shapes(address), of_raft()].concat();

@@ -4,14 +4,14 @@ use ottla_codec::messages::ProduceRequest;
 use ottla_records::Producer;
 
 use crate::support::{
-    Client, Home, MIB, many_files,
+    Client, MIB, NodeDir, raise_open_file_limit,
     requests::{FETCH, PRODUCE, batch, create_topic, fetch_request, produce, produce_request, read_all},
 };
 
 #[test]
 fn holds_no_memory_for_clients_that_do_not_read() {
-    many_files();
-    let home = Home::new();
+    raise_open_file_limit();
+    let home = NodeDir::new();
     let node = home.start(&["log.segment.bytes=16777216"]);
     let mut client = node.connect();
     create_topic(&mut client, "much", 1, &[]);
@@ -55,8 +55,8 @@ fn holds_no_memory_for_clients_that_do_not_read() {
 
 #[test]
 fn drops_requests_of_disconnected_clients() {
-    many_files();
-    let home = Home::new();
+    raise_open_file_limit();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let mut client = node.connect();
     create_topic(&mut client, "plain", 1, &[]);
@@ -83,7 +83,7 @@ fn drops_requests_of_disconnected_clients() {
 
 #[test]
 fn answers_pipelined_requests_in_order() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let mut client = node.connect();
     create_topic(&mut client, "plain", 1, &[]);

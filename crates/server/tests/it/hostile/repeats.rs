@@ -15,7 +15,7 @@ use ottla_codec::{
 use ottla_records::Producer;
 
 use crate::support::{
-    Client, Home, MIB,
+    Client, MIB, NodeDir,
     requests::{
         FETCH, PRODUCE, batch, commit_request, create_topic, create_topics_request, fetch_request, group_id,
         produce, produce_request, topic_name,
@@ -28,7 +28,7 @@ fn text(text: &str) -> StrBytes {
 
 #[test]
 fn answers_repeated_names_once() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&["node.id=7"]);
     let mut client = node.connect();
     create_topic(&mut client, "plain", 50, &[]);
@@ -83,7 +83,7 @@ fn answers_repeated_names_once() {
 
 #[test]
 fn refuses_a_topic_with_too_many_configs_quickly() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let mut client = node.connect();
     let mut request = create_topics_request("plain", 1, &[]);
@@ -112,7 +112,7 @@ fn pad(frame: Bytes, junk: usize) -> Vec<u8> {
 #[test]
 fn frees_frames_that_only_sessions_or_caches_use() {
     const JUNK: usize = 16 << 20;
-    let home = Home::new();
+    let home = NodeDir::new();
     let node = home.start(&[]);
     let mut client = node.connect();
     create_topic(&mut client, "plain", 1, &[]);

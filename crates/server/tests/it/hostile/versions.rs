@@ -12,7 +12,7 @@ use super::{
     Random,
     mutations::{frame, served},
 };
-use crate::support::{Client, TIMEOUT, cluster::Three};
+use crate::support::{Client, TIMEOUT, cluster::ThreeNodeCluster};
 
 const PRODUCE: i16 = 0;
 /// Number of samples per version that are tried with the short timeout. If none gets a response, as many
@@ -61,7 +61,7 @@ fn all_are_answered(address: SocketAddr) {
 
 #[test]
 fn answers_every_version_in_its_form() {
-    let cluster = Three::start("");
+    let cluster = ThreeNodeCluster::start("");
     let node = cluster.anyone();
     all_are_answered(node.address);
     for place in cluster.places.values() {

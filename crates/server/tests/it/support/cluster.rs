@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Home, Node, TIMEOUT};
+use super::{Node, NodeDir, TIMEOUT};
 
 pub const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 
@@ -29,14 +29,14 @@ pub fn ports<const N: usize>() -> [u16; N] {
 }
 
 /// Directory and configuration of a node. They outlive its process.
-pub struct Place {
-    pub home: Home,
+pub struct NodeSetup {
+    pub home: NodeDir,
     file: PathBuf,
 }
 
-impl Place {
+impl NodeSetup {
     pub fn new(id: i32, cluster_id: &str, lines: &str) -> Self {
-        let home = Home::new();
+        let home = NodeDir::new();
         let text = format!(
             "node.id={id}\ncontroller.listener.names=CONTROLLER\nlog.dirs={}\noffsets.topic.replication.factor=1\n\
              broker.heartbeat.interval.ms=500\nlog.retention.ms=-1\n{lines}\n",
@@ -61,18 +61,18 @@ impl Place {
 }
 
 /// Three nodes with both roles.
-pub struct Three {
-    pub places: BTreeMap<i32, Place>,
+pub struct ThreeNodeCluster {
+    pub places: BTreeMap<i32, NodeSetup>,
     pub nodes: BTreeMap<i32, Node>,
 }
 
-impl Three {
+impl ThreeNodeCluster {
     pub fn start(lines: &str) -> Self {
         let controllers: [u16; 3] = ports();
         let brokers: [u16; 3] = ports();
         let voters: Vec<String> =
             controllers.iter().zip(1..).map(|(port, id)| format!("{id}@127.0.0.1:{port}")).collect();
-        let places: BTreeMap<i32, Place> = (1..=3)
+        let places: BTreeMap<i32, NodeSetup> = (1..=3)
             .zip(controllers.iter().zip(brokers))
             .map(|(id, (controller, broker))| {
                 let lines = format!(
@@ -81,7 +81,7 @@ impl Three {
                      controller.quorum.voters={}\n{lines}",
                     voters.join(",")
                 );
-                (id, Place::new(id, CLUSTER_ID, &lines))
+                (id, NodeSetup::new(id, CLUSTER_ID, &lines))
             })
             .collect();
         let processes: Vec<_> =

@@ -9,7 +9,7 @@ use std::{
 use super::TIMEOUT;
 
 #[derive(Default)]
-struct Said {
+struct CapturedOutput {
     lines: Vec<String>,
     /// Number of closed streams, out of two.
     ended: u8,
@@ -18,7 +18,7 @@ struct Said {
 /// Standard output and standard error of a process.
 #[derive(Default)]
 pub struct Log {
-    output: Mutex<Said>,
+    output: Mutex<CapturedOutput>,
     more: Condvar,
 }
 
@@ -42,7 +42,7 @@ impl Log {
         self.more.notify_all();
     }
 
-    fn output(&self) -> MutexGuard<'_, Said> {
+    fn output(&self) -> MutexGuard<'_, CapturedOutput> {
         self.output.lock().expect("no follower panics")
     }
 
@@ -67,7 +67,7 @@ impl Log {
     }
 
     /// Waits until both streams are closed, which happens when the process ends.
-    pub fn wait_for_the_end(&self) {
+    pub fn wait_for_exit(&self) {
         let mut output = self.output();
         while output.ended < 2 {
             output = self.wait(output);
@@ -78,7 +78,7 @@ impl Log {
         self.output().ended == 2
     }
 
-    fn wait<'a>(&'a self, output: MutexGuard<'a, Said>) -> MutexGuard<'a, Said> {
+    fn wait<'a>(&'a self, output: MutexGuard<'a, CapturedOutput>) -> MutexGuard<'a, CapturedOutput> {
         let (output, timeout) = self.more.wait_timeout(output, TIMEOUT).expect("no follower panics");
         assert!(!timeout.timed_out(), "nothing for {TIMEOUT:?} after:\n{}", output.lines.join("\n"));
         output

@@ -26,9 +26,9 @@ use rustix::process::{Pid, Resource, Rlimit, getrlimit, kill_process, setrlimit}
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A temporary directory for one node.
-pub struct Home(tempfile::TempDir);
+pub struct NodeDir(tempfile::TempDir);
 
-impl Home {
+impl NodeDir {
     pub fn new() -> Self {
         Self(tempfile::tempdir().expect("a temporary directory"))
     }
@@ -79,7 +79,7 @@ impl Home {
     }
 
     /// Same as [`spawn`](Self::spawn), with a limit on open files.
-    pub fn spawn_with_files(&self, files: u32, arguments: &[&str]) -> Process {
+    pub fn spawn_with_file_limit(&self, files: u32, arguments: &[&str]) -> Process {
         let limit = format!("ulimit -n {files} && exec \"$0\" \"$@\"");
         self.spawn_by(&["/bin/sh", "-c", &limit], arguments)
     }
@@ -140,7 +140,7 @@ impl Process {
 
     /// Waits for the process to exit.
     pub fn end(&mut self) -> ExitStatus {
-        self.log.wait_for_the_end();
+        self.log.wait_for_exit();
         self.child.wait().expect("it is our child")
     }
 
@@ -247,7 +247,7 @@ impl Node {
 }
 
 /// Raises the limit on open files for this process and its children to the system's maximum.
-pub fn many_files() {
+pub fn raise_open_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let all = Rlimit { current: limit.maximum, maximum: limit.maximum };
     setrlimit(Resource::Nofile, all).expect("up to the hard limit everyone may");

@@ -7,15 +7,15 @@ use ottla_state_machine::Ctx;
 use ottla_types::{ApiError, ErrorCode, Offset};
 
 use super::{
-    Cause, SharePartition,
+    DeadLetterCause, SharePartition,
     entry::{Lock, State},
-    locks::{give_up, retry},
+    locks::{archive_or_dead_letter, retry},
     records::length,
 };
 
 /// The type of an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AcknowledgeType {
     /// The offset has no record for the application.
     Gap,
     /// The record was processed.
@@ -34,7 +34,7 @@ pub struct Acknowledgement {
     /// The offsets.
     pub offsets: Range<Offset>,
     /// The outcome of each.
-    pub outcome: Outcome,
+    pub outcome: AcknowledgeType,
 }
 
 /// An `AcknowledgementBatch` of a request.
@@ -58,8 +58,13 @@ impl Acknowledgement {
         batches: impl IntoIterator<Item = WireBatch<'a>>,
         may_renew: bool,
     ) -> Result<Vec<Self>, ErrorCode> {
-        const OUTCOMES: [Outcome; 5] =
-            [Outcome::Gap, Outcome::Accept, Outcome::Release, Outcome::Reject, Outcome::Renew];
+        const OUTCOMES: [AcknowledgeType; 5] = [
+            AcknowledgeType::Gap,
+            AcknowledgeType::Accept,
+            AcknowledgeType::Release,
+            AcknowledgeType::Reject,
+            AcknowledgeType::Renew,
+        ];
         let outcomes = &OUTCOMES[..4 + usize::from(may_renew)];
         let mut parsed = Vec::new();
         let mut previous = -1;
@@ -114,15 +119,17 @@ impl SharePartition {
         let mut is_changed = false;
         for Acknowledgement { offsets, outcome } in acknowledgements {
             let changed = self.change(offsets.clone(), |entry| match outcome {
-                Outcome::Gap => Some(entry.changed(State::Finished(RecordState::Archived))),
-                Outcome::Accept => Some(entry.changed(State::Finished(RecordState::Acknowledged))),
-                Outcome::Release => Some(retry(entry, &settings, ctx.now, random)),
-                Outcome::Reject => Some(give_up(entry, &settings, Cause::Rejected)),
-                Outcome::Renew => {
+                AcknowledgeType::Gap => Some(entry.changed(State::Finished(RecordState::Archived))),
+                AcknowledgeType::Accept => Some(entry.changed(State::Finished(RecordState::Acknowledged))),
+                AcknowledgeType::Release => Some(retry(entry, &settings, ctx.now, random)),
+                AcknowledgeType::Reject => {
+                    Some(archive_or_dead_letter(entry, &settings, DeadLetterCause::Rejected))
+                }
+                AcknowledgeType::Renew => {
                     entry.lock().map(|lock| entry.with(State::Held(Lock { until, ..lock.clone() })))
                 }
             });
-            is_changed |= changed > 0 && *outcome != Outcome::Renew;
+            is_changed |= changed > 0 && *outcome != AcknowledgeType::Renew;
         }
         Ok(is_changed)
     }
@@ -152,7 +159,7 @@ impl SharePartition {
         if unheld > 0 {
             return refuse(NOT_HELD);
         }
-        if *outcome == Outcome::Renew && !self.settings.allows_renewal {
+        if *outcome == AcknowledgeType::Renew && !self.settings.allows_renewal {
             return refuse("Renewing acquisition locks is not enabled for the group.");
         }
         Ok(())

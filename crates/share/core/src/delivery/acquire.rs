@@ -1,6 +1,6 @@
 //! Acquires records for a member, one log batch at a time.
 //!
-//! The driver gets an offset from [`SharePartition::wanted`], reads the batch at that offset from the log,
+//! The driver gets an offset from [`SharePartition::next_batch_request`], reads the batch at that offset from the log,
 //! and passes it to [`SharePartition::offer`]. This way it only reads batches that have deliverable records,
 //! and a record is never acquired unless its batch has been read (KAFKA-19808). Other calls may come between
 //! the two, because the driver reads the log without holding the lock.
@@ -11,7 +11,7 @@ use ottla_share_state::UNKNOWN_START;
 use ottla_types::{Millis, Offset};
 
 use super::{
-    MAX_OPEN, SharePartition,
+    MAX_ACTIVE_RECORDS, SharePartition,
     entry::{Entry, Lock, State},
     records::length,
 };
@@ -30,7 +30,7 @@ pub enum AcquireMode {
 
 /// Records that a fetch has acquired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acquired {
+pub struct AcquiredRecords {
     /// The offsets. Some may have no record, or a transaction marker.
     pub offsets: Range<Offset>,
     /// Number of deliveries, including the current delivery.
@@ -49,11 +49,11 @@ pub struct Acquisition {
     cursor: Offset,
     /// Set if the acquired records are near the delivery limit. The fetch may then only add records with this
     /// same delivery count.
-    suspects: Option<i16>,
+    suspect_delivery_count: Option<i16>,
     /// True if the response has records of other partitions.
     follows_records: bool,
     is_last_attempt: bool,
-    acquired: Vec<Acquired>,
+    acquired: Vec<AcquiredRecords>,
 }
 
 impl Acquisition {
@@ -66,7 +66,7 @@ impl Acquisition {
             now,
             remaining: max_records,
             cursor: 0,
-            suspects: None,
+            suspect_delivery_count: None,
             follows_records: false,
             is_last_attempt: false,
             acquired: Vec::new(),
@@ -76,7 +76,7 @@ impl Acquisition {
     /// Sets whether the response already has records of other partitions. If so, a record that is due for its
     /// last attempt is left for another fetch.
     #[must_use]
-    pub fn following(self, follows_records: bool) -> Self {
+    pub fn after_other_records(self, follows_records: bool) -> Self {
         Self { follows_records, ..self }
     }
 
@@ -96,7 +96,7 @@ impl Acquisition {
 
     /// Returns the acquired records, in order.
     #[must_use]
-    pub fn finish(self) -> Vec<Acquired> {
+    pub fn finish(self) -> Vec<AcquiredRecords> {
         self.acquired
     }
 
@@ -115,14 +115,14 @@ impl Acquisition {
             {
                 last.offsets.end = offsets.end;
             }
-            _ => self.acquired.push(Acquired { offsets, delivery_count }),
+            _ => self.acquired.push(AcquiredRecords { offsets, delivery_count }),
         }
     }
 }
 
 /// The next batch that a fetch needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct BatchRequest {
     /// The batch is the first one that ends after this offset.
     pub from: Offset,
     /// Set if the keys of the records from this offset on are needed.
@@ -131,12 +131,12 @@ pub struct Wanted {
     pub hides_marker: bool,
 }
 
-impl Wanted {
+impl BatchRequest {
     /// Returns the offsets of a batch whose keys are needed.
     #[must_use]
     pub fn keys_of(&self, batch: &Range<Offset>) -> Option<Range<Offset>> {
         let start = self.keys_from?.max(batch.start);
-        (start < batch.end).then(|| start..batch.end.min(start.saturating_add(MAX_OPEN)))
+        (start < batch.end).then(|| start..batch.end.min(start.saturating_add(MAX_ACTIVE_RECORDS)))
     }
 }
 
@@ -147,14 +147,14 @@ pub struct OfferedBatch {
     pub offsets: Range<Offset>,
     /// True if the batch is finished without a delivery, for example because its transaction was aborted.
     pub is_hidden: bool,
-    /// The keys, if [`Wanted::keys_of`] requires them.
+    /// The keys, if [`BatchRequest::keys_of`] requires them.
     pub keys: Option<BatchKeys>,
 }
 
 /// The keys of some records of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchKeys {
-    /// The result of [`Wanted::keys_of`].
+    /// The result of [`BatchRequest::keys_of`].
     pub offsets: Range<Offset>,
     /// The offset and the hash of the key of each such record that has a key, in order.
     pub hashes: Vec<(Offset, u64)>,
@@ -169,23 +169,23 @@ impl SharePartition {
 
     /// Returns the next batch for a fetch. `None` ends the fetch.
     #[must_use]
-    pub fn wanted(&self, fetch: &Acquisition) -> Option<Wanted> {
+    pub fn next_batch_request(&self, fetch: &Acquisition) -> Option<BatchRequest> {
         let from = if fetch.remaining > 0 {
             self.next_from(fetch.cursor, fetch.follows_records)?
         } else {
             return None;
         };
         let known_end = self.keys.as_ref().map(|keys| keys.known_end.max(from));
-        let keys_from = known_end.filter(|end| *end < self.records.end() || self.room() > 0);
+        let keys_from = known_end.filter(|end| *end < self.records.end() || self.remaining_capacity() > 0);
         // librdkafka never acknowledges a transaction marker that arrives without records, so the marker
         // would stay open until it reaches the delivery limit.
         let hides_marker = self.settings.lets_records_wait() || fetch.acquired.is_empty();
-        Some(Wanted { from, keys_from, hides_marker })
+        Some(BatchRequest { from, keys_from, hides_marker })
     }
 
-    /// Acquires records from the batch that `wanted` requested. Returns true if any were acquired, in which
+    /// Acquires records from the batch that `next_batch_request` requested. Returns true if any were acquired, in which
     /// case the batch must be sent to the member.
-    pub fn offer(&mut self, fetch: &mut Acquisition, wanted: Wanted, batch: &OfferedBatch) -> bool {
+    pub fn offer(&mut self, fetch: &mut Acquisition, wanted: BatchRequest, batch: &OfferedBatch) -> bool {
         fetch.cursor = batch.offsets.end.max(wanted.from.saturating_add(1));
         let first_record = if batch.is_hidden { batch.offsets.end } else { batch.offsets.start };
         if wanted.from < first_record {
@@ -208,7 +208,7 @@ impl SharePartition {
         let end = self.keys.as_ref().map_or(Offset::MAX, |keys| keys.known_end).min(batch.offsets.end);
         let found = self.records.active_within(batch.offsets.start.max(wanted.from)..end);
         let deliverable = found.filter(|(_, entry)| entry.is_deliverable());
-        let ranges: Vec<_> = deliverable.map(|(offsets, entry)| (offsets, entry.count)).collect();
+        let ranges: Vec<_> = deliverable.map(|(offsets, entry)| (offsets, entry.delivery_count)).collect();
         let mut is_needed = false;
         for (offsets, count) in ranges {
             let most = self.acquirable(offsets.start, count, fetch.follows_records).min(length(&offsets));
@@ -219,7 +219,7 @@ impl SharePartition {
                 fetch.remaining = 0;
                 break;
             }
-            let is_exact = fetch.mode == AcquireMode::Records || fetch.suspects.is_some();
+            let is_exact = fetch.mode == AcquireMode::Records || fetch.suspect_delivery_count.is_some();
             let taken = if is_exact { fetch.remaining.min(most) } else { most };
             if taken <= 0 {
                 break;
@@ -238,16 +238,17 @@ impl SharePartition {
         let known_end = self.keys.as_ref().map(|keys| keys.known_end);
         let known_end = known_end.unwrap_or(end).max(cursor);
         let deliverable = self.records.active_within(cursor..known_end).find(|(offsets, entry)| {
-            entry.is_deliverable() && self.acquirable(offsets.start, entry.count, follows_records) > 0
+            entry.is_deliverable()
+                && self.acquirable(offsets.start, entry.delivery_count, follows_records) > 0
         });
-        if deliverable.as_ref().is_some_and(|(_, entry)| self.lacks_lock(entry.count)) {
+        if deliverable.as_ref().is_some_and(|(_, entry)| self.lacks_lock(entry.delivery_count)) {
             return None;
         }
         let found = deliverable.map(|(offsets, _)| offsets.start).or_else(|| self.first_open(known_end));
-        found.or_else(|| (cursor <= end && self.room() > 0).then_some(end))
+        found.or_else(|| (cursor <= end && self.remaining_capacity() > 0).then_some(end))
     }
 
-    /// Returns how many deliverable records with the delivery count `count` a fetch may acquire at `offset`.
+    /// Returns how many deliverable records with the delivery count `delivery_count` a fetch may acquire at `offset`.
     fn acquirable(&self, offset: Offset, count: i16, follows_records: bool) -> i64 {
         if follows_records && self.must_be_alone(offset, count) { 0 } else { self.storable(offset, count) }
     }
@@ -258,7 +259,7 @@ impl SharePartition {
         // Kafka never narrows a second delivery, even if it is the last one, and its tests rely on that for
         // released records. This is safe for them, because a record that was explicitly released has not
         // crashed its consumer.
-        let narrows_second = self.settings.lets_records_wait() || offset < self.unanswered_end;
+        let narrows_second = self.settings.lets_records_wait() || offset < self.unacknowledged_end;
         (limit - limit / 2).max(if narrows_second { 1 } else { 2 })
     }
 
@@ -274,14 +275,14 @@ impl SharePartition {
     /// enough to admit the whole batch.
     fn admit(&mut self, fetch: &mut Acquisition, batch: &Range<Offset>) {
         let numbers = self.records.numbers();
-        let room = self.room();
+        let room = self.remaining_capacity();
         if room <= 0 || !batch.contains(&numbers.end) {
             return;
         }
         if fetch.mode == AcquireMode::Records && self.keys.is_none() {
             fetch.remaining = fetch.remaining.min(room + (numbers.end - batch.start.max(numbers.start)));
         }
-        self.records.extend_to(batch.end.min(numbers.end.saturating_add(self.room_for_batch())));
+        self.records.extend_to(batch.end.min(numbers.end.saturating_add(self.batch_capacity())));
     }
 
     /// Registers the keys of a batch, and blocks each record that has an earlier open record with the same
@@ -319,7 +320,7 @@ impl SharePartition {
         let threshold = self.threshold(offset);
         let suspects = (count >= threshold).then_some(count);
         if !fetch.acquired.is_empty() || suspects.is_none() {
-            return fetch.suspects == suspects;
+            return fetch.suspect_delivery_count == suspects;
         }
         let is_last = self.must_be_alone(offset, count);
         fetch.is_last_attempt = is_last;
@@ -328,7 +329,7 @@ impl SharePartition {
         }
         let neighbours = length(&self.suspected).max(batch_length);
         let most = if is_last { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
-        fetch.suspects = suspects;
+        fetch.suspect_delivery_count = suspects;
         fetch.remaining = fetch.remaining.min(most);
         true
     }

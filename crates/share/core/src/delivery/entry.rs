@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_share_state::RecordState;
 use ottla_types::Millis;
 
-use super::Cause;
+use super::DeadLetterCause;
 
 /// The state of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub(super) enum State {
     /// The record becomes available at this time.
     Waiting(Millis),
     Held(Lock),
-    Archiving(Cause),
+    Archiving(DeadLetterCause),
     Finished(RecordState),
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Lock {
 
 /// How far a record's last change has been persisted by the share coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Storage {
+pub(super) enum WriteStatus {
     Changed,
     Writing,
     Stored,
@@ -39,8 +39,8 @@ pub(super) enum Storage {
 pub(super) struct Entry {
     pub(super) state: State,
     /// Number of deliveries.
-    pub(super) count: i16,
-    pub(super) storage: Storage,
+    pub(super) delivery_count: i16,
+    pub(super) storage: WriteStatus,
     /// True while an earlier record of the same key is open.
     pub(super) is_blocked: bool,
 }
@@ -50,17 +50,27 @@ impl Entry {
     pub(super) const FINISHED: Self = Self::stored(State::Finished(RecordState::Archived), 0);
 
     pub(super) const fn stored(state: State, count: i16) -> Self {
-        Self { state, count, storage: Storage::Stored, is_blocked: false }
+        Self { state, delivery_count: count, storage: WriteStatus::Stored, is_blocked: false }
     }
 
     /// Returns the entry with a new state that must be persisted.
     pub(super) fn changed(&self, state: State) -> Self {
-        Self { state, count: self.count, storage: Storage::Changed, is_blocked: self.is_blocked }
+        Self {
+            state,
+            delivery_count: self.delivery_count,
+            storage: WriteStatus::Changed,
+            is_blocked: self.is_blocked,
+        }
     }
 
     /// Returns the entry with a new state that is not persisted.
     pub(super) fn with(&self, state: State) -> Self {
-        Self { state, count: self.count, storage: self.storage, is_blocked: self.is_blocked }
+        Self {
+            state,
+            delivery_count: self.delivery_count,
+            storage: self.storage,
+            is_blocked: self.is_blocked,
+        }
     }
 
     pub(super) fn blocked(&self, is_blocked: bool) -> Self {
@@ -73,21 +83,21 @@ impl Entry {
     }
 
     pub(super) fn is_deliverable(&self) -> bool {
-        self.state == State::Available && self.storage == Storage::Stored && !self.is_blocked
+        self.state == State::Available && self.storage == WriteStatus::Stored && !self.is_blocked
     }
 
     /// True if a delivery of this unfinished record has failed.
     pub(super) fn has_failed(&self) -> bool {
         match self.state {
-            State::Available | State::Waiting(_) | State::Archiving(_) => self.count > 0,
-            State::Held(_) => self.count > 1,
+            State::Available | State::Waiting(_) | State::Archiving(_) => self.delivery_count > 0,
+            State::Held(_) => self.delivery_count > 1,
             State::Finished(_) => false,
         }
     }
 
     /// True if the record is inactive: no fetch, acknowledgement or state write can currently affect it.
-    pub(super) fn is_resting(&self) -> bool {
-        self.storage == Storage::Stored
+    pub(super) fn is_inactive(&self) -> bool {
+        self.storage == WriteStatus::Stored
             && match self.state {
                 State::Finished(_) | State::Waiting(_) => true,
                 State::Available => self.is_blocked,

@@ -9,7 +9,7 @@ use super::SharePartition;
 
 /// What the share coordinator had confirmed at the time when a check of the persisted state began.
 #[derive(Clone, Copy, Debug)]
-pub struct Confirmed {
+pub struct ConfirmedState {
     start: Offset,
     has_finished: bool,
 }
@@ -29,15 +29,15 @@ impl SharePartition {
     /// Returns the baseline for [`is_replaced`](Self::is_replaced). Call this before requesting the state
     /// summary.
     #[must_use]
-    pub fn confirmed(&self) -> Confirmed {
-        Confirmed { start: self.stored_start, has_finished: self.has_stored_finished }
+    pub fn confirmed(&self) -> ConfirmedState {
+        ConfirmedState { start: self.stored_start, has_finished: self.has_stored_finished }
     }
 
     /// True if the share coordinator's response shows that the persisted state was replaced or deleted. A
     /// group that was deleted and recreated may have the same state epoch and start offset as before, and is
     /// recognized by having no finished records.
     #[must_use]
-    pub fn is_replaced(&self, before: Confirmed, answer: Result<StateSummary, ErrorCode>) -> bool {
+    pub fn is_replaced(&self, before: ConfirmedState, answer: Result<StateSummary, ErrorCode>) -> bool {
         let stored = match answer {
             Ok(stored) => stored,
             Err(code) => return !is_retriable(code),

@@ -23,12 +23,12 @@ pub(super) struct Keys {
     pub(super) known_end: Offset,
     by_start: BTreeMap<Offset, Run>,
     /// The starts of the runs of each key.
-    by_key: BTreeMap<u64, Starts>,
+    by_key: BTreeMap<u64, KeyRuns>,
 }
 
 /// The runs of one key. Most keys have only one, which needs no allocation.
 #[derive(Clone, Debug)]
-struct Starts {
+struct KeyRuns {
     first: Offset,
     later: BTreeSet<Offset>,
     /// Number of records in all runs.
@@ -47,7 +47,7 @@ impl Keys {
         if last.as_ref().is_some_and(|last| offset < last.end) {
             return false;
         }
-        let new = Starts { first: offset, later: BTreeSet::new(), records: 0 };
+        let new = KeyRuns { first: offset, later: BTreeSet::new(), records: 0 };
         let starts = self.by_key.entry(hash).or_insert(new);
         starts.records += 1;
         let must_wait = starts.first != offset;
@@ -84,7 +84,7 @@ impl Keys {
 
     /// For each key that has blocked records, returns the offset of the blocking record and the number of
     /// records that wait for it.
-    pub(super) fn awaited(&self) -> impl Iterator<Item = (Offset, i64)> {
+    pub(super) fn blocking_records(&self) -> impl Iterator<Item = (Offset, i64)> {
         self.by_key.values().filter(|key| key.records > 1).map(|key| (key.first, key.records - 1))
     }
 

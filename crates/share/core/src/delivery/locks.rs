@@ -7,15 +7,15 @@ use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 
 use super::{
-    Cause, SharePartition,
-    entry::{Entry, Lock, State, Storage},
+    DeadLetterCause, SharePartition,
+    entry::{Entry, Lock, State, WriteStatus},
     records::{ALL, length},
 };
 use crate::{DeliverySettings, ReleaseDelay};
 
 /// The result of [`SharePartition::expire`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Expired {
+pub struct LockExpiry {
     /// Number of records whose locks have expired.
     pub records: i64,
     /// Members whose locks were extended automatically because of `ottla.share.record.lock.max.ms`. The
@@ -31,7 +31,7 @@ impl SharePartition {
     }
 
     /// Ends the backoffs that are due, and extends or expires the locks that are due.
-    pub fn expire(&mut self, ctx: &mut Ctx<'_>) -> Expired {
+    pub fn expire(&mut self, ctx: &mut Ctx<'_>) -> LockExpiry {
         let settings = self.settings.clone();
         let now = ctx.now;
         let random = (ctx.rng)();
@@ -51,7 +51,7 @@ impl SharePartition {
         let records = self.take_back(now, random, |lock| lock.until <= now);
         let ends = self.records.active().filter_map(|(_, entry)| end_of(entry));
         self.deadline = ends.chain(self.records.first_wait()).min();
-        Expired { records, extended }
+        LockExpiry { records, extended }
     }
 
     /// Releases all records of a member whose session has ended. Returns true if it held any.
@@ -62,8 +62,8 @@ impl SharePartition {
     fn take_back(&mut self, now: Millis, random: u64, is_over: impl Fn(&Lock) -> bool) -> i64 {
         let settings = self.settings.clone();
         let unanswered = self.records.active().filter(|(_, entry)| entry.lock().is_some_and(&is_over));
-        self.unanswered_end =
-            unanswered.map(|(offsets, _)| offsets.end).fold(self.unanswered_end, Offset::max);
+        self.unacknowledged_end =
+            unanswered.map(|(offsets, _)| offsets.end).fold(self.unacknowledged_end, Offset::max);
         self.change(ALL, |entry| {
             entry.lock().is_some_and(&is_over).then(|| retry(entry, &settings, now, random))
         })
@@ -76,7 +76,7 @@ impl SharePartition {
         let deadline = &mut self.deadline;
         let changed = self.records.update_active(offsets, |entry| {
             let new = change(entry)?;
-            *has_changes |= new.storage == Storage::Changed;
+            *has_changes |= new.storage == WriteStatus::Changed;
             *deadline = deadline.iter().copied().chain(end_of(&new)).min();
             Some(new)
         });
@@ -94,15 +94,15 @@ fn end_of(entry: &Entry) -> Option<Millis> {
 
 /// Returns the entry of a record whose delivery has failed.
 pub(super) fn retry(entry: &Entry, settings: &DeliverySettings, now: Millis, random: u64) -> Entry {
-    if entry.count >= settings.delivery_limit {
-        return give_up(entry, settings, Cause::LimitReached);
+    if entry.delivery_count >= settings.delivery_limit {
+        return archive_or_dead_letter(entry, settings, DeadLetterCause::LimitReached);
     }
     let wait_ms = match settings.backoff {
         ReleaseDelay::Off => 0,
         ReleaseDelay::Fixed(ms) => i64::from(ms),
         ReleaseDelay::Exponential { first_ms, max_ms } => {
             let backoff = ottla_types::Backoff::from_millis(first_ms.into(), max_ms.into());
-            let retries = u32::try_from(entry.count - 1).unwrap_or(0);
+            let retries = u32::try_from(entry.delivery_count - 1).unwrap_or(0);
             backoff.jittered_ms(retries, 20, random).min(max_ms.into())
         }
     };
@@ -110,7 +110,11 @@ pub(super) fn retry(entry: &Entry, settings: &DeliverySettings, now: Millis, ran
 }
 
 /// Returns the entry of a record that is not delivered again.
-pub(super) fn give_up(entry: &Entry, settings: &DeliverySettings, cause: Cause) -> Entry {
+pub(super) fn archive_or_dead_letter(
+    entry: &Entry,
+    settings: &DeliverySettings,
+    cause: DeadLetterCause,
+) -> Entry {
     entry.changed(match settings.dead_letters {
         Some(_) => State::Archiving(cause),
         None => State::Finished(RecordState::Archived),

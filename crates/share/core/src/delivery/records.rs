@@ -10,8 +10,8 @@ use ottla_types::{Millis, Offset};
 use rangemap::RangeMap;
 
 use super::{
-    Numbers,
-    entry::{Entry, State, Storage},
+    DeliveryStats,
+    entry::{Entry, State, WriteStatus},
 };
 
 /// Maximum number of ranges for which debug builds verify the counts by recounting.
@@ -20,7 +20,7 @@ const MAX_CHECKED: usize = 16;
 /// All offsets.
 pub(super) const ALL: Range<Offset> = Offset::MIN..Offset::MAX;
 
-/// Record counts, as documented in [`Numbers`].
+/// Record counts, as documented in [`DeliveryStats`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Counts {
     open: i64,
@@ -39,12 +39,12 @@ impl Counts {
             return;
         }
         self.open += records;
-        self.delivered += if entry.count > 0 { records } else { 0 };
+        self.delivered += if entry.delivery_count > 0 { records } else { 0 };
         self.held += if entry.lock().is_some() { records } else { 0 };
         match entry.state {
             State::Archiving(_) => self.archiving += records,
-            State::Waiting(_) if entry.is_resting() => self.waiting += records,
-            State::Available if entry.is_resting() => self.blocked += records,
+            State::Waiting(_) if entry.is_inactive() => self.waiting += records,
+            State::Available if entry.is_inactive() => self.blocked += records,
             _ => {}
         }
     }
@@ -59,8 +59,8 @@ pub(super) struct Records {
     active: Entries,
     /// Inactive records, which are finished or wait for a retry or for their key. There can be many more of
     /// these.
-    resting: Entries,
-    /// The deadline of each backoff in `resting`, with the start and end of its offset range.
+    inactive: Entries,
+    /// The deadline of each backoff in `inactive`, with the start and end of its offset range.
     waits: BTreeSet<(Millis, Offset, Offset)>,
     /// A range that contains all unpersisted changes. It saves state writes from scanning all active records,
     /// which can be many when a lot of retries are due.
@@ -83,10 +83,19 @@ impl Records {
         self.end
     }
 
-    pub(super) fn numbers(&self) -> Numbers {
+    pub(super) fn numbers(&self) -> DeliveryStats {
         let Counts { open, delivered, archiving, waiting, blocked, .. } = self.counts;
-        let ranges = self.active.len() + self.resting.len();
-        Numbers { start: self.start, end: self.end, open, delivered, archiving, waiting, blocked, ranges }
+        let ranges = self.active.len() + self.inactive.len();
+        DeliveryStats {
+            start: self.start,
+            end: self.end,
+            open,
+            delivered,
+            archiving,
+            waiting,
+            blocked,
+            ranges,
+        }
     }
 
     /// Returns the number of records that members hold.
@@ -110,17 +119,17 @@ impl Records {
     /// Returns the first offset from `from` on whose entry passes a test.
     pub(super) fn first(&self, from: Offset, test: fn(&Entry) -> bool) -> Option<Offset> {
         let first = |map| within(map, from..self.end).find(|(_, entry)| test(entry));
-        [&self.active, &self.resting].into_iter().filter_map(first).map(|(offsets, _)| offsets.start).min()
+        [&self.active, &self.inactive].into_iter().filter_map(first).map(|(offsets, _)| offsets.start).min()
     }
 
     /// Returns the entry of an offset, with its whole range.
     pub(super) fn at(&self, offset: Offset) -> Option<(&Range<Offset>, &Entry)> {
-        self.active.get_key_value(&offset).or_else(|| self.resting.get_key_value(&offset))
+        self.active.get_key_value(&offset).or_else(|| self.inactive.get_key_value(&offset))
     }
 
     /// Returns the range of durably finished records that contains this offset.
     pub(super) fn finished_at(&self, offset: Offset) -> Option<&Range<Offset>> {
-        self.resting.get_key_value(&offset).filter(|(_, entry)| !entry.is_open()).map(|(offsets, _)| offsets)
+        self.inactive.get_key_value(&offset).filter(|(_, entry)| !entry.is_open()).map(|(offsets, _)| offsets)
     }
 
     /// Adds records that were never delivered.
@@ -153,35 +162,35 @@ impl Records {
     fn replace(
         &mut self,
         active: Range<Offset>,
-        resting: Range<Offset>,
+        inactive: Range<Offset>,
         mut change: impl FnMut(&Entry) -> Option<Entry>,
     ) -> Vec<Range<Offset>> {
         let mut changes = Vec::new();
-        for (range, old) in within(&self.active, active).chain(within(&self.resting, resting)) {
+        for (range, old) in within(&self.active, active).chain(within(&self.inactive, inactive)) {
             let Some(new) = change(old) else { continue };
             self.counts.add(old, -length(&range));
             self.counts.add(&new, length(&range));
-            changes.push((range, old.is_resting(), new));
+            changes.push((range, old.is_inactive(), new));
         }
         let ranges = changes.iter().map(|(range, ..)| range.clone()).collect();
-        for (range, was_resting, new) in changes {
-            let is_resting = new.is_resting();
-            if is_resting != was_resting {
-                self.map(was_resting).remove(range.clone());
+        for (range, was_inactive, new) in changes {
+            let is_inactive = new.is_inactive();
+            if is_inactive != was_inactive {
+                self.map(was_inactive).remove(range.clone());
             }
-            if is_resting && let State::Waiting(until) = new.state {
+            if is_inactive && let State::Waiting(until) = new.state {
                 self.waits.insert((until, range.start, range.end));
             }
-            if new.storage != Storage::Stored {
+            if new.storage != WriteStatus::Stored {
                 self.unstored = hull(self.unstored(), range.clone());
             }
-            self.map(is_resting).insert(range, new);
+            self.map(is_inactive).insert(range, new);
         }
         ranges
     }
 
-    fn map(&mut self, is_resting: bool) -> &mut Entries {
-        if is_resting { &mut self.resting } else { &mut self.active }
+    fn map(&mut self, is_inactive: bool) -> &mut Entries {
+        if is_inactive { &mut self.inactive } else { &mut self.active }
     }
 
     /// Returns a range that contains all unpersisted changes.
@@ -190,11 +199,12 @@ impl Records {
     }
 
     /// Moves all entries with the persistence status `from` to the status `storage`.
-    pub(super) fn set_storage(&mut self, from: Storage, storage: Storage) {
+    pub(super) fn set_storage(&mut self, from: WriteStatus, storage: WriteStatus) {
         self.update_active(self.unstored(), |it| {
             (it.storage == from).then(|| Entry { storage, ..it.clone() })
         });
-        let left = self.active_within(self.unstored()).filter(|(_, entry)| entry.storage != Storage::Stored);
+        let left =
+            self.active_within(self.unstored()).filter(|(_, entry)| entry.storage != WriteStatus::Stored);
         self.unstored = left.map(|(offsets, _)| offsets).fold(0..0, hull);
     }
 
@@ -220,7 +230,7 @@ impl Records {
     pub(super) fn drop_finished(&mut self) {
         if let Some(first) = self.finished_at(self.start).cloned() {
             self.start = first.end;
-            self.resting.remove(first);
+            self.inactive.remove(first);
         }
         debug_assert!(self.numbers().ranges > MAX_CHECKED || self.is_counted(), "wrong counts: {self:?}");
     }
@@ -229,7 +239,7 @@ impl Records {
     fn is_counted(&self) -> bool {
         let mut counts = Counts::default();
         let mut all = 0;
-        for (offsets, entry) in self.active.iter().chain(self.resting.iter()) {
+        for (offsets, entry) in self.active.iter().chain(self.inactive.iter()) {
             counts.add(entry, length(offsets));
             all += length(offsets);
         }

@@ -9,17 +9,17 @@ use ottla_share_state::state::MAX_BATCHES;
 use ottla_types::Offset;
 
 use super::{
-    MAX_OPEN, SharePartition,
+    MAX_ACTIVE_RECORDS, SharePartition,
     entry::{Entry, State},
     records::length,
 };
 
 /// Once there are this many state batches or key runs, no further log batch is opened.
-const MAX_PLACES: i64 = 40_000;
-/// Number of records by which the last log batch may exceed [`MAX_PLACES`]. Its remainder is opened later.
-const LAST_BATCH: i64 = 4_000;
+const MAX_STATE_ENTRIES: i64 = 40_000;
+/// Number of records by which the last log batch may exceed [`MAX_STATE_ENTRIES`]. Its remainder is opened later.
+const LAST_BATCH_ALLOWANCE: i64 = 4_000;
 /// Once there are this many state batches, only the record at the start offset may get a first delivery.
-const MAX_STORED: i64 = MAX_BATCHES as i64 - 2_000;
+const MAX_STORED_BATCHES: i64 = MAX_BATCHES as i64 - 2_000;
 /// Once this many records are blocked by their key, no further log batch is opened.
 const MAX_BLOCKED: i64 = 1_000_000;
 /// Estimated memory in bytes of one range of records, or of one key run.
@@ -27,7 +27,7 @@ const ENTRY_BYTES: usize = 136;
 
 /// A limit that prevents new records from being delivered to any member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
+pub enum WindowLimit {
     /// `share.partition.max.record.locks`, as a span of offsets from the start.
     Span,
     /// `share.partition.max.record.locks`, as a number of active records.
@@ -51,7 +51,7 @@ pub struct BlockingKey {
 
 /// Diagnostics that explain why a share partition advances slowly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Obstacles {
+pub struct DeliveryDiagnostics {
     /// Records that members hold.
     pub held: i64,
     /// Records that are waiting for a redelivery or are being redelivered.
@@ -59,17 +59,17 @@ pub struct Obstacles {
     /// The key for which most records wait.
     pub key: Option<BlockingKey>,
     /// The limit that is reached, unless a fetch or the end of a write would bring progress.
-    pub limit: Option<Limit>,
+    pub limit: Option<WindowLimit>,
 }
 
 impl SharePartition {
     /// Returns the estimated memory in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
-        let numbers = self.numbers();
+        let numbers = self.stats();
         // Later fetches read the keys of a loaded state regardless of free memory, so count them in advance.
         let lacks_keys = self.keys.as_ref().is_some_and(|keys| self.first_open(keys.known_end).is_some());
-        let expected_runs = if lacks_keys { numbers.open.min(MAX_PLACES) as usize } else { 0 };
+        let expected_runs = if lacks_keys { numbers.open.min(MAX_STATE_ENTRIES) as usize } else { 0 };
         (numbers.ranges + self.key_runs().max(expected_runs)) * ENTRY_BYTES
     }
 
@@ -77,7 +77,7 @@ impl SharePartition {
     /// memory for waiting records.
     #[must_use]
     pub fn needs_memory(&self) -> bool {
-        self.settings.lets_records_wait() && self.numbers().open > self.settings.max_locks
+        self.settings.lets_records_wait() && self.stats().open > self.settings.max_locks
     }
 
     /// Sets whether the state may grow. If not, waiting records count against the lock limit like active
@@ -88,21 +88,22 @@ impl SharePartition {
 
     /// Returns diagnostics for operators. The cost grows with the number of active records and of keys.
     #[must_use]
-    pub fn obstacles(&self) -> Obstacles {
+    pub fn obstacles(&self) -> DeliveryDiagnostics {
         let count = |test: fn(&Entry) -> bool| -> i64 {
             self.records.active().filter(|(_, entry)| test(entry)).map(|(offsets, _)| length(offsets)).sum()
         };
-        let busiest = self.keys.as_ref().and_then(|keys| keys.awaited().max_by_key(|(_, waiting)| *waiting));
+        let busiest =
+            self.keys.as_ref().and_then(|keys| keys.blocking_records().max_by_key(|(_, waiting)| *waiting));
         let has_failed = |offset| self.records.at(offset).is_some_and(|(_, entry)| entry.has_failed());
         let (room, limit) = self.tightest_limit();
         let advances = count(|entry| matches!(entry.state, State::Finished(_))) > 0
             || self
                 .records
                 .active()
-                .any(|(_, entry)| entry.is_deliverable() && !self.lacks_lock(entry.count));
-        Obstacles {
+                .any(|(_, entry)| entry.is_deliverable() && !self.lacks_lock(entry.delivery_count));
+        DeliveryDiagnostics {
             held: self.records.held(),
-            retries: self.numbers().waiting
+            retries: self.stats().waiting
                 + count(|entry| entry.has_failed() && !matches!(entry.state, State::Archiving(_))),
             key: busiest.map(|(offset, waiting)| BlockingKey {
                 offset,
@@ -114,23 +115,25 @@ impl SharePartition {
     }
 
     /// Returns the number of further records that all limits allow.
-    pub(super) fn room(&self) -> i64 {
+    pub(super) fn remaining_capacity(&self) -> i64 {
         self.tightest_limit().0
     }
 
-    /// Returns the number of records that one batch may open, if there is any [`room`](Self::room).
-    pub(super) fn room_for_batch(&self) -> i64 {
-        (MAX_OPEN - self.in_work()).min(MAX_PLACES + LAST_BATCH - self.places())
+    /// Returns the number of records that one batch may open, if there is any [`remaining_capacity`](Self::remaining_capacity).
+    pub(super) fn batch_capacity(&self) -> i64 {
+        (MAX_ACTIVE_RECORDS - self.active_records())
+            .min(MAX_STATE_ENTRIES + LAST_BATCH_ALLOWANCE - self.state_entries())
     }
 
-    /// Returns how many deliverable records with the delivery count `count` may be acquired at `offset`
+    /// Returns how many deliverable records with the delivery count `delivery_count` may be acquired at `offset`
     /// without making the state too large to persist.
     pub(super) fn storable(&self, offset: Offset, count: i16) -> i64 {
         if count > 0 {
-            return MAX_OPEN;
+            return MAX_ACTIVE_RECORDS;
         }
         // The record at the start offset is always allowed, because finishing it shrinks the state.
-        (MAX_STORED - self.stored_batches()).clamp(i64::from(offset == self.records.start()), MAX_OPEN)
+        (MAX_STORED_BATCHES - self.stored_batches())
+            .clamp(i64::from(offset == self.records.start()), MAX_ACTIVE_RECORDS)
     }
 
     /// True if a redelivery must wait because all locks are in use. This needs its own check, because far
@@ -139,34 +142,34 @@ impl SharePartition {
         deliveries > 0 && self.settings.lets_records_wait() && self.records.held() >= self.settings.max_locks
     }
 
-    fn tightest_limit(&self) -> (i64, Limit) {
-        let numbers = self.numbers();
-        let max_locks = self.settings.max_locks.min(MAX_OPEN);
-        if !self.settings.passes_open_records() {
-            (max_locks - (numbers.end - numbers.start), Limit::Span)
-        } else if self.places() >= MAX_PLACES || numbers.blocked >= MAX_BLOCKED {
-            (0, Limit::Waiting)
-        } else if !self.has_memory && self.in_work() < max_locks {
-            (max_locks - numbers.open, Limit::Memory)
+    fn tightest_limit(&self) -> (i64, WindowLimit) {
+        let numbers = self.stats();
+        let max_locks = self.settings.max_locks.min(MAX_ACTIVE_RECORDS);
+        if !self.settings.has_unbounded_span() {
+            (max_locks - (numbers.end - numbers.start), WindowLimit::Span)
+        } else if self.state_entries() >= MAX_STATE_ENTRIES || numbers.blocked >= MAX_BLOCKED {
+            (0, WindowLimit::Waiting)
+        } else if !self.has_memory && self.active_records() < max_locks {
+            (max_locks - numbers.open, WindowLimit::Memory)
         } else {
-            (max_locks - self.in_work(), Limit::Locks)
+            (max_locks - self.active_records(), WindowLimit::Locks)
         }
     }
 
-    fn in_work(&self) -> i64 {
-        let numbers = self.numbers();
+    fn active_records(&self) -> i64 {
+        let numbers = self.stats();
         numbers.open - numbers.waiting - numbers.blocked
     }
 
     /// Returns an upper bound for the number of persisted state batches, whatever the outcome of the acquired
     /// records.
     fn stored_batches(&self) -> i64 {
-        let numbers = self.numbers();
+        let numbers = self.stats();
         // Adjacent finished ranges merge, so at most every second range is a finished one.
         numbers.ranges as i64 / 2 + numbers.delivered
     }
 
-    fn places(&self) -> i64 {
+    fn state_entries(&self) -> i64 {
         self.stored_batches().max(self.key_runs() as i64)
     }
 

@@ -2,21 +2,21 @@
 
 use std::ops::Range;
 
-use ottla_share_state::{LogHistory, RecordState, StateBatch, StateWrite};
+use ottla_share_state::{LeaderEpochHistory, RecordState, StateBatch, StateWrite};
 use ottla_types::Offset;
 
 use super::{
-    MAX_OPEN, Numbers, SharePartition,
-    entry::{Entry, State, Storage},
+    DeliveryStats, MAX_ACTIVE_RECORDS, SharePartition,
+    entry::{Entry, State, WriteStatus},
     records::length,
 };
 
 /// Maximum number of dead letters that are written together.
-const LETTERS: i64 = 500;
+const MAX_DEAD_LETTERS: i64 = 500;
 
 /// The reason for a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum DeadLetterCause {
     /// A consumer has rejected the record.
     Rejected,
     /// The record has reached `share.delivery.count.limit`.
@@ -31,7 +31,7 @@ pub struct DeadLetter {
     /// Number of deliveries of each record.
     pub delivery_count: i16,
     /// The reason.
-    pub cause: Cause,
+    pub cause: DeadLetterCause,
 }
 
 impl SharePartition {
@@ -48,7 +48,7 @@ impl SharePartition {
         if self.writing.is_some() || !self.needs_write() {
             return None;
         }
-        let Numbers { end, open, .. } = self.numbers();
+        let DeliveryStats { end, open, .. } = self.stats();
         let is_unfinished = |entry: &Entry| !matches!(entry.state, State::Finished(_));
         let start = self.records.first(self.records.start(), is_unfinished).unwrap_or(end);
         let mut batches = Vec::new();
@@ -56,11 +56,11 @@ impl SharePartition {
         let mut finished = end - start - open;
         for (offsets, entry) in self.records.active_within(self.records.unstored()) {
             finished += if is_unfinished(entry) { 0 } else { length(&offsets) };
-            if entry.storage == Storage::Changed && offsets.start >= start {
+            if entry.storage == WriteStatus::Changed && offsets.start >= start {
                 push(&mut batches, self.batch_of(offsets, entry));
             }
         }
-        self.records.set_storage(Storage::Changed, Storage::Writing);
+        self.records.set_storage(WriteStatus::Changed, WriteStatus::Writing);
         self.has_changes = false;
         self.writing = Some(start);
         debug_assert!(start >= self.sent_start, "a finished record never opens again");
@@ -73,7 +73,7 @@ impl SharePartition {
             start,
             finished,
             batches,
-            history: LogHistory::default(),
+            history: LeaderEpochHistory::default(),
         })
     }
 
@@ -82,17 +82,17 @@ impl SharePartition {
     pub fn written(&mut self, is_stored: bool) {
         let Some(start) = self.writing.take() else { return };
         if !is_stored {
-            self.records.set_storage(Storage::Writing, Storage::Changed);
+            self.records.set_storage(WriteStatus::Writing, WriteStatus::Changed);
             self.has_changes = true;
             return;
         }
         self.stored_start = start;
         self.has_stored_finished = self.has_sent_finished;
         let finished = self.records.update_active(self.records.unstored(), |entry| {
-            (entry.storage == Storage::Writing && matches!(entry.state, State::Finished(_)))
+            (entry.storage == WriteStatus::Writing && matches!(entry.state, State::Finished(_)))
                 .then_some(Entry::FINISHED)
         });
-        self.records.set_storage(Storage::Writing, Storage::Stored);
+        self.records.set_storage(WriteStatus::Writing, WriteStatus::Stored);
         self.after_finishing(&finished);
     }
 
@@ -101,15 +101,15 @@ impl SharePartition {
     #[must_use]
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         let mut letters = Vec::new();
-        let mut room = LETTERS.min(self.records.numbers().archiving);
+        let mut room = MAX_DEAD_LETTERS.min(self.records.numbers().archiving);
         for (offsets, entry) in self.records.active() {
             if room == 0 {
                 break;
             }
-            if let (State::Archiving(cause), Storage::Stored) = (&entry.state, entry.storage) {
+            if let (State::Archiving(cause), WriteStatus::Stored) = (&entry.state, entry.storage) {
                 let offsets = offsets.start..offsets.start + length(offsets).min(room);
                 room -= length(&offsets);
-                letters.push(DeadLetter { offsets, delivery_count: entry.count, cause: *cause });
+                letters.push(DeadLetter { offsets, delivery_count: entry.delivery_count, cause: *cause });
             }
         }
         letters
@@ -129,15 +129,15 @@ impl SharePartition {
 
     fn batch_of(&self, offsets: Range<Offset>, entry: &Entry) -> StateBatch {
         // The window can still be long after the settings that allowed this have been turned off.
-        let may_be_long =
-            self.settings.passes_open_records() || self.records.end() - self.records.start() > MAX_OPEN;
+        let may_be_long = self.settings.has_unbounded_span()
+            || self.records.end() - self.records.start() > MAX_ACTIVE_RECORDS;
         let state = match entry.state {
             State::Finished(_) if may_be_long => return self.finished_batch(offsets),
             State::Finished(state) => state,
             State::Archiving(_) => RecordState::Archiving,
             State::Available | State::Waiting(_) | State::Held(_) => RecordState::Available,
         };
-        StateBatch { offsets, state, delivery_count: entry.count }
+        StateBatch { offsets, state, delivery_count: entry.delivery_count }
     }
 
     /// Returns a state batch that also overwrites the persisted batches of the adjacent finished records. Any

@@ -24,13 +24,15 @@ use std::{error::Error, ops::Range, path::Path, str::FromStr, sync::Arc};
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
 use ottla_share_core::{
     DeadLetterSettings, DeliverySettings, ReleaseDelay,
-    delivery::{Acknowledgement, AcquireMode, Acquisition, Numbers, Outcome, SharePartition, WireBatch},
+    delivery::{
+        AcknowledgeType, Acknowledgement, AcquireMode, Acquisition, DeliveryStats, SharePartition, WireBatch,
+    },
 };
 use ottla_share_state::{RecordState, StateBatch, StateWrite};
 use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 
-use crate::stand_ins::{Log, Store};
+use crate::fakes::{Log, Store};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 type Args<'a> = ArgumentConsumer<'a>;
@@ -184,11 +186,11 @@ impl Leader {
         let mut all = Vec::new();
         while let Some((name, offsets)) = args.next_key() {
             let outcome = match name {
-                "gap" => Outcome::Gap,
-                "accept" => Outcome::Accept,
-                "release" => Outcome::Release,
-                "reject" => Outcome::Reject,
-                "renew" => Outcome::Renew,
+                "gap" => AcknowledgeType::Gap,
+                "accept" => AcknowledgeType::Accept,
+                "release" => AcknowledgeType::Release,
+                "reject" => AcknowledgeType::Reject,
+                "renew" => AcknowledgeType::Renew,
                 _ => return Err(format!("unknown type {name}").into()),
             };
             all.push(Acknowledgement { offsets: range(offsets)?, outcome });
@@ -251,7 +253,7 @@ impl Leader {
 
     fn show(&mut self) -> Result<String> {
         let core = self.core()?;
-        let Numbers { start, end, open, ranges, .. } = core.numbers();
+        let DeliveryStats { start, end, open, ranges, .. } = core.stats();
         let mut out =
             format!("start={start} end={end} open={open} ranges={ranges} idle={}\n", core.is_idle());
         for it in core.dead_letters() {

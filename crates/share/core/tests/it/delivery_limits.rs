@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use ottla_share_core::{
     DeliverySettings, ReleaseDelay,
-    delivery::{Acknowledgement, AcquireMode, Acquisition, BlockingKey, Limit, Outcome, SharePartition},
+    delivery::{
+        AcknowledgeType, Acknowledgement, AcquireMode, Acquisition, BlockingKey, SharePartition, WindowLimit,
+    },
 };
 use ottla_share_state::{StoredState, state::MAX_BATCHES};
 use ottla_state_machine::Ctx;
 use ottla_types::{Millis, Offset};
 
-use crate::stand_ins::{Log, Store};
+use crate::fakes::{Log, Store};
 
 /// A group with backoff and per-key ordering. No time passes, so a released record waits forever.
 struct Group {
@@ -47,10 +49,10 @@ impl Group {
             }
             let answer = |at| Acknowledgement {
                 offsets: at..at + 1,
-                outcome: if fails(at) { Outcome::Release } else { Outcome::Accept },
+                outcome: if fails(at) { AcknowledgeType::Release } else { AcknowledgeType::Accept },
             };
             let answers: Vec<_> = fetch.finish().into_iter().flat_map(|it| it.offsets).map(answer).collect();
-            accepted += answers.iter().filter(|it| it.outcome == Outcome::Accept).count();
+            accepted += answers.iter().filter(|it| it.outcome == AcknowledgeType::Accept).count();
             let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 0 };
             self.core.acknowledge(&mut ctx, "a", &answers).expect("the member holds the records");
             self.store.write(&self.core.take_write().expect("the records have changed"));
@@ -63,7 +65,7 @@ impl Group {
 fn goes_on_when_more_records_wait_than_may_be_locked() {
     let mut group = Group::new(10_000, |_| None);
     assert_eq!(group.work(|at| at % 4 == 0), 7_500);
-    assert_eq!((group.core.numbers().waiting, group.core.obstacles().limit), (2_500, None));
+    assert_eq!((group.core.stats().waiting, group.core.obstacles().limit), (2_500, None));
 }
 
 #[test]
@@ -81,7 +83,7 @@ fn needs_little_memory_when_one_key_has_a_long_run() {
 fn counts_waiting_records_as_locks_when_memory_is_short() {
     let mut group = Group::new(6_000, |at| (at % 2 == 0).then_some(0));
     group.core.set_has_memory(false);
-    assert_eq!((group.work(|at| at == 0), group.core.obstacles().limit), (2_000, Some(Limit::Memory)));
+    assert_eq!((group.work(|at| at == 0), group.core.obstacles().limit), (2_000, Some(WindowLimit::Memory)));
     group.core.set_has_memory(true);
     assert_eq!(group.work(|_| false), 1_000);
 }
@@ -89,7 +91,10 @@ fn counts_waiting_records_as_locks_when_memory_is_short() {
 #[test]
 fn keeps_state_storable_when_all_blocked_records_fail() {
     let mut group = Group::new(90_000, |at| (at % 2 == 0).then_some(0));
-    assert_eq!((group.work(|at| at == 0), group.core.obstacles().limit), (40_000, Some(Limit::Waiting)));
+    assert_eq!(
+        (group.work(|at| at == 0), group.core.obstacles().limit),
+        (40_000, Some(WindowLimit::Waiting))
+    );
     group.core.configure(settings(false));
     group.work(|_| true);
     let stored = group.store.read();
@@ -115,7 +120,7 @@ fn keeps_last_attempt_back_when_response_has_records() {
     group.core = SharePartition::load(&group.store.read(), 0, 2, Arc::new(settings));
     group.log.append(vec![None; 3], false);
     let found = [true, false].map(|follows| {
-        let mut fetch = fetch().following(follows);
+        let mut fetch = fetch().after_other_records(follows);
         group.log.serve(&mut group.core, &mut fetch, usize::MAX);
         (fetch.is_last_attempt(), fetch.acquired_from(0).into_iter().flatten().count())
     });
@@ -130,8 +135,8 @@ fn hides_a_marker_when_it_is_first_or_records_may_wait() {
         let stored = StoredState { state_epoch: 0, start: 0, batches: Vec::new() };
         let mut core = SharePartition::load(&stored, 0, 0, settings);
         let mut fetch = fetch();
-        assert_eq!(core.wanted(&fetch).map(|it| it.hides_marker), Some(true));
+        assert_eq!(core.next_batch_request(&fetch).map(|it| it.hides_marker), Some(true));
         log.serve(&mut core, &mut fetch, 1);
-        assert_eq!(core.wanted(&fetch).map(|it| it.hides_marker), Some(hides_later_ones));
+        assert_eq!(core.next_batch_request(&fetch).map(|it| it.hides_marker), Some(hides_later_ones));
     }
 }

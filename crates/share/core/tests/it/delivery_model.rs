@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use ottla_share_core::{DeliverySettings, ReleaseDelay, delivery::Outcome};
+use ottla_share_core::{DeliverySettings, ReleaseDelay, delivery::AcknowledgeType};
 use ottla_share_state::RecordState;
 use ottla_types::Offset;
 
-use crate::stand_ins::{Log, Store};
+use crate::fakes::{Log, Store};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
@@ -53,7 +53,7 @@ impl Record {
         self.progress = Progress::Unsent;
     }
 
-    pub(crate) fn acknowledge(&mut self, outcome: Outcome, settings: &DeliverySettings, now: i64) {
+    pub(crate) fn acknowledge(&mut self, outcome: AcknowledgeType, settings: &DeliverySettings, now: i64) {
         let given_up = if settings.dead_letters.is_some() { Phase::NeedsLetter } else { Phase::Done };
         let wait_ms = match settings.backoff {
             ReleaseDelay::Off => 0,
@@ -63,13 +63,13 @@ impl Record {
             }
         };
         match (outcome, self.phase) {
-            (Outcome::Renew, Phase::Held { member, since, .. }) => {
+            (AcknowledgeType::Renew, Phase::Held { member, since, .. }) => {
                 self.phase = Phase::Held { member, since, until: now + i64::from(settings.lock_ms) };
             }
-            (Outcome::Release, _) if self.count < settings.delivery_limit => {
+            (AcknowledgeType::Release, _) if self.count < settings.delivery_limit => {
                 self.change(Phase::Free(now + i64::from(wait_ms)));
             }
-            (Outcome::Release | Outcome::Reject, _) => self.change(given_up),
+            (AcknowledgeType::Release | AcknowledgeType::Reject, _) => self.change(given_up),
             _ => self.change(Phase::Done),
         }
     }
@@ -145,7 +145,7 @@ impl Model {
                 record.phase =
                     Phase::Held { member, since, until: limit.min(now + i64::from(settings.lock_ms)) };
             } else if until <= now {
-                record.acknowledge(Outcome::Release, settings, now);
+                record.acknowledge(AcknowledgeType::Release, settings, now);
             }
         }
     }

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 
 use ottla_share_core::{
     DeadLetterSettings, DeliverySettings, ReleaseDelay,
-    delivery::{Acknowledgement, AcquireMode, Acquisition, Outcome, SharePartition},
+    delivery::{AcknowledgeType, Acknowledgement, AcquireMode, Acquisition, SharePartition},
 };
 use ottla_share_state::StateWrite;
 use ottla_state_machine::Ctx;
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 
 use crate::{
     delivery_model::{Model, Phase, Progress},
-    stand_ins::{Log, Store},
+    fakes::{Log, Store},
 };
 
 /// The random number with which a backoff does not vary.
@@ -40,18 +40,18 @@ enum Event {
         member: u8,
         nth: usize,
         count: usize,
-        outcome: Outcome,
+        outcome: AcknowledgeType,
     },
     /// Acknowledges arbitrary offsets, which are relative to a point just before the start offset.
     Stray {
         member: u8,
         offsets: Range<Offset>,
-        outcome: Outcome,
+        outcome: AcknowledgeType,
     },
     Close(u8),
     Tick(i64),
     /// Starts a write if none is pending, and gives it this outcome.
-    Write(Fate),
+    Write(WriteOutcome),
     /// A write that has timed out reaches the store.
     Arrive,
     Archive(usize),
@@ -60,7 +60,7 @@ enum Event {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum WriteOutcome {
     Pending,
     Stored,
     /// The leader sees a failure. The write may arrive later.
@@ -91,14 +91,20 @@ fn settings() -> impl Strategy<Value = DeliverySettings> {
     })
 }
 
-fn outcome() -> impl Strategy<Value = Outcome> {
-    use Outcome::{Accept, Gap, Reject, Release, Renew};
+fn outcome() -> impl Strategy<Value = AcknowledgeType> {
+    use AcknowledgeType::{Accept, Gap, Reject, Release, Renew};
     prop::sample::select(vec![Accept, Accept, Release, Release, Release, Reject, Renew, Gap])
 }
 
 fn event() -> impl Strategy<Value = Event> {
     let keys = prop::collection::vec(prop::option::weighted(0.7, 0..4_u64), 1..7);
-    let fates = vec![Fate::Stored, Fate::Stored, Fate::Stored, Fate::Pending, Fate::TimedOut];
+    let fates = vec![
+        WriteOutcome::Stored,
+        WriteOutcome::Stored,
+        WriteOutcome::Stored,
+        WriteOutcome::Pending,
+        WriteOutcome::TimedOut,
+    ];
     prop_oneof![
         8 => (keys, prop::bool::weighted(0.15)).prop_map(|(keys, is_aborted)| Event::Append { keys, is_aborted }),
         1 => (1..6_u8).prop_map(Event::Gap),
@@ -180,16 +186,13 @@ impl World {
         self.core.follow_log_start(self.log.start);
         self.model.follow_log_start(&self.log);
         self.model.check_store(&self.store, &self.log);
-        assert!(
-            self.core.numbers().start <= self.model.start(),
-            "the start offset has passed an open record"
-        );
+        assert!(self.core.stats().start <= self.model.start(), "the start offset has passed an open record");
     }
 
     /// Checks that a fetch gets the first deliverable records, within its limit and the window.
     fn fetch(&mut self, member: u8, max: i64, is_exact: bool, batches: usize) {
         let now = self.model.now;
-        let known_end = self.core.numbers().end;
+        let known_end = self.core.stats().end;
         let deliverable = self.model.deliverable();
         let mode = if is_exact { AcquireMode::Records } else { AcquireMode::Batches { range_size: 4 } };
         let mut fetch = Acquisition::new(member.to_string().into(), max, mode, Millis(now));
@@ -226,23 +229,23 @@ impl World {
         }
     }
 
-    fn acknowledge(&mut self, member: u8, ranges: Vec<Range<Offset>>, outcome: Outcome) {
-        let start = self.core.numbers().start;
+    fn acknowledge(&mut self, member: u8, ranges: Vec<Range<Offset>>, outcome: AcknowledgeType) {
+        let start = self.core.stats().start;
         let offsets: Vec<Offset> =
             ranges.iter().flat_map(Clone::clone).filter(|offset| *offset >= start).collect();
         let held = self.model.offsets(|record| record.is_held_by(member));
-        let is_allowed = outcome != Outcome::Renew || self.model.settings.allows_renewal;
+        let is_allowed = outcome != AcknowledgeType::Renew || self.model.settings.allows_renewal;
         let is_valid = offsets.iter().all(|offset| is_allowed && held.contains(offset));
         let all: Vec<_> = ranges.into_iter().map(|offsets| Acknowledgement { offsets, outcome }).collect();
         let answer = self.with_core(|core, ctx| core.acknowledge(ctx, &member.to_string(), &all));
-        let needs_write = !offsets.is_empty() && outcome != Outcome::Renew;
+        let needs_write = !offsets.is_empty() && outcome != AcknowledgeType::Renew;
         assert_eq!(answer.ok(), is_valid.then_some(needs_write), "the answer to {all:?}");
         if is_valid {
             self.apply(&offsets, outcome);
         }
     }
 
-    fn apply(&mut self, offsets: &[Offset], outcome: Outcome) {
+    fn apply(&mut self, offsets: &[Offset], outcome: AcknowledgeType) {
         let Model { records, settings, now, .. } = &mut self.model;
         offsets.iter().for_each(|offset| records[*offset as usize].acknowledge(outcome, settings, *now));
     }
@@ -250,7 +253,7 @@ impl World {
     fn close(&mut self, member: u8) {
         let held = self.model.offsets(|record| record.is_held_by(member));
         assert_eq!(self.with_core(|core, ctx| core.release_all(ctx, &member.to_string())), !held.is_empty());
-        self.apply(&held, Outcome::Release);
+        self.apply(&held, AcknowledgeType::Release);
     }
 
     fn tick(&mut self, ms: i64) {
@@ -261,7 +264,7 @@ impl World {
         }
     }
 
-    fn write(&mut self, fate: Fate) {
+    fn write(&mut self, fate: WriteOutcome) {
         if let Some(write) = self.core.take_write() {
             assert!(self.pending.replace(write).is_none(), "two writes are on their way");
             self.model.advance(Progress::Unsent, Progress::Sent);
@@ -271,14 +274,14 @@ impl World {
                 self.model.records.iter().all(|it| it.progress == Progress::Stored),
                 "a write is missing"
             ),
-            (Fate::Pending, pending) => self.pending = pending,
-            (Fate::Stored, Some(write)) => {
+            (WriteOutcome::Pending, pending) => self.pending = pending,
+            (WriteOutcome::Stored, Some(write)) => {
                 self.store.write(&write);
                 self.core.written(true);
                 self.model.advance(Progress::Sent, Progress::Stored);
                 self.model.has_start = true;
             }
-            (Fate::TimedOut, Some(write)) => {
+            (WriteOutcome::TimedOut, Some(write)) => {
                 self.late.push(write);
                 self.core.written(false);
                 self.model.advance(Progress::Sent, Progress::Unsent);
@@ -310,8 +313,13 @@ impl World {
         self.run(Event::Tick(1_000));
         self.run(Event::Archive(usize::MAX));
         self.run(Event::Fetch { member: 0, max: 100, is_exact: false, batches: 100 });
-        self.run(Event::Acknowledge { member: 0, nth: 0, count: usize::MAX, outcome: Outcome::Accept });
-        self.run(Event::Write(Fate::Stored));
+        self.run(Event::Acknowledge {
+            member: 0,
+            nth: 0,
+            count: usize::MAX,
+            outcome: AcknowledgeType::Accept,
+        });
+        self.run(Event::Write(WriteOutcome::Stored));
     }
 }
 
@@ -331,7 +339,7 @@ proptest! {
             }
         }
         prop_assert_eq!(world.store.start, world.log.end);
-        prop_assert_eq!(world.core.numbers().open, 0);
+        prop_assert_eq!(world.core.stats().open, 0);
         prop_assert!(world.core.is_idle());
     }
 }

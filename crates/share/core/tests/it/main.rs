@@ -4,4 +4,4 @@ mod delivery_golden;
 mod delivery_limits;
 mod delivery_model;
 mod delivery_properties;
-mod stand_ins;
+mod fakes;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_records::{Batch, BatchBuilder, BatchError, Header, Headers, RecordView};
-use ottla_share_core::delivery::{Cause, DeadLetter};
+use ottla_share_core::delivery::{DeadLetter, DeadLetterCause};
 use ottla_types::{Millis, Offset, TopicPartition};
 
 /// The header that marks a dead letter from which parts were omitted, for example because it was too large
@@ -17,7 +17,7 @@ const RECORD: &str = "record";
 
 /// The data that all dead letters of a batch have in common.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sender<'a> {
+pub(super) struct LetterContext<'a> {
     /// The partition of the records.
     pub(super) source: &'a TopicPartition,
     pub(super) group: &'a str,
@@ -40,7 +40,7 @@ pub(super) struct Limits {
 impl Limits {
     /// Returns the limits for the next attempt, after the leader has refused `batch` as too large. `None` if
     /// the batch cannot become smaller.
-    pub(super) fn below(self, batch: &Built) -> Option<Self> {
+    pub(super) fn below(self, batch: &EncodedLetters) -> Option<Self> {
         let size = batch.bytes.len();
         if batch.letters > 1 {
             return Some(Self { several: size / 2, ..self });
@@ -51,7 +51,7 @@ impl Limits {
 
 /// A complete batch.
 #[derive(Debug)]
-pub(super) struct Built {
+pub(super) struct EncodedLetters {
     pub(super) bytes: Bytes,
     /// Number of dead letters. It is 0 if all offsets were transaction markers.
     pub(super) letters: i32,
@@ -71,8 +71,8 @@ struct Content<'a> {
 
 /// A builder for one batch of dead letters.
 #[derive(Debug)]
-pub(super) struct LetterBatch<'a> {
-    sender: Sender<'a>,
+pub(super) struct LetterBatchBuilder<'a> {
+    sender: LetterContext<'a>,
     limits: Limits,
     /// The ranges that still have offsets at or after `end`.
     pending: &'a [DeadLetter],
@@ -81,14 +81,14 @@ pub(super) struct LetterBatch<'a> {
     is_full: bool,
 }
 
-impl<'a> LetterBatch<'a> {
+impl<'a> LetterBatchBuilder<'a> {
     /// Begins a batch. `letters` are sorted, and none has an empty range.
-    pub(super) fn new(sender: Sender<'a>, letters: &'a [DeadLetter], limits: Limits) -> Self {
+    pub(super) fn new(sender: LetterContext<'a>, letters: &'a [DeadLetter], limits: Limits) -> Self {
         Self { sender, limits, pending: letters, end: 0, builder: BatchBuilder::new(0), is_full: false }
     }
 
     /// Returns the offset of the next dead letter. `None` if the batch takes no more.
-    pub(super) fn wanted(&self) -> Option<Offset> {
+    pub(super) fn next_offset(&self) -> Option<Offset> {
         if self.is_full { None } else { Some(self.pending.first()?.offsets.start.max(self.end)) }
     }
 
@@ -128,12 +128,12 @@ impl<'a> LetterBatch<'a> {
     }
 
     /// Returns the batch. As in Kafka, it is not compressed and has no producer id.
-    pub(super) fn build(self) -> Built {
-        Built { letters: self.builder.records_count(), end: self.end, bytes: self.builder.build() }
+    pub(super) fn build(self) -> EncodedLetters {
+        EncodedLetters { letters: self.builder.records_count(), end: self.end, bytes: self.builder.build() }
     }
 
     fn wanted_below(&self, end: Offset) -> Option<Offset> {
-        self.wanted().filter(|offset| *offset < end)
+        self.next_offset().filter(|offset| *offset < end)
     }
 
     fn add_all(&mut self, end: Offset, content: Content<'_>) {
@@ -144,7 +144,7 @@ impl<'a> LetterBatch<'a> {
 
     fn add_record(&mut self, record: &RecordView<'_>) {
         self.add_missing(record.offset);
-        if self.wanted() == Some(record.offset) {
+        if self.next_offset() == Some(record.offset) {
             let copies = self.sender.copies_record;
             let (key, value) = if copies { (record.key, record.value) } else { (None, None) };
             self.add(record.offset, Content { key, value, headers: record.headers, omitted: None });
@@ -154,10 +154,10 @@ impl<'a> LetterBatch<'a> {
     /// Adds the dead letter for the next offset, or marks the batch as full. Parts are only omitted from the
     /// first dead letter of a batch, because any later one may fit completely into the next batch.
     fn add(&mut self, offset: Offset, whole: Content<'_>) {
-        let facts = self.facts(offset, &self.pending[0]);
+        let kafka_headers = self.kafka_headers(offset, &self.pending[0]);
         let now = self.sender.now.0;
         let size = |content: &Content<'_>| {
-            self.builder.size_with(now, content.key, content.value, headers(*content, &facts))
+            self.builder.size_with(now, content.key, content.value, headers(*content, &kafka_headers))
         };
         let content = if self.builder.is_empty() {
             let shorter = Content { value: None, omitted: Some(VALUE), ..whole };
@@ -169,7 +169,7 @@ impl<'a> LetterBatch<'a> {
             self.is_full = true;
             return;
         };
-        let headers: Vec<Header<'_>> = headers(content, &facts).collect();
+        let headers: Vec<Header<'_>> = headers(content, &kafka_headers).collect();
         self.builder.append(now, content.key, content.value, &headers);
         self.pass(offset);
     }
@@ -183,10 +183,10 @@ impl<'a> LetterBatch<'a> {
     }
 
     /// Returns Kafka's headers, in Kafka's order.
-    fn facts(&self, offset: Offset, letter: &DeadLetter) -> [(&'static str, String); 6] {
+    fn kafka_headers(&self, offset: Offset, letter: &DeadLetter) -> [(&'static str, String); 6] {
         let message = match letter.cause {
-            Cause::Rejected => "Offset rejected by client.",
-            Cause::LimitReached => "Offset delivery count exceeded the threshold.",
+            DeadLetterCause::Rejected => "Offset rejected by client.",
+            DeadLetterCause::LimitReached => "Offset delivery count exceeded the threshold.",
         };
         [
             ("__dlq.errors.topic", self.sender.source.topic.to_string()),
@@ -202,10 +202,10 @@ impl<'a> LetterBatch<'a> {
 /// Returns all headers of a dead letter. Kafka's come last, because clients take the last header of a key.
 fn headers<'a>(
     content: Content<'a>,
-    facts: &'a [(&'static str, String)],
+    kafka_headers: &'a [(&'static str, String)],
 ) -> impl Iterator<Item = Header<'a>> + Clone {
     let omitted = content.omitted.map(|parts| header(OMITTED, parts));
-    content.headers.chain(omitted).chain(facts.iter().map(|(key, value)| header(key, value)))
+    content.headers.chain(omitted).chain(kafka_headers.iter().map(|(key, value)| header(key, value)))
 }
 
 fn header<'a>(key: &'a str, value: &'a str) -> Header<'a> {

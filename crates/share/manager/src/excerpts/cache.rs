@@ -7,7 +7,7 @@ use std::{
 
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
-use super::Unpacked;
+use super::UnpackedBatch;
 
 /// Milliseconds after its last use at which a batch may be evicted even if the cache is not full.
 const KEPT_MS: i64 = 10_000;
@@ -26,7 +26,7 @@ pub(crate) struct BatchId {
 
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
-    batches: BTreeMap<BatchId, (Millis, Arc<Unpacked>)>,
+    batches: BTreeMap<BatchId, (Millis, Arc<UnpackedBatch>)>,
     by_use: BTreeSet<(Millis, BatchId)>,
     bytes: usize,
 }
@@ -36,14 +36,20 @@ impl Cache {
         self.bytes
     }
 
-    pub(crate) fn get(&mut self, id: BatchId, now: Millis) -> Option<Arc<Unpacked>> {
+    pub(crate) fn get(&mut self, id: BatchId, now: Millis) -> Option<Arc<UnpackedBatch>> {
         let (used, unpacked) = self.batches.get_mut(&id)?;
         self.by_use.remove(&(std::mem::replace(used, now), id));
         self.by_use.insert((now, id));
         Some(unpacked.clone())
     }
 
-    pub(crate) fn insert(&mut self, id: BatchId, unpacked: Arc<Unpacked>, now: Millis, max_bytes: usize) {
+    pub(crate) fn insert(
+        &mut self,
+        id: BatchId,
+        unpacked: Arc<UnpackedBatch>,
+        now: Millis,
+        max_bytes: usize,
+    ) {
         self.remove(id);
         self.bytes += ENTRY_BYTES + unpacked.bytes;
         self.batches.insert(id, (now, unpacked));

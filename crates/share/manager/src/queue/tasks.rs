@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use ottla_net::blocking::lock;
 use ottla_service::{spawn_job_on, yield_now};
-use ottla_share_core::delivery::{Confirmed, DeadLetter};
+use ottla_share_core::delivery::{ConfirmedState, DeadLetter};
 use ottla_share_state::{
-    LogHistory, StateWrite,
+    LeaderEpochHistory, StateWrite,
     errors::{error_for_client, is_retriable},
 };
 use ottla_types::{ApiError, Backoff, ErrorCode, Offset, WarnOnce, warn_once};
@@ -90,7 +90,7 @@ impl Queue {
     /// Returns the log's leader epoch history. It is cached, so that the replica is locked only once per
     /// leader epoch. A mirrored partition bypasses the cache, because it can gain epochs from its source at
     /// any time.
-    fn history(&self) -> Result<LogHistory, ErrorCode> {
+    fn history(&self) -> Result<LeaderEpochHistory, ErrorCode> {
         let known = lock(&self.state).as_ref().and_then(|state| state.history.clone());
         if let Some((epoch, history)) = known
             && epoch == self.replica.view().leader_epoch
@@ -98,7 +98,7 @@ impl Queue {
         {
             return Ok(history);
         }
-        let (epoch, history) = self.replica.leader_epochs(|all| LogHistory::of(all).recent())?;
+        let (epoch, history) = self.replica.leader_epochs(|all| LeaderEpochHistory::of(all).recent())?;
         // If another broker was the leader in between, the log may no longer have the records that the
         // outcomes refer to.
         if let Some(state) = lock(&self.state).as_mut()
@@ -139,7 +139,7 @@ impl Queue {
                     counts.dead_letters.add(written.unsigned_abs());
                     yield_now().await;
                     backoff.reset();
-                    warnings.ends();
+                    warnings.resolve();
                 }
                 Err(problem) => {
                     counts.failed_dead_letters.add(1);
@@ -161,7 +161,7 @@ impl Queue {
     }
 
     /// Closes the queue if the stored state was replaced or deleted.
-    async fn compare_state(self: Arc<Self>, before: Confirmed) {
+    async fn compare_state(self: Arc<Self>, before: ConfirmedState) {
         let answer = self.deliveries.parts.state_store.summary(&self.key).await.map_err(|error| error.code);
         if self.change(|state| state.core.is_replaced(before, answer)) == Some(true) {
             self.close(ErrorCode::NOT_LEADER_OR_FOLLOWER);

@@ -101,14 +101,14 @@ impl OffsetMap {
         self.max_len = ((slots as f64 * load) as usize).clamp(1, slots - 1);
         let old = std::mem::replace(&mut self.slots, vec![0; slots]);
         for slot in old.into_iter().filter(|slot| *slot != 0) {
-            let at = self.place(slot >> 32);
+            let at = self.find_slot(slot >> 32);
             self.slots[at] = slot;
         }
     }
 
     /// Returns the slot that contains a stored hash, or else the free slot where it belongs.
     #[inline]
-    fn place(&self, stored: u128) -> usize {
+    fn find_slot(&self, stored: u128) -> usize {
         let mut at = first_slot(stored, self.slots.len());
         while self.slots[at] != 0 && self.slots[at] >> 32 != stored {
             at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
@@ -144,7 +144,7 @@ impl OffsetMap {
             self.grow();
         }
         let hash = key.stored();
-        let at = self.place(hash);
+        let at = self.find_slot(hash);
         if self.slots[at] == 0 {
             if self.len == self.max_len {
                 return false;
@@ -158,7 +158,7 @@ impl OffsetMap {
 
     /// Returns the last offset of `key`, if it has a record in the map's range.
     pub fn get(&self, key: KeyHash) -> Option<Offset> {
-        let slot = self.slots[self.place(key.stored())];
+        let slot = self.slots[self.find_slot(key.stored())];
         (slot != 0).then(|| self.base + i64::from(slot as u32) - 1)
     }
 

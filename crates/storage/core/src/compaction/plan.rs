@@ -6,7 +6,7 @@ use ottla_types::{Millis, Offset};
 
 /// State of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SegmentFacts {
+pub struct SegmentSummary {
     /// Base offset.
     pub base: Offset,
     /// Size in bytes.
@@ -19,9 +19,9 @@ pub struct SegmentFacts {
 
 /// State of a log.
 #[derive(Clone, Copy, Debug)]
-pub struct LogFacts<'a> {
+pub struct LogSummary<'a> {
     /// Segments in ascending order. The last one is active.
-    pub segments: &'a [SegmentFacts],
+    pub segments: &'a [SegmentSummary],
     /// First readable offset.
     pub log_start: Offset,
     /// Offset of the next record.
@@ -45,7 +45,7 @@ pub struct CleaningLimits {
 
 /// The dirty part of a log, and whether it should be cleaned.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Dirtiness {
+pub struct DirtyRange {
     /// First offset after the last cleaning.
     pub first_dirty: Offset,
     /// Base offset of the first segment that must not be cleaned.
@@ -58,13 +58,13 @@ pub struct Dirtiness {
 
 /// Finds the dirty range of a log at time `now`, and whether it is due for cleaning. Returns `None` if there
 /// is nothing to clean.
-pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Option<Dirtiness> {
+pub fn assess(log: &LogSummary<'_>, limits: &CleaningLimits, now: Millis) -> Option<DirtyRange> {
     debug_assert!(log.segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let (active, sealed) = log.segments.split_last()?;
     let first_dirty =
         log.cleaned_to.filter(|to| (log.log_start..=log.log_end).contains(to)).unwrap_or(log.log_start);
     let dirty = sealed.partition_point(|segment| segment.base <= first_dirty).saturating_sub(1);
-    let too_young = |segment: &SegmentFacts| {
+    let too_young = |segment: &SegmentSummary| {
         limits.min_lag_ms > 0 && segment.max_timestamp > now.0.saturating_sub(limits.min_lag_ms)
     };
     let end_of = |place: usize| sealed.get(place + 1).map_or(active.base, |next| next.base);
@@ -77,7 +77,7 @@ pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Optio
     if end <= first_dirty {
         return None;
     }
-    let size = |segments: &[SegmentFacts]| segments.iter().map(|segment| segment.size).sum::<u64>();
+    let size = |segments: &[SegmentSummary]| segments.iter().map(|segment| segment.size).sum::<u64>();
     let clean = size(&sealed[..dirty]);
     let dirty = &sealed[dirty..dirty + cleanable];
     let dirty_bytes = size(dirty);
@@ -88,7 +88,7 @@ pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Optio
     let oldest = dirty.iter().map(|segment| segment.first_timestamp).filter(|time| *time > 0).min();
     let waited_too_long =
         oldest.is_some_and(|oldest| oldest < now.0.saturating_sub(limits.max_lag_ms.max(0)));
-    Some(Dirtiness { first_dirty, end, ratio, due: waited_too_long || ratio > limits.min_dirty_ratio })
+    Some(DirtyRange { first_dirty, end, ratio, due: waited_too_long || ratio > limits.min_dirty_ratio })
 }
 
 /// Divides the segments that begin before `to` into groups. Each group is merged into one segment of at most
@@ -97,7 +97,7 @@ pub fn assess(log: &LogFacts<'_>, limits: &CleaningLimits, now: Millis) -> Optio
 ///
 /// `end` is the offset after the last segment. It can be greater than `to`, because a cleaning may end within
 /// a segment.
-pub fn groups(segments: &[SegmentFacts], to: Offset, end: Offset, max_bytes: u64) -> Vec<Range<usize>> {
+pub fn groups(segments: &[SegmentSummary], to: Offset, end: Offset, max_bytes: u64) -> Vec<Range<usize>> {
     debug_assert!(segments.is_sorted_by_key(|segment| segment.base), "the segments ascend");
     let count = segments.partition_point(|segment| segment.base < to);
     let mut groups = Vec::new();
@@ -131,8 +131,8 @@ mod tests {
         CleaningLimits { min_dirty_ratio: 0.5, min_lag_ms: 0, max_lag_ms: i64::MAX };
 
     /// Five segments of 100 offsets, 10 bytes and 100 ms each. The last one is active.
-    fn segments() -> Vec<SegmentFacts> {
-        let segment = |n: i64| SegmentFacts {
+    fn segments() -> Vec<SegmentSummary> {
+        let segment = |n: i64| SegmentSummary {
             base: n * 100,
             size: 10,
             first_timestamp: 1000 + n * 100,
@@ -142,12 +142,12 @@ mod tests {
     }
 
     fn assessed(
-        change: impl FnOnce(&mut LogFacts<'_>),
+        change: impl FnOnce(&mut LogSummary<'_>),
         limits: CleaningLimits,
         now: i64,
-    ) -> Option<Dirtiness> {
+    ) -> Option<DirtyRange> {
         let segments = segments();
-        let mut log = LogFacts {
+        let mut log = LogSummary {
             segments: &segments,
             log_start: 0,
             log_end: 450,
@@ -158,7 +158,7 @@ mod tests {
         assess(&log, &limits, Millis(now))
     }
 
-    fn range(found: Option<Dirtiness>) -> Option<(Offset, Offset, f64, bool)> {
+    fn range(found: Option<DirtyRange>) -> Option<(Offset, Offset, f64, bool)> {
         found.map(|d| (d.first_dirty, d.end, d.ratio, d.due))
     }
 
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn waits_for_dirty_ratio_or_maximum_lag() {
-        let cleaned = |to| move |log: &mut LogFacts<'_>| log.cleaned_to = Some(to);
+        let cleaned = |to| move |log: &mut LogSummary<'_>| log.cleaned_to = Some(to);
         assert_eq!(range(assessed(cleaned(100), LIMITS, 9000)), Some((100, 400, 0.75, true)));
         assert_eq!(range(assessed(cleaned(200), LIMITS, 9000)), Some((200, 400, 0.5, false)));
         assert_eq!(range(assessed(cleaned(400), LIMITS, 9000)), None);

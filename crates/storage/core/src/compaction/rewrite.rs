@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-use ottla_records::{BatchError, BatchFilter, BatchHeader, Choice, RecordView, kept_bits, write_empty};
+use ottla_records::{BatchError, BatchFilter, BatchHeader, FilterCounts, RecordView, kept_bits, write_empty};
 use ottla_types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
 
 use super::{KeyHash, OffsetMap, transactions::Transactions};
-use crate::{AbortedTransaction, Marker, ProducerTable, reset_limit};
+use crate::{AbortedTransaction, ProducerTable, TransactionOutcome, reset_limit};
 
 /// The last record of a producer. Compaction retains its batch, because the producer's sequence and epoch are
 /// rebuilt from it during startup.
@@ -52,7 +52,7 @@ pub struct CleaningStats {
 
 /// State and settings of a log at the beginning of a cleaning.
 #[derive(Clone, Debug, Default)]
-pub struct CleaningFacts {
+pub struct CleaningParams {
     /// Wall-clock time at which the cleaning began.
     pub now: Millis,
     /// `delete.retention.ms`.
@@ -71,14 +71,14 @@ pub struct CleaningFacts {
     pub memory_limit: usize,
 }
 
-impl CleaningFacts {
+impl CleaningParams {
     fn read_limit(&self) -> usize {
         self.record_limit.min(self.memory_limit)
     }
 
     /// Converts the error for a record larger than `record_limit` into `None`, which means that the batch is
     /// left unchanged.
-    fn readable(&self, choice: Result<Choice, BatchError>) -> Result<Option<Choice>, BatchError> {
+    fn readable(&self, choice: Result<FilterCounts, BatchError>) -> Result<Option<FilterCounts>, BatchError> {
         match choice {
             Err(BatchError::TooLarge { .. }) if self.record_limit <= self.memory_limit => Ok(None),
             choice => choice.map(Some),
@@ -87,14 +87,14 @@ impl CleaningFacts {
 }
 
 /// Whether a record is retained.
-enum Fate {
+enum RecordDecision {
     Stays,
     Goes,
     /// The record is retained unless its key has a later record.
     StaysIfLast(KeyHash, Offset),
 }
 
-impl Fate {
+impl RecordDecision {
     fn key(&self) -> Option<KeyHash> {
         if let Self::StaysIfLast(key, _) = self { Some(*key) } else { None }
     }
@@ -111,11 +111,11 @@ pub struct Cleaning {
     first_dirty: Offset,
     indexed: Transactions,
     cleaned: Transactions,
-    facts: CleaningFacts,
+    params: CleaningParams,
     filter: BatchFilter,
     stats: CleaningStats,
     /// True once [`clean`](Self::clean) has kept a batch because one of its records is too large to read.
-    has_unread: bool,
+    has_oversized_batch: bool,
     /// See [`keep_deletions`](Self::keep_deletions).
     keeps_deletions: bool,
     /// The leader epoch of the last batch that [`clean`](Self::clean) has seen.
@@ -124,9 +124,9 @@ pub struct Cleaning {
 
 impl Cleaning {
     /// Begins a cleaning of a log that is dirty from `first_dirty` on.
-    pub fn new(map: OffsetMap, first_dirty: Offset, facts: CleaningFacts) -> Self {
-        let indexed = Transactions::new(facts.aborted.clone());
-        let cleaned = Transactions::new(facts.aborted.clone());
+    pub fn new(map: OffsetMap, first_dirty: Offset, params: CleaningParams) -> Self {
+        let indexed = Transactions::new(params.aborted.clone());
+        let cleaned = Transactions::new(params.aborted.clone());
         let filter = BatchFilter::default();
         let stats = CleaningStats::default();
         Self {
@@ -134,10 +134,10 @@ impl Cleaning {
             first_dirty,
             indexed,
             cleaned,
-            facts,
+            params,
             filter,
             stats,
-            has_unread: false,
+            has_oversized_batch: false,
             keeps_deletions: false,
             epoch: None,
         }
@@ -168,14 +168,14 @@ impl Cleaning {
                     .contains(&record.offset)
                     .then(|| (hasher.hash(key), record.offset))
             };
-            let indexed = self.filter.choose(header, payload, self.facts.read_limit(), note, |keys| {
+            let indexed = self.filter.choose(header, payload, self.params.read_limit(), note, |keys| {
                 map.prefetch(keys.iter().flatten().map(|(key, _)| *key));
                 room = room && keys.iter().flatten().all(|(key, offset)| map.put(*key, *offset));
                 0
             });
             // If the batch has a record beyond the limit, `clean` keeps the whole batch, so the map needs no
             // entries for it.
-            self.facts.readable(indexed)?;
+            self.params.readable(indexed)?;
         }
         if room {
             self.map.cover(header.last_offset());
@@ -219,7 +219,7 @@ impl Cleaning {
     /// Resets the second pass, so that [`clean`](Self::clean) can start again at the first batch of the log
     /// after retention has deleted segments. The offset map is kept.
     pub fn rewind(&mut self) {
-        self.cleaned = Transactions::new(self.facts.aborted.clone());
+        self.cleaned = Transactions::new(self.params.aborted.clone());
         self.epoch = None;
     }
 
@@ -243,8 +243,8 @@ impl Cleaning {
         payload: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<BatchOutcome, BatchError> {
-        let limit = self.facts.read_limit();
-        let now = self.facts.now.0;
+        let limit = self.params.read_limit();
+        let now = self.params.now.0;
         self.stats.records_read += u64::from(header.records_count.unsigned_abs());
         let may_remove = !self.keeps_deletions;
         let epoch = header.partition_leader_epoch;
@@ -260,25 +260,25 @@ impl Cleaning {
         if discard {
             return Ok(self.without_records(header, keeps_header, out));
         }
-        let Self { map, filter, stats, facts, has_unread, .. } = self;
+        let Self { map, filter, stats, params, has_oversized_batch: has_unread, .. } = self;
         let hasher = map.hasher();
         let note = |record: &RecordView<'_>| match record.key {
-            _ if record.offset > map.latest() || header.is_control() => Fate::Stays,
+            _ if record.offset > map.latest() || header.is_control() => RecordDecision::Stays,
             None => {
                 stats.records_without_key += 1;
-                Fate::Goes
+                RecordDecision::Goes
             }
             // Once a batch was too large to read, tombstones are retained, because that batch may contain an
             // older value of the key.
-            Some(_) if record.value.is_none() && past_horizon && !*has_unread => Fate::Goes,
-            Some(key) => Fate::StaysIfLast(hasher.hash(key), record.offset),
+            Some(_) if record.value.is_none() && past_horizon && !*has_unread => RecordDecision::Goes,
+            Some(key) => RecordDecision::StaysIfLast(hasher.hash(key), record.offset),
         };
-        let choice = facts.readable(filter.choose(header, payload, limit, note, |fates| {
-            map.prefetch(fates.iter().filter_map(Fate::key));
+        let choice = params.readable(filter.choose(header, payload, limit, note, |fates| {
+            map.prefetch(fates.iter().filter_map(RecordDecision::key));
             kept_bits(fates.iter().map(|fate| match fate {
-                Fate::Stays => true,
-                Fate::Goes => false,
-                Fate::StaysIfLast(key, offset) => map.get(*key).is_none_or(|last| *offset >= last),
+                RecordDecision::Stays => true,
+                RecordDecision::Goes => false,
+                RecordDecision::StaysIfLast(key, offset) => map.get(*key).is_none_or(|last| *offset >= last),
             }))
         }))?;
         let Some(choice) = choice else {
@@ -293,7 +293,7 @@ impl Cleaning {
         if choice.removed == 0 && !needs_horizon {
             return Ok(BatchOutcome::Unchanged);
         }
-        let horizon = needs_horizon.then(|| now.saturating_add(self.facts.delete_retention_ms));
+        let horizon = needs_horizon.then(|| now.saturating_add(self.params.delete_retention_ms));
         filter.write(header, payload, limit, horizon, out).map(BatchOutcome::Rewritten)
     }
 
@@ -301,12 +301,12 @@ impl Cleaning {
     /// is set, if it is the producer's last batch, or if it ends at the high watermark.
     fn without_records(&self, header: &BatchHeader, keeps_header: bool, out: &mut Vec<u8>) -> BatchOutcome {
         let last =
-            if header.has_producer_id() { self.facts.last_records.get(&header.producer_id) } else { None };
+            if header.has_producer_id() { self.params.last_records.get(&header.producer_id) } else { None };
         let is_last = last.is_some_and(|last| match last.offset {
             Some(offset) => header.last_offset() == offset,
             None => header.is_control() && header.producer_epoch == last.epoch,
         });
-        if keeps_header || is_last || header.next_offset() == self.facts.high_watermark {
+        if keeps_header || is_last || header.next_offset() == self.params.high_watermark {
             BatchOutcome::Rewritten(write_empty(header, out))
         } else {
             BatchOutcome::Removed
@@ -327,8 +327,10 @@ impl Cleaning {
         let note = |record: &RecordView<'_>| {
             first_key = first_key.or(record.key.and_then(|key| key.first_chunk::<4>().copied()));
         };
-        self.filter.choose(header, payload, self.facts.read_limit(), note, |_| u64::MAX)?;
-        let Some(marker) = first_key.and_then(|key| Marker::from_key(&key)) else { return Ok(false) };
+        self.filter.choose(header, payload, self.params.read_limit(), note, |_| u64::MAX)?;
+        let Some(marker) = first_key.and_then(|key| TransactionOutcome::from_key(&key)) else {
+            return Ok(false);
+        };
         Ok(self.cleaned.is_obsolete(header.producer_id, header.last_offset(), marker))
     }
 }

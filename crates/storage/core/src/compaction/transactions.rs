@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use ottla_types::{Offset, ProducerId};
 
-use crate::{AbortedTransaction, Marker};
+use crate::{AbortedTransaction, TransactionOutcome};
 
 /// The transaction state of one pass through the log. Batches must be reported in offset order.
 #[derive(Clone, Debug, Default)]
@@ -46,8 +46,13 @@ impl Transactions {
     }
 
     /// True if a marker is no longer needed, because the pass has seen no batch of its transaction.
-    pub(super) fn is_obsolete(&mut self, producer: ProducerId, offset: Offset, marker: Marker) -> bool {
-        if marker == Marker::Commit {
+    pub(super) fn is_obsolete(
+        &mut self,
+        producer: ProducerId,
+        offset: Offset,
+        marker: TransactionOutcome,
+    ) -> bool {
+        if marker == TransactionOutcome::Commit {
             return !self.committed.remove(&producer);
         }
         match self.aborted(producer, offset).copied() {

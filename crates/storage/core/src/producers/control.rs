@@ -5,7 +5,7 @@ use ottla_codec::persisted::control::{ControlType, EndTxnMarker, encode_marker};
 use ottla_records::{Batch, BatchBuilder, NO_SEQUENCE, Producer};
 use ottla_types::{ProducerEpoch, ProducerId};
 
-use super::{Marker, TransactionEnd};
+use super::{TransactionEnd, TransactionOutcome};
 
 /// Returns the batch that ends a producer's transaction. `time` is its timestamp in milliseconds.
 #[must_use]
@@ -20,7 +20,8 @@ pub fn marker(
 
 impl TransactionEnd {
     pub(crate) fn build(self, batch: BatchBuilder, time: i64) -> Bytes {
-        let kind = if self.marker == Marker::Commit { ControlType::Commit } else { ControlType::Abort };
+        let kind =
+            if self.marker == TransactionOutcome::Commit { ControlType::Commit } else { ControlType::Abort };
         let value = encode_marker(&EndTxnMarker { coordinator_epoch: self.coordinator_epoch });
         let mut batch = batch.transactional(true).control(true);
         batch.append(time, Some(&kind.key()), Some(&value), &[]);
@@ -33,7 +34,7 @@ impl TransactionEnd {
     pub fn of(batch: &Batch) -> Option<Self> {
         let mut records = batch.records().ok()?;
         let record = records.try_next().ok()??;
-        let marker = Marker::from_key(record.key?)?;
+        let marker = TransactionOutcome::from_key(record.key?)?;
         let coordinator_epoch = i32::from_be_bytes(*record.value?.get(2..)?.first_chunk()?);
         Some(Self { marker, coordinator_epoch })
     }

@@ -2,7 +2,7 @@
 
 use ottla_types::{Millis, Offset, ProducerEpoch, Sequence};
 
-use super::{BatchInfo, ProducerRefusal, Verdict};
+use super::{AppendDecision, BatchInfo, ProducerRefusal};
 
 /// Number of batches to remember. An idempotent producer has at most five requests in flight.
 const RETAINED: usize = 5;
@@ -98,14 +98,14 @@ impl ProducerState {
     }
 
     /// Looks for a duplicate of `batch` among the last five batches of this epoch.
-    pub(super) fn find(&self, batch: &BatchInfo) -> Option<Verdict> {
+    pub(super) fn find(&self, batch: &BatchInfo) -> Option<AppendDecision> {
         if batch.epoch != self.epoch {
             return None;
         }
         let held = self.batches().iter().find(|held| {
             held.first_sequence == batch.first_sequence && held.last_sequence == batch.last_sequence
         })?;
-        Some(Verdict::Duplicate {
+        Some(AppendDecision::Duplicate {
             base_offset: held.base_offset(),
             last_offset: held.last_offset,
             timestamp: held.timestamp,

@@ -50,30 +50,30 @@ impl ProducerTable {
     /// [`SnapshotError`] if the version is unknown, or the checksum, the length or a producer is wrong.
     pub fn from_kafka_snapshot(mut bytes: &[u8]) -> Result<Self, SnapshotError> {
         if bytes.len() < CRC_FROM + 4 {
-            return Err(SnapshotError::Damaged);
+            return Err(SnapshotError::Corrupt);
         }
         let version = bytes.get_i16();
         if version != VERSION {
-            return Err(u8::try_from(version).map_or(SnapshotError::Damaged, SnapshotError::Version));
+            return Err(u8::try_from(version).map_or(SnapshotError::Corrupt, SnapshotError::Version));
         }
         let crc = bytes.get_u32();
         if crc != crc32c::crc32c(bytes) {
-            return Err(SnapshotError::Damaged);
+            return Err(SnapshotError::Corrupt);
         }
         let count = bytes.get_u32() as usize;
         let (entries, rest) = bytes.as_chunks::<ENTRY>();
         if entries.len() != count || !rest.is_empty() {
-            return Err(SnapshotError::Damaged);
+            return Err(SnapshotError::Corrupt);
         }
         let mut table = Self::default();
         for entry in entries {
-            let (id, producer) = read_producer(entry).ok_or(SnapshotError::Damaged)?;
+            let (id, producer) = read_producer(entry).ok_or(SnapshotError::Corrupt)?;
             if let Some(first) = producer.transaction_start {
                 table.transactions.begin(id, first);
             }
             // Reject a duplicate producer id, which would leave a transaction open that no marker ends.
             if !table.producers.insert(id, &producer) {
-                return Err(SnapshotError::Damaged);
+                return Err(SnapshotError::Corrupt);
             }
         }
         Ok(table)
@@ -107,7 +107,7 @@ fn read_producer(entry: &[u8; ENTRY]) -> Option<(ProducerId, ProducerState)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::producers::{BatchInfo, Origin, Verdict};
+    use crate::producers::{AppendDecision, BatchInfo, Origin};
 
     /// Kafka 4.3.1 wrote this snapshot. Both producers have an open transaction, and the second has no batch.
     const SAMPLE: &str = "00011f231fae00000002\
@@ -142,12 +142,13 @@ mod tests {
             transactional: true,
             control: false,
         };
-        let duplicate = Verdict::Duplicate { base_offset: 114, last_offset: 115, timestamp: Millis(1045) };
+        let duplicate =
+            AppendDecision::Duplicate { base_offset: 114, last_offset: 115, timestamp: Millis(1045) };
         assert_eq!(table.check(&batch, Origin::Client).ok(), Some(duplicate));
     }
 
     #[test]
-    fn refuses_snapshot_when_it_is_cut_or_changed() {
+    fn refuses_snapshot_when_it_is_truncated_or_changed() {
         for at in 0..sample().len() {
             let mut bytes = sample();
             assert!(ProducerTable::from_kafka_snapshot(&bytes[..at]).is_err(), "cut at {at}");

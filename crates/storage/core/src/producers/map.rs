@@ -10,7 +10,7 @@ use ottla_types::ProducerId;
 
 use super::{
     ProducerState,
-    packed::{self, Base, Packed},
+    packed::{self, DeltaBase, Packed},
 };
 
 /// Size in bytes at which a block counts as full, so that an id beyond its last one starts a new block. A
@@ -24,7 +24,7 @@ const BLOCK_OVERHEAD: usize = 144;
 /// Entries in the order of their ids. Never empty.
 #[derive(Clone)]
 struct Block {
-    base: Base,
+    base: DeltaBase,
     last: ProducerId,
     bytes: Vec<u8>,
 }
@@ -34,7 +34,7 @@ impl Block {
     fn of(entries: &[(ProducerId, ProducerState)]) -> Option<Self> {
         debug_assert!(entries.is_sorted_by(|a, b| a.0 < b.0), "the ids of a block ascend");
         let (first, state) = entries.first()?;
-        let mut block = Self { base: Base::of(*first, state), last: *first, bytes: Vec::new() };
+        let mut block = Self { base: DeltaBase::of(*first, state), last: *first, bytes: Vec::new() };
         for (id, state) in entries {
             block.write(block.bytes.len()..block.bytes.len(), *id, state);
         }

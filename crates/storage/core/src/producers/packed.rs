@@ -20,13 +20,13 @@ const TRANSACTION: u8 = 1 << 4;
 
 /// The reference values against which an entry is delta-encoded.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Base {
+pub(super) struct DeltaBase {
     id: ProducerId,
     time: i64,
     offset: Offset,
 }
 
-impl Base {
+impl DeltaBase {
     /// Returns a base for producers that are similar to this one.
     pub(super) fn of(id: ProducerId, state: &ProducerState) -> Self {
         Self { id, time: state.last_append.0, offset: state.last_offset().unwrap_or(0) }
@@ -40,7 +40,7 @@ pub(super) struct Packed {
 }
 
 impl Packed {
-    pub(super) fn new(base: Base, id: ProducerId, state: &ProducerState) -> Self {
+    pub(super) fn new(base: DeltaBase, id: ProducerId, state: &ProducerState) -> Self {
         let mut out = Self { bytes: [0; MAX_ENTRY], len: 0 };
         out.put(id, base.id);
         let head = out.len;
@@ -88,7 +88,7 @@ impl Packed {
 }
 
 /// Returns the reference values against which the first batch is delta-encoded.
-fn before_first(base: Base, last_append: Millis) -> SentBatch {
+fn before_first(base: DeltaBase, last_append: Millis) -> SentBatch {
     SentBatch { last_offset: base.offset, timestamp: last_append, ..SentBatch::default() }
 }
 
@@ -114,7 +114,7 @@ fn take_i32(from: &mut &[u8], similar: i32) -> Option<i32> {
 
 /// Consumes the first entry, and returns its id and the bytes for [`unpack`]. Returns `None` at the end of
 /// the input, or if it is corrupt.
-pub(super) fn next<'a>(from: &mut &'a [u8], base: Base) -> Option<(ProducerId, &'a [u8])> {
+pub(super) fn next<'a>(from: &mut &'a [u8], base: DeltaBase) -> Option<(ProducerId, &'a [u8])> {
     let id = take(from, base.id)?;
     let (len, rest) = from.split_first()?;
     let (body, rest) = rest.split_at_checked(usize::from(*len))?;
@@ -123,7 +123,7 @@ pub(super) fn next<'a>(from: &mut &'a [u8], base: Base) -> Option<(ProducerId, &
 }
 
 /// Decodes an entry. Returns `None` if it is corrupt.
-pub(super) fn unpack(body: &[u8], base: Base) -> Option<ProducerState> {
+pub(super) fn unpack(body: &[u8], base: DeltaBase) -> Option<ProducerState> {
     let (flags, mut rest) = body.split_first()?;
     let from = &mut rest;
     let mut state = ProducerState::new(0);

@@ -14,7 +14,7 @@ const TAG: ProducerId = 0x4f40 << 48;
 const LIMIT: ProducerId = (1 << 54) - 1;
 
 /// Returns the producer id and epoch of the marker that resets all ids below `limit`.
-pub fn resetting(limit: ProducerId) -> (ProducerId, ProducerEpoch) {
+pub fn reset_marker_producer(limit: ProducerId) -> (ProducerId, ProducerEpoch) {
     (TAG | limit.clamp(0, LIMIT), ProducerEpoch::MAX)
 }
 

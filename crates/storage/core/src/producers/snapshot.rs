@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::{
     AbortedTransaction, ProducerTable,
     entry::ProducerState,
-    packed::{self, Base, Packed},
+    packed::{self, DeltaBase, Packed},
 };
 
 const VERSION: u8 = 2;
@@ -29,7 +29,7 @@ pub enum SnapshotError {
     Version(u8),
     /// The snapshot is malformed. For example, its length does not match the counts in it.
     #[error("producer snapshot is corrupt")]
-    Damaged,
+    Corrupt,
 }
 
 impl ProducerTable {
@@ -43,10 +43,10 @@ impl ProducerTable {
         let mut out = BytesMut::with_capacity(64 + self.snapshot_size());
         out.put_u8(VERSION);
         put_count(&mut out, self.len());
-        let mut base = Base::default();
+        let mut base = DeltaBase::default();
         for (id, producer) in self.iter() {
             out.put_slice(Packed::new(base, id, &producer).as_slice());
-            base = Base::of(id, &producer);
+            base = DeltaBase::of(id, &producer);
         }
         put_count(&mut out, 0);
         put_count(&mut out, self.transactions.unreplicated.len());
@@ -73,14 +73,14 @@ impl ProducerTable {
         match bytes.try_get_u8() {
             Ok(VERSION) => {}
             Ok(other) => return Err(SnapshotError::Version(other)),
-            Err(_) => return Err(SnapshotError::Damaged),
+            Err(_) => return Err(SnapshotError::Corrupt),
         }
         let from = &mut bytes;
         let mut table = Self::default();
-        let mut base = Base::default();
+        let mut base = DeltaBase::default();
         for _ in 0..count(from, PACKED_MIN)? {
             let (id, producer) = packed_producer(from, base)?;
-            base = Base::of(id, &producer);
+            base = DeltaBase::of(id, &producer);
             if let Some(first) = producer.transaction_start {
                 table.transactions.begin(id, first);
             }
@@ -100,7 +100,7 @@ impl ProducerTable {
                 last_stable_offset: from.get_i64(),
             });
         }
-        if from.is_empty() { Ok(table) } else { Err(SnapshotError::Damaged) }
+        if from.is_empty() { Ok(table) } else { Err(SnapshotError::Corrupt) }
     }
 }
 
@@ -110,15 +110,15 @@ fn put_count(out: &mut BytesMut, count: usize) {
 
 /// Reads a count of items that have at least `size` bytes each, and checks that enough bytes follow.
 fn count(from: &mut &[u8], size: usize) -> Result<usize, SnapshotError> {
-    let count = from.try_get_u32().map_err(|_| SnapshotError::Damaged)? as usize;
+    let count = from.try_get_u32().map_err(|_| SnapshotError::Corrupt)? as usize;
     if count.checked_mul(size).is_some_and(|bytes| bytes <= from.len()) {
         Ok(count)
     } else {
-        Err(SnapshotError::Damaged)
+        Err(SnapshotError::Corrupt)
     }
 }
 
-fn packed_producer(from: &mut &[u8], base: Base) -> Result<(i64, ProducerState), SnapshotError> {
-    let (id, body) = packed::next(from, base).ok_or(SnapshotError::Damaged)?;
-    Ok((id, packed::unpack(body, base).ok_or(SnapshotError::Damaged)?))
+fn packed_producer(from: &mut &[u8], base: DeltaBase) -> Result<(i64, ProducerState), SnapshotError> {
+    let (id, body) = packed::next(from, base).ok_or(SnapshotError::Corrupt)?;
+    Ok((id, packed::unpack(body, base).ok_or(SnapshotError::Corrupt)?))
 }

@@ -12,14 +12,14 @@ const MAX_UNREPLICATED: usize = 1024;
 
 /// The outcome of a transaction, as in the key of its control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Marker {
+pub enum TransactionOutcome {
     /// The transaction was aborted.
     Abort,
     /// The transaction was committed.
     Commit,
 }
 
-impl Marker {
+impl TransactionOutcome {
     /// Reads the key of a control record: a version (`i16`), then a type (`i16`). The version is ignored.
     /// Returns `None` for other types of control records, and for a key that is too short.
     #[must_use]
@@ -36,7 +36,7 @@ impl Marker {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionEnd {
     /// The outcome.
-    pub marker: Marker,
+    pub marker: TransactionOutcome,
     /// Epoch of the transaction coordinator. A higher one fences earlier coordinators.
     pub coordinator_epoch: i32,
 }
@@ -76,7 +76,7 @@ impl Transactions {
         producer_id: ProducerId,
         first_offset: Offset,
         last_offset: Offset,
-        marker: Marker,
+        marker: TransactionOutcome,
     ) -> AbortedTransaction {
         self.open.remove(&first_offset);
         self.unreplicated.insert(first_offset, last_offset);
@@ -89,7 +89,7 @@ impl Transactions {
         let last_stable_offset =
             self.open.keys().next().map_or(last_offset + 1, |open| (last_offset + 1).min(*open));
         let ended = AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
-        if marker == Marker::Abort {
+        if marker == TransactionOutcome::Abort {
             self.aborted.push(ended);
         }
         ended
@@ -133,15 +133,19 @@ impl Transactions {
 
 #[cfg(test)]
 mod tests {
-    use super::Marker;
+    use super::TransactionOutcome;
 
     #[test]
     fn reads_marker_only_when_key_has_its_type() {
-        assert_eq!(Marker::from_key(&[0, 0, 0, 0]), Some(Marker::Abort));
-        assert_eq!(Marker::from_key(&[0, 0, 0, 1]), Some(Marker::Commit));
-        assert_eq!(Marker::from_key(&[0, 7, 0, 1, 9]), Some(Marker::Commit), "a later version");
-        assert_eq!(Marker::from_key(&[0, 0, 0, 2]), None);
-        assert_eq!(Marker::from_key(&[0, 0, 1, 0]), None);
-        assert_eq!(Marker::from_key(&[0, 0, 0]), None);
+        assert_eq!(TransactionOutcome::from_key(&[0, 0, 0, 0]), Some(TransactionOutcome::Abort));
+        assert_eq!(TransactionOutcome::from_key(&[0, 0, 0, 1]), Some(TransactionOutcome::Commit));
+        assert_eq!(
+            TransactionOutcome::from_key(&[0, 7, 0, 1, 9]),
+            Some(TransactionOutcome::Commit),
+            "a later version"
+        );
+        assert_eq!(TransactionOutcome::from_key(&[0, 0, 0, 2]), None);
+        assert_eq!(TransactionOutcome::from_key(&[0, 0, 1, 0]), None);
+        assert_eq!(TransactionOutcome::from_key(&[0, 0, 0]), None);
     }
 }

@@ -6,7 +6,7 @@ use ottla_types::Offset;
 /// The reason why a replica is incomplete. It stays incomplete until it has caught up with a leader, or is
 /// elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum LogLoss {
     /// Only the oldest segments are missing, for example because an operator has deleted them to free space.
     Start {
         /// The first offset on disk before the loss.
@@ -33,7 +33,7 @@ pub enum Loss {
     },
 }
 
-impl Loss {
+impl LogLoss {
     /// Combines the stored loss with the one found during startup, for a log that begins at `log_start`.
     pub fn merge(stored: Option<Self>, found: Option<Self>, log_start: Offset) -> Option<Self> {
         match (stored, found) {
@@ -83,7 +83,7 @@ impl Loss {
     /// True if the replica must leave the ISR and mark itself ineligible, so that not even a Kafka controller
     /// elects it. The only replica of a partition has no other replica to wait for, so it does this only if
     /// its log is closed.
-    pub fn must_withdraw(self, replicas: usize) -> bool {
+    pub fn must_be_ineligible(self, replicas: usize) -> bool {
         self.is_closed() || (self.lacks_end() && replicas > 1)
     }
 
@@ -121,45 +121,45 @@ impl Loss {
 mod tests {
     use super::*;
 
-    const START: Option<Loss> = Some(Loss::Start { former_start: 5 });
-    const CLOSED: Option<Loss> = Some(Loss::Closed { end: 30, missing: 10 });
-    const SALVAGED: Option<Loss> = Some(Loss::Salvaged { former_start: Some(0), gap: 10 });
+    const START: Option<LogLoss> = Some(LogLoss::Start { former_start: 5 });
+    const CLOSED: Option<LogLoss> = Some(LogLoss::Closed { end: 30, missing: 10 });
+    const SALVAGED: Option<LogLoss> = Some(LogLoss::Salvaged { former_start: Some(0), gap: 10 });
 
     #[test]
     fn ends_a_loss_only_when_its_files_are_back() {
-        assert_eq!([5, 6].map(|log_start| Loss::merge(START, None, log_start)), [None, START]);
-        assert_eq!(Loss::merge(CLOSED, None, 0), None);
-        assert_eq!(Loss::merge(START, Some(Loss::End), 10).and_then(Loss::former_start), Some(5));
-        let salvaged = |former_start| Some(Loss::Salvaged { former_start, gap: 10 });
-        assert_eq!(Loss::merge(salvaged(None), START, 10), salvaged(Some(5)));
-        for stored in [Some(Loss::End), SALVAGED] {
-            assert_eq!(Loss::merge(stored, None, 10), stored);
-            assert!(Loss::merge(stored, START, 10).and_then(Loss::gap).is_some(), "it is no prefix");
-            assert_eq!(Loss::merge(stored, CLOSED, 0), CLOSED);
+        assert_eq!([5, 6].map(|log_start| LogLoss::merge(START, None, log_start)), [None, START]);
+        assert_eq!(LogLoss::merge(CLOSED, None, 0), None);
+        assert_eq!(LogLoss::merge(START, Some(LogLoss::End), 10).and_then(LogLoss::former_start), Some(5));
+        let salvaged = |former_start| Some(LogLoss::Salvaged { former_start, gap: 10 });
+        assert_eq!(LogLoss::merge(salvaged(None), START, 10), salvaged(Some(5)));
+        for stored in [Some(LogLoss::End), SALVAGED] {
+            assert_eq!(LogLoss::merge(stored, None, 10), stored);
+            assert!(LogLoss::merge(stored, START, 10).and_then(LogLoss::gap).is_some(), "it is no prefix");
+            assert_eq!(LogLoss::merge(stored, CLOSED, 0), CLOSED);
         }
     }
 
     #[test]
-    fn withdraws_without_its_start_and_end_until_a_salvage() {
-        for (stored, found) in [(START, Some(Loss::End)), (Some(Loss::End), START)] {
-            let loss = Loss::merge(stored, found, 10).expect("a loss");
-            assert_eq!([1, 3].map(|replicas| loss.must_withdraw(replicas)), [false, true]);
-            assert!(!Loss::salvaged(Some(loss), None, 10).must_withdraw(3));
+    fn is_ineligible_without_its_start_and_end_until_a_salvage() {
+        for (stored, found) in [(START, Some(LogLoss::End)), (Some(LogLoss::End), START)] {
+            let loss = LogLoss::merge(stored, found, 10).expect("a loss");
+            assert_eq!([1, 3].map(|replicas| loss.must_be_ineligible(replicas)), [false, true]);
+            assert!(!LogLoss::salvaged(Some(loss), None, 10).must_be_ineligible(3));
         }
     }
 
     #[test]
     fn keeps_the_first_gap_when_a_log_is_salvaged_twice() {
-        assert_eq!(Some(Loss::salvaged(SALVAGED, None, 15)), SALVAGED);
+        assert_eq!(Some(LogLoss::salvaged(SALVAGED, None, 15)), SALVAGED);
     }
 
     #[test]
     fn decodes_its_encoding() {
-        for loss in [None, START, Some(Loss::End), CLOSED, SALVAGED] {
+        for loss in [None, START, Some(LogLoss::End), CLOSED, SALVAGED] {
             let mut bytes = Vec::new();
-            Loss::write(loss, &mut bytes);
-            assert_eq!(Loss::read(&mut &bytes[..]), Some(loss));
-            assert_eq!(Loss::read(&mut &bytes[..16]), None);
+            LogLoss::write(loss, &mut bytes);
+            assert_eq!(LogLoss::read(&mut &bytes[..]), Some(loss));
+            assert_eq!(LogLoss::read(&mut &bytes[..16]), None);
         }
     }
 }

@@ -10,14 +10,14 @@ use std::{
     ops::Range,
 };
 
-use ottla_records::{Batch, BatchBuilder, NO_SEQUENCE, Stamped};
+use ottla_records::{Batch, BatchBuilder, NO_SEQUENCE, StampedBatch};
 use ottla_types::{LeaderEpoch, Millis, NO_PRODUCER_ID, Offset, ProducerEpoch, ProducerId};
 
-use crate::{AbortedTransaction, BatchInfo, Marker, ProducerTable, TransactionEnd, marker};
+use crate::{AbortedTransaction, BatchInfo, ProducerTable, TransactionEnd, TransactionOutcome, marker};
 
 /// The transaction outcomes that a replica had stored before the loss. The default value contains none.
 #[derive(Clone, Debug, Default)]
-pub struct Outcomes {
+pub struct KnownOutcomes {
     /// The snapshot covers all batches before this offset.
     pub end: Offset,
     /// The snapshot of the producers.
@@ -29,7 +29,7 @@ pub struct Outcomes {
 
 /// A synthetic transaction marker that is written into a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Substitute {
+pub struct SyntheticMarker {
     /// Its offset and producer.
     pub batch: BatchInfo,
     /// Its outcome.
@@ -40,10 +40,14 @@ pub struct Substitute {
 
 /// Returns the batches that fill a gap: an empty placeholder batch, followed by the `markers`. The gap must
 /// span at most [`i32::MAX`] offsets.
-pub fn filler(gap: &Range<Offset>, markers: &[Substitute], leader_epoch: LeaderEpoch) -> Vec<Stamped> {
+pub fn placeholder_batches(
+    gap: &Range<Offset>,
+    markers: &[SyntheticMarker],
+    leader_epoch: LeaderEpoch,
+) -> Vec<StampedBatch> {
     let free = markers.first().map_or(gap.end, |first| first.batch.base_offset) - gap.start;
     let empty = (free > 0).then(|| (gap.start, BatchBuilder::new(0).last_offset(free - 1).build()));
-    let markers = markers.iter().map(|Substitute { batch, end, .. }| {
+    let markers = markers.iter().map(|SyntheticMarker { batch, end, .. }| {
         let producer = (batch.producer_id, batch.epoch);
         (batch.base_offset, marker(BatchBuilder::new(0), producer, *end, batch.max_timestamp.0))
     });
@@ -54,27 +58,27 @@ pub fn filler(gap: &Range<Offset>, markers: &[Substitute], leader_epoch: LeaderE
 
 /// Result of [`LostMarkers::decide`].
 #[derive(Debug, Default)]
-pub struct Substitutes {
+pub struct SyntheticMarkers {
     /// The synthetic markers for each gap, which occupy its last offsets.
-    pub by_gap: Vec<Vec<Substitute>>,
+    pub by_gap: Vec<Vec<SyntheticMarker>>,
     /// Producers with a transaction that needs a marker, but for which the gap has no offset left.
     pub undecided: BTreeSet<ProducerId>,
 }
 
 /// A transaction that has no marker yet, described by its last surviving batch.
 #[derive(Clone, Copy, Debug)]
-struct Open {
+struct OpenTransaction {
     epoch: ProducerEpoch,
     offset: Offset,
     timestamp: Millis,
     /// The producer's first marker between this gap and the next one, with its epoch.
-    next: Option<(Marker, ProducerEpoch)>,
+    next: Option<(TransactionOutcome, ProducerEpoch)>,
 }
 
 /// Why a transaction needs a synthetic marker. If the gap is too small for all markers, the variants listed
 /// first take priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Need {
+enum MarkerReason {
     Aborted,
     /// The outcome is unknown, and the next marker is missing or belongs to a later epoch.
     Unended,
@@ -88,43 +92,56 @@ enum Need {
     Precaution,
 }
 
-impl Open {
+impl OpenTransaction {
     fn new(epoch: ProducerEpoch, offset: Offset, timestamp: Millis) -> Self {
         Self { epoch, offset, timestamp, next: None }
     }
 
     /// Returns the stored outcome, if any, and the reason for a synthetic marker. Returns `None` if the
     /// transaction continues beyond the gap.
-    fn judge(&self, id: ProducerId, gap_end: Offset, known: &Outcomes) -> Option<(Option<Marker>, Need)> {
+    fn judge(
+        &self,
+        id: ProducerId,
+        gap_end: Offset,
+        known: &KnownOutcomes,
+    ) -> Option<(Option<TransactionOutcome>, MarkerReason)> {
         let has_batch = |one: &AbortedTransaction| {
             one.producer_id == id && (one.first_offset..one.last_offset).contains(&self.offset)
         };
         let newer = known.producers.aborted(self.offset, self.offset + 1);
         if let Some(aborted) = newer.chain(known.stored.iter().copied()).find(has_batch) {
-            return (aborted.last_offset < gap_end).then_some((Some(Marker::Abort), Need::Aborted));
+            return (aborted.last_offset < gap_end)
+                .then_some((Some(TransactionOutcome::Abort), MarkerReason::Aborted));
         }
         let start = known.producers.get(id).and_then(|producer| producer.transaction_start());
         if self.offset < known.end && start.is_none_or(|start| self.offset < start) {
-            return Some((Some(Marker::Commit), self.need_for_commit()));
+            return Some((Some(TransactionOutcome::Commit), self.need_for_commit()));
         }
         let need = match self.next {
-            Some((Marker::Abort, _)) => Need::Precaution,
-            Some((Marker::Commit, epoch)) if epoch <= self.epoch.saturating_add(1) => Need::Doubtful,
-            _ => Need::Unended,
+            Some((TransactionOutcome::Abort, _)) => MarkerReason::Precaution,
+            Some((TransactionOutcome::Commit, epoch)) if epoch <= self.epoch.saturating_add(1) => {
+                MarkerReason::Doubtful
+            }
+            _ => MarkerReason::Unended,
         };
         (known.end < gap_end).then_some((None, need))
     }
 
     /// Returns the reason for the marker of a transaction that is known to be committed.
-    fn need_for_commit(&self) -> Need {
+    fn need_for_commit(&self) -> MarkerReason {
         match self.next {
-            Some((Marker::Commit, _)) => Need::Precaution,
-            Some((Marker::Abort, _)) => Need::Contradicted,
-            None => Need::Committed,
+            Some((TransactionOutcome::Commit, _)) => MarkerReason::Precaution,
+            Some((TransactionOutcome::Abort, _)) => MarkerReason::Contradicted,
+            None => MarkerReason::Committed,
         }
     }
 
-    fn substitute(&self, producer_id: ProducerId, outcome: Option<Marker>, offset: Offset) -> Substitute {
+    fn synthetic_marker(
+        &self,
+        producer_id: ProducerId,
+        outcome: Option<TransactionOutcome>,
+        offset: Offset,
+    ) -> SyntheticMarker {
         let batch = BatchInfo {
             producer_id,
             epoch: self.epoch.max(0),
@@ -136,8 +153,9 @@ impl Open {
             transactional: true,
             control: true,
         };
-        let end = TransactionEnd { marker: outcome.unwrap_or(Marker::Abort), coordinator_epoch: 0 };
-        Substitute { batch, end, is_guess: outcome.is_none() }
+        let end =
+            TransactionEnd { marker: outcome.unwrap_or(TransactionOutcome::Abort), coordinator_epoch: 0 };
+        SyntheticMarker { batch, end, is_guess: outcome.is_none() }
     }
 }
 
@@ -145,9 +163,9 @@ impl Open {
 #[derive(Debug)]
 pub struct LostMarkers {
     gaps: Vec<Range<Offset>>,
-    open: BTreeMap<ProducerId, Open>,
+    open: BTreeMap<ProducerId, OpenTransaction>,
     /// The open transactions at each gap that the pass has reached.
-    at_gaps: Vec<BTreeMap<ProducerId, Open>>,
+    at_gaps: Vec<BTreeMap<ProducerId, OpenTransaction>>,
 }
 
 impl LostMarkers {
@@ -156,7 +174,7 @@ impl LostMarkers {
     pub fn new(producers: &ProducerTable, gaps: impl IntoIterator<Item = Range<Offset>>) -> Self {
         let open = producers.iter().filter_map(|(id, one)| {
             let offset = one.transaction_start()?;
-            Some((id, Open::new(one.epoch(), offset, one.last_timestamp())))
+            Some((id, OpenTransaction::new(one.epoch(), offset, one.last_timestamp())))
         });
         let gaps = gaps.into_iter().collect();
         Self { gaps, open: open.collect(), at_gaps: Vec::new() }
@@ -172,7 +190,7 @@ impl LostMarkers {
                 open.next.get_or_insert((end.marker, epoch));
             }
         } else if batch.transactional && !batch.control && id != NO_PRODUCER_ID {
-            self.open.insert(id, Open::new(epoch, batch.last_offset, batch.max_timestamp));
+            self.open.insert(id, OpenTransaction::new(epoch, batch.last_offset, batch.max_timestamp));
         }
     }
 
@@ -191,7 +209,7 @@ impl LostMarkers {
 
     /// Ends the pass, and returns the synthetic markers. Each transaction gets its stored outcome, or an
     /// abort if that is unknown.
-    pub fn decide(mut self, known: &Outcomes) -> Substitutes {
+    pub fn decide(mut self, known: &KnownOutcomes) -> SyntheticMarkers {
         self.reach(Offset::MAX);
         let mut by_gap = Vec::new();
         let mut ended = BTreeSet::new();
@@ -206,17 +224,17 @@ impl LostMarkers {
             let mut markers = Vec::new();
             for ((outcome, need), id, open) in due {
                 if let Some(offset) = free.next_back() {
-                    markers.push(open.substitute(id, outcome, offset));
+                    markers.push(open.synthetic_marker(id, outcome, offset));
                     ended.insert(open.offset);
                     undecided.remove(&open.offset);
-                } else if need < Need::Precaution {
+                } else if need < MarkerReason::Precaution {
                     undecided.insert(open.offset, id);
                 }
             }
             markers.reverse();
             by_gap.push(markers);
         }
-        Substitutes { by_gap, undecided: undecided.into_values().collect() }
+        SyntheticMarkers { by_gap, undecided: undecided.into_values().collect() }
     }
 }
 

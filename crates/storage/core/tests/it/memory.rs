@@ -1,6 +1,6 @@
 //! Early expiry of producers, which frees their memory.
 
-use ottla_storage_core::{BatchInfo, Origin, ProducerTable, Verdict};
+use ottla_storage_core::{AppendDecision, BatchInfo, Origin, ProducerTable};
 use ottla_types::Millis;
 use proptest::{collection::vec, prelude::*};
 
@@ -45,7 +45,7 @@ fn admits_new_producers_after_a_high_id_has_expired() {
     table.record(&batch(i64::MAX, 0, 0), Millis(0));
     table.record(&batch(1, 0, 1), Millis(RETRY_MS));
     assert!(table.expire_oldest(Millis(RETRY_MS), RETRY_MS));
-    assert_eq!(table.check(&batch(2, 0, 2), Origin::ClientFromZero), Ok(Verdict::Append));
+    assert_eq!(table.check(&batch(2, 0, 2), Origin::ClientFromZero), Ok(AppendDecision::Append));
 }
 
 proptest! {
@@ -71,7 +71,7 @@ proptest! {
             for (id, times) in sent.iter().enumerate() {
                 for (sequence, _) in times.iter().enumerate().rev().take(2).filter(|(_, at)| now - **at < RETRY_MS) {
                     let verdict = table.check(&batch(id as i64, sequence as i32, 0), Origin::Client);
-                    let is_safe = matches!(verdict, Ok(Verdict::Duplicate { .. }));
+                    let is_safe = matches!(verdict, Ok(AppendDecision::Duplicate { .. }));
                     prop_assert!(is_safe, "producer {id}, sequence {sequence}: {verdict:?}");
                 }
             }

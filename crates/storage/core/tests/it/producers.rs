@@ -3,7 +3,9 @@
 use std::{error::Error, fmt::Write as _, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_storage_core::{BatchInfo, Marker, Origin, ProducerTable, TransactionEnd, Verdict, next_sequence};
+use ottla_storage_core::{
+    AppendDecision, BatchInfo, Origin, ProducerTable, TransactionEnd, TransactionOutcome, next_sequence,
+};
 use ottla_types::Millis;
 use test_each_file::test_each_path;
 
@@ -36,7 +38,7 @@ impl Runner for Log {
                 let first = i32::try_from(number()?)?;
                 let count = args.take_key("count").map_or(Ok(1), str::parse)?;
                 let at = Millis(args.take_key("at").map_or(Ok(0), str::parse)?);
-                let facts = BatchInfo {
+                let batch_info = BatchInfo {
                     producer_id: pid,
                     epoch,
                     first_sequence: first,
@@ -54,13 +56,13 @@ impl Runner for Log {
                     "replication" => Origin::Replication,
                     other => return Err(format!("unknown origin {other}").into()),
                 };
-                match self.table.check(&facts, origin) {
-                    Ok(Verdict::Append) => {
-                        self.table.record(&facts, at);
-                        self.end = facts.last_offset + 1;
-                        write!(out, "appended {}..={}", facts.base_offset, facts.last_offset)?;
+                match self.table.check(&batch_info, origin) {
+                    Ok(AppendDecision::Append) => {
+                        self.table.record(&batch_info, at);
+                        self.end = batch_info.last_offset + 1;
+                        write!(out, "appended {}..={}", batch_info.base_offset, batch_info.last_offset)?;
                     }
-                    Ok(Verdict::Duplicate { base_offset, last_offset, timestamp }) => {
+                    Ok(AppendDecision::Duplicate { base_offset, last_offset, timestamp }) => {
                         write!(out, "duplicate of {base_offset}..={last_offset} at={}", timestamp.0)?;
                     }
                     Err(refusal) => write!(out, "{} {refusal}", refusal.code())?,
@@ -71,15 +73,15 @@ impl Runner for Log {
                 let pid = args.next_pos().ok_or("pid")?.parse()?;
                 let epoch = args.next_pos().ok_or("epoch")?.parse()?;
                 let marker = match args.next_pos().ok_or("marker")? {
-                    "commit" => Marker::Commit,
-                    "abort" => Marker::Abort,
+                    "commit" => TransactionOutcome::Commit,
+                    "abort" => TransactionOutcome::Abort,
                     other => return Err(format!("unknown marker {other}").into()),
                 };
                 let end = TransactionEnd {
                     marker,
                     coordinator_epoch: args.take_key("coordinator").map_or(Ok(0), str::parse)?,
                 };
-                let facts = BatchInfo {
+                let batch_info = BatchInfo {
                     producer_id: pid,
                     epoch,
                     first_sequence: -1,
@@ -94,9 +96,9 @@ impl Runner for Log {
                     coordinator_epoch: end.coordinator_epoch,
                     transaction_version: args.take_key("version").map_or(Ok(0), str::parse)?,
                 };
-                match self.table.check(&facts, origin) {
+                match self.table.check(&batch_info, origin) {
                     Ok(_) => {
-                        let ended = self.table.record_end(&facts, end, Millis(0));
+                        let ended = self.table.record_end(&batch_info, end, Millis(0));
                         self.end += 1;
                         match ended {
                             Some(ended) => write!(

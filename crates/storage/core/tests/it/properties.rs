@@ -1,7 +1,7 @@
 //! Property tests with random produce requests. Each sequence must be appended exactly once and in order,
 //! even across restarts.
 
-use ottla_storage_core::{BatchInfo, Origin, ProducerTable, Verdict, next_sequence};
+use ottla_storage_core::{AppendDecision, BatchInfo, Origin, ProducerTable, next_sequence};
 use ottla_types::Millis;
 use proptest::prelude::*;
 
@@ -31,7 +31,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..80)
 }
 
-fn facts(first: i32, count: i32, at: i64) -> BatchInfo {
+fn batch_info(first: i32, count: i32, at: i64) -> BatchInfo {
     BatchInfo {
         producer_id: 7,
         epoch: 0,
@@ -56,8 +56,8 @@ proptest! {
         for step in steps {
             match step {
                 Step::Next(count) => {
-                    let batch = facts(next, i32::from(count), end);
-                    prop_assert_eq!(table.check(&batch, Origin::Client), Ok(Verdict::Append));
+                    let batch = batch_info(next, i32::from(count), end);
+                    prop_assert_eq!(table.check(&batch, Origin::Client), Ok(AppendDecision::Append));
                     table.record(&batch, Millis(1));
                     log.push((next, i32::from(count), end));
                     next = next_sequence(next, i32::from(count));
@@ -66,25 +66,25 @@ proptest! {
                 Step::Again(back) => {
                     let Some(at) = log.len().checked_sub(1 + usize::from(back)) else { continue };
                     let (first, count, base) = log[at];
-                    match table.check(&facts(first, count, end), Origin::Client) {
-                        Ok(Verdict::Duplicate { base_offset, last_offset, .. }) => {
+                    match table.check(&batch_info(first, count, end), Origin::Client) {
+                        Ok(AppendDecision::Duplicate { base_offset, last_offset, .. }) => {
                             prop_assert!(back < 5);
                             prop_assert_eq!((base_offset, last_offset), (base, base + i64::from(count) - 1));
                         }
-                        Ok(Verdict::Append) => prop_assert!(false, "appended twice"),
+                        Ok(AppendDecision::Append) => prop_assert!(false, "appended twice"),
                         Err(_) => prop_assert!(back >= 5),
                     }
                 }
                 Step::Skip(by) => {
                     if log.is_empty() { continue }
-                    let batch = facts(next_sequence(next, i32::from(by)), 1, end);
+                    let batch = batch_info(next_sequence(next, i32::from(by)), 1, end);
                     prop_assert!(table.check(&batch, Origin::Client).is_err());
                 }
                 Step::Delete(left) => {
                     let left = &log[log.len().saturating_sub(left.into())..];
                     table = table.before(left.first().map_or(end, |(_, _, base)| *base));
                     for (first, count, base) in left {
-                        table.record(&facts(*first, *count, *base), Millis(1));
+                        table.record(&batch_info(*first, *count, *base), Millis(1));
                     }
                 }
                 Step::Restart => table = ProducerTable::from_snapshot(&table.snapshot()).expect("own snapshot"),
@@ -93,7 +93,7 @@ proptest! {
     }
 
     #[test]
-    fn reserves_no_memory_for_damaged_snapshots(mut bytes in prop::collection::vec(any::<u8>(), 0..300), version in 0..3_u8) {
+    fn reserves_no_memory_for_corrupt_snapshots(mut bytes in prop::collection::vec(any::<u8>(), 0..300), version in 0..3_u8) {
         if version > 0 && bytes.len() > 4 { bytes[..4].copy_from_slice(&[version, 0, 0, 0]); }
         if let Ok(table) = ProducerTable::from_snapshot(&bytes) {
             prop_assert!(table.len() <= bytes.len());

@@ -3,7 +3,7 @@
 use std::{error::Error, path::Path};
 
 use goldenscript::{Command, Context, Runner};
-use ottla_storage_core::retention::{Expired, RetentionLimits, StoredLog, StoredSegment};
+use ottla_storage_core::retention::{ExpiredSegments, RetentionLimits, RetentionLog, RetentionSegment};
 use ottla_types::Millis;
 use proptest::prelude::*;
 use test_each_file::test_each_path;
@@ -16,29 +16,29 @@ fn run(path: &Path) {
 
 #[derive(Clone, Debug, Default)]
 struct Log {
-    segments: Vec<StoredSegment>,
+    segments: Vec<RetentionSegment>,
     log_start: i64,
     log_end: i64,
     high_watermark: i64,
 }
 
 impl Log {
-    fn stored(&self) -> StoredLog<'_> {
+    fn stored(&self) -> RetentionLog<'_> {
         let Self { segments, log_start, log_end, high_watermark } = self;
         let log_start = *log_start;
         let log_end = *log_end;
         let high_watermark = *high_watermark;
-        StoredLog { segments, log_start, log_end, high_watermark }
+        RetentionLog { segments, log_start, log_end, high_watermark }
     }
 
-    fn expired(&self, limits: RetentionLimits, now: i64) -> Option<Expired> {
+    fn expired(&self, limits: RetentionLimits, now: i64) -> Option<ExpiredSegments> {
         self.stored().expired(limits, Millis(now))
     }
 
     /// Deletes segments as a broker does.
-    fn delete(&mut self, expired: Expired) {
+    fn delete(&mut self, expired: ExpiredSegments) {
         if expired.roll {
-            self.segments.push(StoredSegment { base: self.log_end, size: 0, newest: Millis(0) });
+            self.segments.push(RetentionSegment { base: self.log_end, size: 0, newest: Millis(0) });
         }
         self.log_start = expired.log_start;
         let below = self.segments.partition_point(|segment| segment.base <= self.log_start) - 1;
@@ -61,7 +61,7 @@ impl Runner for Log {
                     let numbers: Vec<i64> = segment.split('/').map(str::parse).collect::<Result<_, _>>()?;
                     let &[base, size, newest] = &numbers[..] else { return Err("a segment".into()) };
                     let size = u64::try_from(size)?;
-                    self.segments.push(StoredSegment { base, size, newest: Millis(newest) });
+                    self.segments.push(RetentionSegment { base, size, newest: Millis(newest) });
                 }
                 let first = self.segments.first().ok_or("a segment")?.base;
                 self.log_start = args.take_key("start").map_or(Ok(first), str::parse)?;
@@ -79,8 +79,10 @@ impl Runner for Log {
                 };
                 match expired {
                     None => "all stay".to_owned(),
-                    Some(Expired { log_start, roll: false }) => format!("log starts at {log_start}"),
-                    Some(Expired { log_start, roll: true }) => format!("log starts at {log_start}, rolled"),
+                    Some(ExpiredSegments { log_start, roll: false }) => format!("log starts at {log_start}"),
+                    Some(ExpiredSegments { log_start, roll: true }) => {
+                        format!("log starts at {log_start}, rolled")
+                    }
                 }
             }
             other => return Err(format!("unknown command {other}").into()),
@@ -95,7 +97,7 @@ fn logs() -> impl Strategy<Value = Log> {
     (segments, any::<prop::sample::Index>(), any::<prop::sample::Index>()).prop_map(|(sizes, hw, start)| {
         let mut log = Log::default();
         for (offsets, size, newest) in sizes {
-            log.segments.push(StoredSegment { base: log.log_end, size, newest: Millis(newest) });
+            log.segments.push(RetentionSegment { base: log.log_end, size, newest: Millis(newest) });
             log.log_end += offsets;
         }
         let below = |index: prop::sample::Index, end: i64| {
@@ -125,7 +127,7 @@ proptest! {
         }
         if ms >= 0 && bytes < 0 {
             let deleted = before.segments.iter().filter(|segment| segment.base < log.segments[0].base);
-            let readable = |segment: &&StoredSegment| segment.base >= before.log_start && segment.size > 0;
+            let readable = |segment: &&RetentionSegment| segment.base >= before.log_start && segment.size > 0;
             prop_assert!(deleted.filter(readable).all(|segment| 100 - segment.newest.0 > ms));
         }
         if ms < 0 && bytes < 0 {

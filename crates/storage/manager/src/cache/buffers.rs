@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 
 /// Tracks the total size of one tail cache's buffers that are still referenced.
 #[derive(Debug)]
-pub(crate) struct Loans {
+pub(crate) struct BufferAccounting {
     used: Arc<AtomicUsize>,
     /// Maximum total size of these buffers in bytes. Above it, reads use the segment file instead of the
     /// cache.
@@ -24,49 +24,53 @@ pub(crate) struct Loans {
 
 /// A guard that counts the bytes of one buffer as used until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Buffer {
+pub(crate) struct BufferGuard {
     bytes: usize,
     used: Arc<AtomicUsize>,
 }
 
 /// Owns the last slice of a read, together with the guards of all buffers of that read.
-struct Loan {
+struct GuardedBytes {
     last: Bytes,
-    _buffers: SmallVec<[Arc<Buffer>; 4]>,
+    _buffers: SmallVec<[Arc<BufferGuard>; 4]>,
 }
 
-impl Loans {
+impl BufferAccounting {
     pub(crate) fn new(limit: usize) -> Self {
         Self { used: Arc::default(), limit }
     }
 
     /// Counts a buffer of `bytes` bytes.
-    pub(crate) fn count(&self, bytes: usize) -> Arc<Buffer> {
+    pub(crate) fn count(&self, bytes: usize) -> Arc<BufferGuard> {
         self.used.fetch_add(bytes, Ordering::Relaxed);
-        Arc::new(Buffer { bytes, used: Arc::clone(&self.used) })
+        Arc::new(BufferGuard { bytes, used: Arc::clone(&self.used) })
     }
 
     /// Attaches the `buffers` of a read to its `last` slice, so that they stay counted until that slice is
     /// dropped. Returns false if the limit is exceeded.
-    pub(crate) fn lend<'a>(&self, last: &mut Bytes, buffers: impl Iterator<Item = &'a Arc<Buffer>>) -> bool {
+    pub(crate) fn lend<'a>(
+        &self,
+        last: &mut Bytes,
+        buffers: impl Iterator<Item = &'a Arc<BufferGuard>>,
+    ) -> bool {
         let mut kept = SmallVec::new();
         for buffer in buffers {
             if kept.last().is_none_or(|previous| !Arc::ptr_eq(previous, buffer)) {
                 kept.push(Arc::clone(buffer));
             }
         }
-        *last = Bytes::from_owner(Loan { last: std::mem::take(last), _buffers: kept });
+        *last = Bytes::from_owner(GuardedBytes { last: std::mem::take(last), _buffers: kept });
         self.used.load(Ordering::Relaxed) <= self.limit
     }
 }
 
-impl AsRef<[u8]> for Loan {
+impl AsRef<[u8]> for GuardedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.last
     }
 }
 
-impl Drop for Buffer {
+impl Drop for BufferGuard {
     fn drop(&mut self) {
         self.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }

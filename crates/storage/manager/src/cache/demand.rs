@@ -13,7 +13,7 @@ const FLOOR: usize = 2 << 20;
 /// Tracks how far readers lag behind. Positions and distances are measured in bytes appended to the whole log
 /// directory.
 #[derive(Debug)]
-pub(crate) struct Demand {
+pub(crate) struct CacheSizer {
     budget: usize,
     appended: AtomicU64,
     /// The position at which the cache size is next reviewed.
@@ -24,7 +24,7 @@ pub(crate) struct Demand {
     share: AtomicUsize,
 }
 
-impl Demand {
+impl CacheSizer {
     pub(crate) fn new(budget: usize) -> Self {
         Self {
             budget,
@@ -36,11 +36,11 @@ impl Demand {
     }
 
     /// Returns the number of bytes to cache.
-    pub(crate) fn share(&self) -> usize {
+    pub(crate) fn target_bytes(&self) -> usize {
         self.share.load(Ordering::Relaxed)
     }
 
-    /// Counts an append and returns its position, for [`Demand::read_at`].
+    /// Counts an append and returns its position, for [`CacheSizer::read_at`].
     pub(crate) fn appended(&self, bytes: usize) -> u64 {
         let place = self.appended.fetch_add(bytes as u64, Ordering::Relaxed);
         if place >= self.review_at.load(Ordering::Relaxed) {
@@ -59,7 +59,7 @@ impl Demand {
     /// been appended to other logs since then, so the cache at least doubles.
     pub(crate) fn missed(&self, distance: u64) {
         if distance <= self.budget as u64 {
-            self.grow_for(self.share().max(usize::try_from(distance).unwrap_or(usize::MAX)));
+            self.grow_for(self.target_bytes().max(usize::try_from(distance).unwrap_or(usize::MAX)));
         }
     }
 
@@ -72,7 +72,7 @@ impl Demand {
         }
         // Cache twice the distance, because the reader may be a little further behind next time.
         let share = distance.saturating_mul(2).min(self.budget);
-        if share > self.share() {
+        if share > self.target_bytes() {
             self.share.fetch_max(share, Ordering::Relaxed);
         }
     }
@@ -82,7 +82,7 @@ impl Demand {
     fn review(&self, place: u64) {
         self.review_at.store(place + self.budget.max(1) as u64, Ordering::Relaxed);
         let wanted = self.farthest.swap(0, Ordering::Relaxed).saturating_mul(2);
-        let share = wanted.max(self.share() / 2).max(FLOOR);
+        let share = wanted.max(self.target_bytes() / 2).max(FLOOR);
         self.share.store(share.min(self.budget), Ordering::Relaxed);
     }
 }
@@ -96,31 +96,31 @@ mod tests {
 
     #[test]
     fn caches_only_the_minimum_without_readers() {
-        let demand = Demand::new(BUDGET);
+        let demand = CacheSizer::new(BUDGET);
         for _ in 0..100 {
             demand.appended(MIB);
-            assert_eq!(demand.share(), FLOOR);
+            assert_eq!(demand.target_bytes(), FLOOR);
         }
-        assert_eq!(Demand::new(1000).share(), 1000, "a smaller budget is not exceeded");
-        assert_eq!(Demand::new(0).share(), 0);
+        assert_eq!(CacheSizer::new(1000).target_bytes(), 1000, "a smaller budget is not exceeded");
+        assert_eq!(CacheSizer::new(0).target_bytes(), 0);
     }
 
     #[test]
     fn grows_for_farthest_reader_and_shrinks_by_halves() {
-        let demand = Demand::new(BUDGET);
+        let demand = CacheSizer::new(BUDGET);
         let place = demand.appended(MIB);
         for _ in 0..7 {
             demand.appended(MIB);
         }
         demand.read_at(place);
-        assert_eq!(demand.share(), 16 * MIB);
-        let mut seen = vec![demand.share()];
+        assert_eq!(demand.target_bytes(), 16 * MIB);
+        let mut seen = vec![demand.target_bytes()];
         for _ in 0..200 {
             // A reader that keeps up needs no more than the minimum.
             let place = demand.appended(MIB);
             demand.read_at(place);
-            if *seen.last().expect("one") != demand.share() {
-                seen.push(demand.share());
+            if *seen.last().expect("one") != demand.target_bytes() {
+                seen.push(demand.target_bytes());
             }
         }
         assert_eq!(seen, [16 * MIB, 8 * MIB, 4 * MIB, 2 * MIB]);
@@ -128,16 +128,16 @@ mod tests {
 
     #[test]
     fn doubles_after_a_miss_within_the_budget() {
-        let demand = Demand::new(BUDGET);
+        let demand = CacheSizer::new(BUDGET);
         demand.missed(1);
-        assert_eq!(demand.share(), 2 * FLOOR);
+        assert_eq!(demand.target_bytes(), 2 * FLOOR);
         demand.missed(10 * MIB as u64);
-        assert_eq!(demand.share(), 20 * MIB);
+        assert_eq!(demand.target_bytes(), 20 * MIB);
         demand.missed(20 * MIB as u64);
-        assert_eq!(demand.share(), BUDGET);
-        let demand = Demand::new(BUDGET);
+        assert_eq!(demand.target_bytes(), BUDGET);
+        let demand = CacheSizer::new(BUDGET);
         demand.missed(BUDGET as u64 + 1);
         demand.missed(u64::MAX);
-        assert_eq!(demand.share(), FLOOR);
+        assert_eq!(demand.target_bytes(), FLOOR);
     }
 }

@@ -5,23 +5,23 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use crate::cache::buffers::{Buffer, Loans};
+use crate::cache::buffers::{BufferAccounting, BufferGuard};
 
 /// Represents the network buffer that contains appended batches. One cached slice keeps the whole buffer in
 /// memory, so the tail cache counts the buffer once instead of its slices. [`crate::LogDir::pin`] creates one
 /// per request.
 #[derive(Clone, Debug)]
-pub struct Pin(Arc<Pinned>);
+pub struct BufferPin(Arc<Pinned>);
 
 #[derive(Debug)]
 struct Pinned {
     bytes: usize,
     /// Set when the first slice is cached. Readers share it, so it can outlive the pin.
-    counted: OnceLock<Arc<Buffer>>,
+    counted: OnceLock<Arc<BufferGuard>>,
     total: Arc<AtomicUsize>,
 }
 
-impl Pin {
+impl BufferPin {
     pub(crate) fn new(bytes: usize, total: &Arc<AtomicUsize>) -> Self {
         Self(Arc::new(Pinned { bytes, counted: OnceLock::new(), total: Arc::clone(total) }))
     }
@@ -32,7 +32,7 @@ impl Pin {
     }
 
     /// Adds the buffer to the total when its first slice is cached.
-    pub(crate) fn count(&self, loans: &Loans) -> &Arc<Buffer> {
+    pub(crate) fn count(&self, loans: &BufferAccounting) -> &Arc<BufferGuard> {
         self.0.counted.get_or_init(|| {
             self.0.total.fetch_add(self.0.bytes, Ordering::Relaxed);
             loans.count(self.0.bytes)

@@ -29,7 +29,7 @@ const SCARCE_FOR: Duration = Duration::from_secs(10);
 /// The read-ahead budget that all log directories share. A read never waits for it, but returns fewer bytes
 /// instead.
 #[derive(Debug)]
-pub struct ReadAhead {
+pub struct ReadAheadBudget {
     limit: usize,
     used: AtomicUsize,
     /// Monotonic time until which the budget is scarce.
@@ -39,11 +39,11 @@ pub struct ReadAhead {
 /// Bytes reserved from the budget. They are released when the lease is dropped.
 #[derive(Debug)]
 pub struct Lease {
-    budget: Arc<ReadAhead>,
+    budget: Arc<ReadAheadBudget>,
     bytes: usize,
 }
 
-impl ReadAhead {
+impl ReadAheadBudget {
     /// Creates a budget of `limit` bytes.
     #[must_use]
     pub fn new(limit: usize) -> Arc<Self> {
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn shortens_and_refuses_reads_until_leases_return() {
-        let budget = ReadAhead::new(5 * MIB);
+        let budget = ReadAheadBudget::new(5 * MIB);
         let lease = |must_advance| budget.lease(3 * MIB, usize::MAX, must_advance, NOW);
         let first = lease(false).expect("the budget is free");
         assert!(!budget.is_scarce(NOW));
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn grants_short_reads_when_consumers_are_many() {
-        let budget = ReadAhead::new(8 * MIB);
+        let budget = ReadAheadBudget::new(8 * MIB);
         let leases: Vec<_> = (0..40).filter_map(|_| budget.lease(MIB, usize::MAX, true, NOW)).collect();
         assert_eq!(leases.len(), 40);
         assert!(budget.used() < 24 * MIB);

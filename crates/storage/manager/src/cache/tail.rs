@@ -1,7 +1,7 @@
 //! The tail cache, which keeps the most recent batches of all logs in a log directory in memory, for
 //! consumers that keep up.
 //!
-//! All logs share one memory budget. The oldest batches are evicted first, and [`Demand`] decides how much of
+//! All logs share one memory budget. The oldest batches are evicted first, and [`CacheSizer`] decides how much of
 //! the budget is used. Small batches are copied into chunks that the logs share, because a few bytes would
 //! otherwise keep a whole network buffer alive. The payload of a large batch is not copied, and remains a
 //! slice of its network buffer.
@@ -15,15 +15,15 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use ottla_records::Stamped;
+use ottla_records::StampedBatch;
 use ottla_types::Offset;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::cache::{
-    buffers::{Buffer, Loans},
-    demand::Demand,
-    pin::Pin,
+    buffers::{BufferAccounting, BufferGuard},
+    demand::CacheSizer,
+    pin::BufferPin,
 };
 
 /// Maximum size of a batch that is copied, in bytes. Larger ones keep their network buffer.
@@ -41,11 +41,11 @@ pub(crate) struct TailBatch {
     /// The header, or the whole batch if `rest` is empty.
     pub(crate) head: Bytes,
     pub(crate) rest: Bytes,
-    /// Position in the sequence of all appended bytes, as [`Demand`] counts them.
-    pub(crate) place: u64,
+    /// Position in the sequence of all appended bytes, as [`CacheSizer`] counts them.
+    pub(crate) append_position: u64,
     /// The buffers of `head` and of `rest`.
-    pub(crate) buffers: [Option<Arc<Buffer>>; 2],
-    _pin: Option<Pin>,
+    pub(crate) buffers: [Option<Arc<BufferGuard>>; 2],
+    _pin: Option<BufferPin>,
 }
 
 impl TailBatch {
@@ -55,7 +55,7 @@ impl TailBatch {
 }
 
 /// The batches of one append, prepared before the log's lock is taken.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedBatches {
     pub(crate) batches: SmallVec<[TailBatch; 2]>,
     /// Memory that these batches use in bytes, excluding pinned network buffers.
     own_bytes: usize,
@@ -66,13 +66,13 @@ pub(crate) struct Prepared {
 pub(crate) struct TailCache<L> {
     budget: usize,
     /// Decides how much of the budget is used.
-    pub(crate) demand: Demand,
+    pub(crate) demand: CacheSizer,
     /// Limits the buffers that the cache and its readers keep alive to twice the size of the cache, plus an
     /// allowance for its partly used first and last chunks.
-    pub(crate) loans: Loans,
+    pub(crate) loans: BufferAccounting,
     pinned: Arc<AtomicUsize>,
     /// The unused remainder of the newest chunk, and the guard that accounts for that chunk.
-    chunk: Mutex<(BytesMut, Option<Arc<Buffer>>)>,
+    chunk: Mutex<(BytesMut, Option<Arc<BufferGuard>>)>,
     queue: Mutex<Queue<L>>,
 }
 
@@ -95,21 +95,26 @@ impl<L> TailCache<L> {
     pub(crate) fn new(budget: usize) -> Self {
         Self {
             budget,
-            demand: Demand::new(budget),
-            loans: Loans::new(budget.saturating_add(CHUNK).saturating_mul(2)),
+            demand: CacheSizer::new(budget),
+            loans: BufferAccounting::new(budget.saturating_add(CHUNK).saturating_mul(2)),
             pinned: Arc::default(),
             chunk: Mutex::default(),
             queue: Mutex::new(Queue { entries: VecDeque::new(), own_bytes: 0 }),
         }
     }
 
-    pub(crate) fn pin(&self, bytes: usize) -> Pin {
-        Pin::new(bytes, &self.pinned)
+    pub(crate) fn pin(&self, bytes: usize) -> BufferPin {
+        BufferPin::new(bytes, &self.pinned)
     }
 
     /// Copies or slices `batches` for the cache. Returns `None` if they are too large for it. The caller must
     /// then clear the log's tail, because a tail has no gaps.
-    pub(crate) fn prepare(&self, batches: &[Stamped], bytes: usize, pin: Option<&Pin>) -> Option<Prepared> {
+    pub(crate) fn prepare(
+        &self,
+        batches: &[StampedBatch],
+        bytes: usize,
+        pin: Option<&BufferPin>,
+    ) -> Option<PreparedBatches> {
         let place = self.demand.appended(bytes);
         let pinned = pin.map_or(0, |pin| {
             if batches.iter().any(|batch| batch.size_in_bytes() > COPY_MAX) { pin.bytes() } else { 0 }
@@ -117,7 +122,7 @@ impl<L> TailCache<L> {
         if bytes.max(pinned) > self.budget / 4 {
             return None;
         }
-        let mut kept = Prepared { batches: SmallVec::with_capacity(batches.len()), own_bytes: 0 };
+        let mut kept = PreparedBatches { batches: SmallVec::with_capacity(batches.len()), own_bytes: 0 };
         let (chunk, of_chunk) = &mut *self.chunk.lock();
         for batch in batches {
             let copied = batch.size_in_bytes() <= COPY_MAX;
@@ -128,11 +133,11 @@ impl<L> TailCache<L> {
             }
             chunk.extend_from_slice(&batch.head);
             if copied {
-                chunk.extend_from_slice(&batch.rest);
+                chunk.extend_from_slice(&batch.payload);
             }
             let head = chunk.split().freeze();
             kept.own_bytes += len + OVERHEAD;
-            let rest = if copied { Bytes::new() } else { batch.rest.clone() };
+            let rest = if copied { Bytes::new() } else { batch.payload.clone() };
             let pin = if copied { None } else { pin };
             let of_rest = match pin {
                 Some(pin) => Some(Arc::clone(pin.count(&self.loans))),
@@ -144,7 +149,15 @@ impl<L> TailCache<L> {
             let buffers = [of_chunk.clone(), of_rest];
             let base = batch.header.base_offset;
             let next = batch.header.next_offset();
-            kept.batches.push(TailBatch { base, next, head, rest, place, buffers, _pin: pin.cloned() });
+            kept.batches.push(TailBatch {
+                base,
+                next,
+                head,
+                rest,
+                append_position: place,
+                buffers,
+                _pin: pin.cloned(),
+            });
         }
         Some(kept)
     }
@@ -163,7 +176,7 @@ impl<L> TailCache<L> {
         let mut queue = self.queue.lock();
         loop {
             let used = queue.own_bytes + self.pinned.load(Ordering::Relaxed);
-            if used <= self.demand.share() || (queue.entries.len() == 1 && used <= self.budget) {
+            if used <= self.demand.target_bytes() || (queue.entries.len() == 1 && used <= self.budget) {
                 return None;
             }
             let entry = queue.entries.pop_front()?;
@@ -180,7 +193,7 @@ impl<L> TailCache<L> {
     }
 }
 
-impl Prepared {
+impl PreparedBatches {
     pub(crate) fn own_bytes(&self) -> usize {
         self.own_bytes
     }
@@ -192,7 +205,7 @@ mod tests {
     use ottla_types::{SystemClock, TopicId, TopicPartition};
 
     use super::*;
-    use crate::{DirOptions, LogDir, MetaProperties, Part};
+    use crate::{DirOptions, LogDir, MetaProperties, SliceChunk};
 
     fn batch(size: usize) -> Batch {
         let mut builder = BatchBuilder::new(0);
@@ -213,11 +226,11 @@ mod tests {
         let batches: Vec<_> = (0..3000).map(|offset| batch(size(offset)).stamp(offset, 0)).collect();
         log.append(&batches).expect("appends");
         let slice = log.reader().read_cached(1, 1 << 20, 2999, true).expect("cached");
-        let in_memory = |part: &Part| match part {
-            Part::Memory(bytes) => bytes.to_vec(),
-            Part::File { .. } => panic!("a part in a file"),
+        let in_memory = |part: &SliceChunk| match part {
+            SliceChunk::Memory(bytes) => bytes.to_vec(),
+            SliceChunk::File { .. } => panic!("a part in a file"),
         };
-        let written: Vec<u8> = batches[1..2999].iter().flat_map(Stamped::to_bytes).collect();
+        let written: Vec<u8> = batches[1..2999].iter().flat_map(StampedBatch::to_bytes).collect();
         assert!(slice.parts.iter().flat_map(in_memory).eq(written.iter().copied()));
         assert_eq!((slice.first_batch_offset, slice.end, slice.bytes), (1, 2999, written.len()));
         assert_eq!(slice.parts.len(), 4, "two runs, and the header and the records of the large batch");
@@ -278,8 +291,8 @@ mod tests {
         assert!(tail.used() > BUDGET / 4);
         let reader = logs[0].reader();
         let newest = reader.read(logs[0].log_end() - 1, 1, logs[0].log_end(), true).expect("reads");
-        assert!(matches!(newest.parts[0], Part::Memory(_)));
+        assert!(matches!(newest.parts[0], SliceChunk::Memory(_)));
         let oldest = reader.read(0, 1, logs[0].log_end(), true).expect("reads");
-        assert!(matches!(oldest.parts[0], Part::File { .. }));
+        assert!(matches!(oldest.parts[0], SliceChunk::File { .. }));
     }
 }

@@ -17,7 +17,9 @@ use rustix::{
     io::Errno,
 };
 
-use crate::{compaction::transfers::Transfers, error::Fault, log::reader::SharedDir, segment::write::PAGE};
+use crate::{
+    compaction::transfers::IoThrottle, error::StorageError, log::reader::SharedDir, segment::write::PAGE,
+};
 
 /// Maximum number of bytes per write. Cloud disks count up to this size as one operation.
 const STEP: usize = 256 << 10;
@@ -67,8 +69,8 @@ impl BlockWriter {
     /// buffer, because small writes are less efficient.
     ///
     /// # Errors
-    /// [`Fault`] if the disk is full or fails, and any error of `transfers`.
-    pub(crate) fn write_steps<T: Transfers>(&mut self, transfers: &T) -> Result<(), T::End> {
+    /// [`StorageError`] if the disk is full or fails, and any error of `transfers`.
+    pub(crate) fn write_steps<T: IoThrottle>(&mut self, transfers: &T) -> Result<(), T::End> {
         let mut step = step_of(transfers);
         if self.unwritten() < step {
             return Ok(());
@@ -86,8 +88,8 @@ impl BlockWriter {
     /// Writes the rest of the buffer. The caller syncs the file.
     ///
     /// # Errors
-    /// [`Fault`] if the disk is full or fails.
-    pub(crate) fn finish(&mut self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk is full or fails.
+    pub(crate) fn finish(&mut self) -> Result<(), StorageError> {
         self.align();
         self.write(self.unwritten() / PAGE_BYTES * PAGE_BYTES)?;
         // The last page is incomplete, and `O_DIRECT` accepts only whole ones.
@@ -115,10 +117,10 @@ impl BlockWriter {
     }
 
     /// Writes the next `bytes` bytes of the buffer.
-    fn write(&mut self, bytes: usize) -> Result<(), Fault> {
+    fn write(&mut self, bytes: usize) -> Result<(), StorageError> {
         // Leave the last free space on the disk to producers and the index store.
         if (self.written + bytes as u64) / ROOM_STEP > self.written / ROOM_STEP {
-            crate::check_room(&self.shared.path, ROOM_STEP)?;
+            crate::check_free_space(&self.shared.path, ROOM_STEP)?;
         }
         let step = self.begin..self.begin + bytes;
         if self.direct {
@@ -131,17 +133,19 @@ impl BlockWriter {
                     self.leave_direct()?;
                 }
                 written => {
-                    written.map_err(Fault::io("write", &self.path))?;
+                    written.map_err(StorageError::io("write", &self.path))?;
                     self.advance(bytes);
                     return Ok(());
                 }
             }
         }
-        self.file.write_all_at(&self.buffer[step], self.written).map_err(Fault::io("write", &self.path))?;
+        self.file
+            .write_all_at(&self.buffer[step], self.written)
+            .map_err(StorageError::io("write", &self.path))?;
         #[cfg(test)]
-        crate::disk::power_cuts::before_sync(&self.file, false);
+        crate::disk::power_failures::before_sync(&self.file, false);
         // Sync each step, because one large sync at the end would delay the syncs of Produce requests.
-        self.file.sync_data().map_err(Fault::io("sync", &self.path))?;
+        self.file.sync_data().map_err(StorageError::io("sync", &self.path))?;
         self.advance(bytes);
         Ok(())
     }
@@ -151,16 +155,16 @@ impl BlockWriter {
         self.written += bytes as u64;
     }
 
-    fn leave_direct(&mut self) -> Result<(), Fault> {
+    fn leave_direct(&mut self) -> Result<(), StorageError> {
         if std::mem::take(&mut self.direct) {
-            set_direct(&self.file, false).map_err(Fault::io("set the flags of", &self.path))?;
+            set_direct(&self.file, false).map_err(StorageError::io("set the flags of", &self.path))?;
         }
         Ok(())
     }
 }
 
 /// Returns the size of the next write: a multiple of the page size.
-fn step_of(transfers: &impl Transfers) -> usize {
+fn step_of(transfers: &impl IoThrottle) -> usize {
     transfers.next_bytes().clamp(PAGE_BYTES, STEP) / PAGE_BYTES * PAGE_BYTES
 }
 

@@ -24,15 +24,15 @@ use crate::{
     compaction::{
         block_writer::BlockWriter,
         sealed::{self, SealedSegment},
-        transfers::Transfers,
+        transfers::IoThrottle,
     },
-    disk::gradual_delete::rename_if_there,
-    error::Fault,
+    disk::gradual_delete::mark_deleted_if_exists,
+    error::StorageError,
     log::{checkpoint, old_segment::OldSegment, reader::LogReader, state::Segment},
     segment::{
-        file_cache::{Handle, SealedIndex},
+        file_cache::{SealedIndex, SegmentHandle},
         index::Index,
-        leftovers,
+        partition_files,
     },
 };
 
@@ -53,16 +53,16 @@ impl SegmentRewrite {
     /// is `index.interval.bytes`.
     ///
     /// # Errors
-    /// [`Fault::Broken`] if the log was removed, or an earlier write or replacement failed. The next startup
+    /// [`StorageError::EarlierWriteFailed`] if the log was removed, or an earlier write or replacement failed. The next startup
     /// completes a failed replacement, and a second `.log.cleaned` file could make it discard that
     /// replacement's new segment.
     ///
-    /// Another [`Fault`] if the disk fails, or if `old` has several segments and there is not enough free
+    /// Another [`StorageError`] if the disk fails, or if `old` has several segments and there is not enough free
     /// space for a copy of all of them. A single segment needs space only for the retained batches.
     ///
     /// # Panics
     /// If `old` is empty.
-    pub fn begin(old: &[SealedSegment], interval: u32) -> Result<Self, Fault> {
+    pub fn begin(old: &[SealedSegment], interval: u32) -> Result<Self, StorageError> {
         let first = old.first().expect("a segment to replace");
         let last = old.last().expect("a last segment");
         let reader = Arc::clone(&first.reader);
@@ -70,14 +70,17 @@ impl SegmentRewrite {
         // Hold the lock that removing the log takes, because a new log may reuse the path after a removal.
         let not_removed = reader.syncing.lock();
         if reader.is_removed() || reader.state.read().broken {
-            return Err(Fault::Broken { path: reader.path() });
+            return Err(StorageError::EarlierWriteFailed { path: reader.path() });
         }
         let path = reader.segment_path(base).with_extension("log.cleaned");
         if old.len() > 1 {
-            crate::check_room(&reader.shared.path, old.iter().map(SealedSegment::size).sum())?;
+            crate::check_free_space(&reader.shared.path, old.iter().map(SealedSegment::size).sum())?;
         }
         let options = || File::options().read(true).write(true).create(true).truncate(true).open(&path);
-        let file = reader.shared.files.with_room(|| options().map_err(Fault::io("create", &path)))?;
+        let file = reader
+            .shared
+            .files
+            .with_descriptor_retry(|| options().map_err(StorageError::io("create", &path)))?;
         drop(not_removed);
         Ok(Self {
             old: old.to_vec(),
@@ -94,9 +97,9 @@ impl SegmentRewrite {
     /// `None`, it has written nothing.
     ///
     /// # Errors
-    /// [`Fault::Segment`] if the offsets of the batch do not follow the last batch. Another [`Fault`] if the
+    /// [`StorageError::Segment`] if the offsets of the batch do not follow the last batch. Another [`StorageError`] if the
     /// disk is full or fails, and any error of `append` or `transfers`.
-    pub fn add<T: Transfers>(
+    pub fn add<T: IoThrottle>(
         &mut self,
         transfers: &T,
         append: impl FnOnce(&mut Vec<u8>) -> Result<Option<BatchHeader>, T::End>,
@@ -104,9 +107,9 @@ impl SegmentRewrite {
         let Some(header) = append(self.out.buffer())? else { return Ok(()) };
         let position = self.segment.size;
         let ordered = header.base_offset >= self.next && header.next_offset() <= self.end();
-        if !ordered || !self.segment.note(&mut self.index, &header, self.interval) {
+        if !ordered || !self.segment.add_batch(&mut self.index, &header, self.interval) {
             let what = "the offsets of a batch do not fit into the segment: check the disk for errors";
-            return Err(Fault::Segment { path: self.out.path().to_owned(), position, what }.into());
+            return Err(StorageError::Segment { path: self.out.path().to_owned(), position, what }.into());
         }
         self.next = header.next_offset();
         self.out.write_steps(transfers)
@@ -142,9 +145,9 @@ impl SegmentRewrite {
     /// each step.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails. If that happens halfway, the log accepts no more writes, and
+    /// [`StorageError`] if the disk or the store fails. If that happens halfway, the log accepts no more writes, and
     /// a restart recovers it.
-    pub fn replace(mut self, transfers: &impl Transfers) -> Result<bool, Fault> {
+    pub fn replace(mut self, transfers: &impl IoThrottle) -> Result<bool, StorageError> {
         self.out.finish()?;
         self.keep_modification_time()?;
         let path = self.out.path();
@@ -154,19 +157,23 @@ impl SegmentRewrite {
         let locks = (shared.checkpointing.lock(), reader.syncing.lock());
         let there = {
             let state = reader.state.read();
-            sealed::place(&self.old, &state).is_some() && !state.broken && !reader.is_removed()
+            sealed::position_in_log(&self.old, &state).is_some() && !state.broken && !reader.is_removed()
         };
         if !there {
             return Ok(false);
         }
         // The index files of the old segments would be wrong for the new one. Kafka rebuilds missing ones.
-        shared.files.with_room(|| leftovers::remove_kafka_indexes(&reader.path(), self.range()))?;
+        shared
+            .files
+            .with_descriptor_retry(|| partition_files::remove_kafka_indexes(&reader.path(), self.range()))?;
         // Open the directory first: without a file descriptor, the replacement could not be completed.
         let dir = reader.path();
-        let dir = shared.files.with_room(|| File::open(&dir).map_err(Fault::io("open", &dir)))?;
+        let dir = shared
+            .files
+            .with_descriptor_retry(|| File::open(&dir).map_err(StorageError::io("open", &dir)))?;
         checkpoint::write_before_replacement(&reader, &self.range())?;
         let swap = path.with_extension("swap");
-        fs::rename(path, &swap).map_err(Fault::io("rename", path))?;
+        fs::rename(path, &swap).map_err(StorageError::io("rename", path))?;
         let old = self.swap_in(&swap, &dir).inspect_err(|_| reader.state.write().broken = true)?;
         drop(locks);
         old.iter().try_for_each(|segment| segment.remove(&|| transfers.transferred(0).is_ok()))?;
@@ -179,7 +186,7 @@ impl SegmentRewrite {
 
     /// Completes the replacement. Returns the old segments, whose files the caller removes. After an error,
     /// the state in memory may not match the files until a restart.
-    fn swap_in(&self, swap: &Path, dir: &File) -> Result<Vec<OldSegment>, Fault> {
+    fn swap_in(&self, swap: &Path, dir: &File) -> Result<Vec<OldSegment>, StorageError> {
         let reader = &self.reader;
         let sync_names = || sync_all(dir, &reader.path());
         sync_names()?;
@@ -188,17 +195,17 @@ impl SegmentRewrite {
             // Readers open files by name, so the renames and the state change must happen under the same
             // lock.
             let mut state = reader.state.write();
-            let place = sealed::place(&self.old, &state)
+            let place = sealed::position_in_log(&self.old, &state)
                 .expect("segments change only under the lock that `replace` holds");
             // Newest first: if this stops halfway, the log still has its first segment.
             for old in self.old.iter().rev() {
-                rename_if_there(&reader.segment_path(old.base_offset()))?;
+                mark_deleted_if_exists(&reader.segment_path(old.base_offset()))?;
             }
             let path = reader.segment_path(self.segment.base);
-            fs::rename(swap, &path).map_err(Fault::io("rename", swap))?;
+            fs::rename(swap, &path).map_err(StorageError::io("rename", swap))?;
             state.segments.splice(place..place + self.old.len(), [segment]);
-            state.damage.retain(|damage| !self.range().contains(&damage.segment));
-            state.truncations = state.truncations.wrapping_add(1);
+            state.corruption.retain(|corruption| !self.range().contains(&corruption.segment));
+            state.file_generation = state.file_generation.wrapping_add(1);
             while state.tail.front().is_some_and(|batch| batch.base < self.end()) {
                 state.tail.pop_front();
             }
@@ -209,24 +216,24 @@ impl SegmentRewrite {
         sync_names()?;
         // If this checkpoint cannot be written, startup verifies the new segment until a later checkpoint
         // covers it.
-        checkpoint::write_one(reader, false, true).or_else(Fault::unless_temporary)?;
+        checkpoint::write_one(reader, false, true).or_else(StorageError::unless_temporary)?;
         Ok(old)
     }
 
     /// Sets the file's modification time to that of the last old segment. Kafka uses this time for records
     /// without timestamps.
-    fn keep_modification_time(&self) -> Result<(), Fault> {
+    fn keep_modification_time(&self) -> Result<(), StorageError> {
         let Some(last) = self.old.last() else { return Ok(()) };
         let old = self.reader.open_segment(&last.handle)?;
         let copied = old.metadata().and_then(|old| self.out.file().set_modified(old.modified()?));
-        copied.map_err(Fault::io("set the time of", self.out.path()))
+        copied.map_err(StorageError::io("set the time of", self.out.path()))
     }
 
     fn new_segment(&self) -> Segment {
         let mut index = self.index.clone();
         index.shrink();
-        let handle = Handle::new(self.segment.base);
-        *handle.index.lock() = SealedIndex::Held(Arc::new(index));
+        let handle = SegmentHandle::new(self.segment.base);
+        *handle.index.lock() = SealedIndex::Unstored(Arc::new(index));
         Segment { handle, ..self.segment.clone() }
     }
 }
@@ -243,10 +250,10 @@ impl Drop for SegmentRewrite {
 }
 
 /// Syncs a file or a directory.
-fn sync_all(file: &File, path: &Path) -> Result<(), Fault> {
+fn sync_all(file: &File, path: &Path) -> Result<(), StorageError> {
     #[cfg(test)]
-    crate::disk::power_cuts::before_sync(file, true);
-    file.sync_all().map_err(Fault::io("sync", path))
+    crate::disk::power_failures::before_sync(file, true);
+    file.sync_all().map_err(StorageError::io("sync", path))
 }
 
 #[cfg(test)]

@@ -16,15 +16,15 @@ use ottla_types::Offset;
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
 use crate::{
-    compaction::transfers::Transfers,
-    error::Fault,
+    compaction::transfers::IoThrottle,
+    error::StorageError,
     log::{
         reader::LogReader,
-        state::{Segment, State},
+        state::{LogState, Segment},
     },
     segment::{
-        checksums::{digest, is_sound},
-        file_cache::Handle,
+        checksums::{digest, has_valid_crc},
+        file_cache::SegmentHandle,
         index::Index,
         scan::{self, NOT_FOLLOWED, Scanner},
     },
@@ -41,12 +41,12 @@ const DONTCACHE: ReadWriteFlags = ReadWriteFlags::from_bits_retain(0x80);
 #[derive(Clone, Debug)]
 pub struct SealedSegment {
     pub(crate) reader: Arc<LogReader>,
-    pub(crate) handle: Arc<Handle>,
+    pub(crate) handle: Arc<SegmentHandle>,
     pub(crate) size: u64,
     pub(crate) created: i64,
     /// Base offset of the next segment.
     pub(crate) end: Offset,
-    /// Value of `State::cuts` when the segment was listed.
+    /// Value of `LogState::tail_truncations` when the segment was listed.
     pub(crate) cuts: u32,
 }
 
@@ -64,7 +64,7 @@ impl LogReader {
                 size: segment.size,
                 created: segment.created,
                 end: next.base,
-                cuts: state.cuts,
+                cuts: state.tail_truncations,
             })
             .collect()
     }
@@ -72,11 +72,13 @@ impl LogReader {
 
 /// Returns the position of the segments `listed` in the log, or `None` if one is missing or the log was
 /// truncated.
-pub(crate) fn place(listed: &[SealedSegment], state: &State) -> Option<usize> {
+pub(crate) fn position_in_log(listed: &[SealedSegment], state: &LogState) -> Option<usize> {
     let place = state.segment_of(listed.first()?.base_offset());
     let found = state.segments.get(place..place + listed.len())?;
     let same = |(old, found): (&SealedSegment, &Segment)| {
-        Arc::ptr_eq(&old.handle, &found.handle) && old.size == found.size && old.cuts == state.cuts
+        Arc::ptr_eq(&old.handle, &found.handle)
+            && old.size == found.size
+            && old.cuts == state.tail_truncations
     };
     let sealed = place + listed.len() < state.segments.len();
     (sealed && listed.iter().zip(found).all(same)).then_some(place)
@@ -90,7 +92,7 @@ impl SealedSegment {
         listed.first().is_some_and(|first| {
             let state = first.reader.state.read();
             // A replacement that failed halfway does count as a disk failure.
-            first.reader.is_removed() || !state.broken && place(listed, &state).is_none()
+            first.reader.is_removed() || !state.broken && position_in_log(listed, &state).is_none()
         })
     }
 
@@ -98,7 +100,7 @@ impl SealedSegment {
     #[must_use]
     pub fn is_deleted(&self) -> bool {
         let state = self.reader.state.read();
-        state.cuts == self.cuts && self.end <= state.segments[0].base
+        state.tail_truncations == self.cuts && self.end <= state.segments[0].base
     }
 
     /// Sets the offset up to which the log is cleaned. [`LogDir::write_cleaned_offsets`] writes it to disk.
@@ -109,7 +111,7 @@ impl SealedSegment {
         {
             // Truncations hold this lock, so none happens between the check and the update.
             let _sync = self.reader.syncing.lock();
-            if self.reader.state.read().cuts != self.cuts {
+            if self.reader.state.read().tail_truncations != self.cuts {
                 return;
             }
             self.reader.cleaned.store(offset, Ordering::Relaxed);
@@ -140,12 +142,12 @@ impl SealedSegment {
     /// `buffer` is scratch space for one step plus the beginning of an incomplete batch.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails or a batch is malformed, and any error of `transfers` or `each`.
-    pub fn read<T: Transfers>(
+    /// [`StorageError`] if the disk fails or a batch is malformed, and any error of `transfers` or `each`.
+    pub fn read<T: IoThrottle>(
         &self,
         transfers: &T,
         buffer: &mut Vec<u8>,
-        mut each: impl FnMut(Piece<'_>) -> Result<ControlFlow<()>, T::End>,
+        mut each: impl FnMut(BatchChunk<'_>) -> Result<ControlFlow<()>, T::End>,
     ) -> Result<bool, T::End> {
         let file = self.reader.open_segment(&self.handle)?;
         // The buffer has `filled` bytes from `position` on.
@@ -167,7 +169,7 @@ impl SealedSegment {
                 }
                 // Verify these batches here, because compaction may drop them based on their header alone.
                 if (header.is_transactional() || header.is_control())
-                    && !is_sound(&(header, &buffer[len..len + header.size_in_bytes()]))
+                    && !has_valid_crc(&(header, &buffer[len..len + header.size_in_bytes()]))
                 {
                     return Err(self.reader.unreadable(self.handle.base, position + len as u64).into());
                 }
@@ -175,7 +177,7 @@ impl SealedSegment {
                 sum = digest(sum, &header);
             }
             if len > 0 {
-                let piece = Piece { bytes: &buffer[..len], segment: self, position };
+                let piece = BatchChunk { bytes: &buffer[..len], segment: self, position };
                 if each(piece)?.is_break() {
                     return Ok(false);
                 }
@@ -183,7 +185,7 @@ impl SealedSegment {
                 position += len as u64;
                 filled -= len;
             } else if got == 0 {
-                return Err(self.damage(position, "the segment ends within a batch").into());
+                return Err(self.corruption(position, "the segment ends within a batch").into());
             }
         }
         // Batch checksums do not cover base offsets and leader epochs, so compare their digest with the
@@ -204,52 +206,54 @@ impl SealedSegment {
         step: usize,
         filled: usize,
         buffer: &mut Vec<u8>,
-    ) -> Result<usize, Fault> {
+    ) -> Result<usize, StorageError> {
         let wanted = step.min(usize::try_from(self.size - position).unwrap_or(usize::MAX));
         if buffer.len() < filled + wanted {
             buffer.resize(filled + wanted, 0);
         }
         let out = &mut buffer[filled..filled + wanted];
-        let got = read_once(file, out, position, &self.reader.shared.reads_once)
-            .map_err(|e| Fault::io("read", self.reader.segment_path(self.handle.base))(e))?;
+        let got = read_uncached(file, out, position, &self.reader.shared.use_dontcache)
+            .map_err(|e| StorageError::io("read", self.reader.segment_path(self.handle.base))(e))?;
         if got < wanted {
-            return Err(self.damage(position, "the file is shorter than before"));
+            return Err(self.corruption(position, "the file is shorter than before"));
         }
         Ok(got)
     }
 
     /// Parses the batch header at the beginning of `bytes`. Returns `None` if the header is incomplete.
-    fn header(&self, position: u64, bytes: &[u8]) -> Result<Option<BatchHeader>, Fault> {
+    fn header(&self, position: u64, bytes: &[u8]) -> Result<Option<BatchHeader>, StorageError> {
         if bytes.len() < BatchHeader::LEN {
             return Ok(None);
         }
-        BatchHeader::parse(bytes).map(Some).map_err(|_| self.damage(position, "a batch header is invalid"))
+        BatchHeader::parse(bytes)
+            .map(Some)
+            .map_err(|_| self.corruption(position, "a batch header is invalid"))
     }
 
     /// Checks that the length field of a large batch is not corrupt.
-    fn check_length(&self, file: &File, position: u64, header: &BatchHeader) -> Result<(), Fault> {
+    fn check_length(&self, file: &File, position: u64, header: &BatchHeader) -> Result<(), StorageError> {
         let mut window = Vec::new();
         let followed = Scanner::new(file, self.size, BatchHeader::LEN, &mut window)
             .is_followed(position, header)
-            .map_err(|e| Fault::io("read", self.reader.segment_path(self.handle.base))(e))?;
-        if followed { Ok(()) } else { Err(self.damage(position, NOT_FOLLOWED)) }
+            .map_err(|e| StorageError::io("read", self.reader.segment_path(self.handle.base))(e))?;
+        if followed { Ok(()) } else { Err(self.corruption(position, NOT_FOLLOWED)) }
     }
 
-    fn damage(&self, position: u64, what: &'static str) -> Fault {
-        Fault::Segment { path: self.reader.segment_path(self.handle.base), position, what }
+    fn corruption(&self, position: u64, what: &'static str) -> StorageError {
+        StorageError::Segment { path: self.reader.segment_path(self.handle.base), position, what }
     }
 }
 
 /// Consecutive complete batches of a segment.
 #[derive(Clone, Copy, Debug)]
-pub struct Piece<'a> {
+pub struct BatchChunk<'a> {
     /// The batches' bytes.
     pub bytes: &'a [u8],
     segment: &'a SealedSegment,
     position: u64,
 }
 
-impl<'a> Piece<'a> {
+impl<'a> BatchChunk<'a> {
     /// Iterates over the batches: position in `bytes`, header, and payload.
     pub fn batches(self) -> impl Iterator<Item = (usize, BatchHeader, &'a [u8])> {
         let mut at = 0;
@@ -265,21 +269,21 @@ impl<'a> Piece<'a> {
     /// Verifies the checksums of all batches.
     ///
     /// # Errors
-    /// [`Fault`] for the first corrupt batch.
-    pub fn verify(self) -> Result<(), Fault> {
+    /// [`StorageError`] for the first corrupt batch.
+    pub fn verify(self) -> Result<(), StorageError> {
         let SealedSegment { reader, handle, .. } = self.segment;
-        let damaged = |(at, header, _): &(usize, BatchHeader, _)| {
-            !is_sound(&(*header, &self.bytes[*at..*at + header.size_in_bytes()]))
+        let is_corrupt = |(at, header, _): &(usize, BatchHeader, _)| {
+            !has_valid_crc(&(*header, &self.bytes[*at..*at + header.size_in_bytes()]))
         };
-        let first = self.batches().find(damaged);
+        let first = self.batches().find(is_corrupt);
         first.map_or(Ok(()), |(at, ..)| Err(reader.unreadable(handle.base, self.position + at as u64)))
     }
 
     /// Returns the error for a batch with invalid records, which begins at byte `at`.
     #[must_use]
-    pub fn damaged_at(&self, at: usize) -> Fault {
+    pub fn corruption_at(&self, at: usize) -> StorageError {
         self.segment
-            .damage(self.position + at as u64, "a batch has invalid records: check the disk for errors")
+            .corruption(self.position + at as u64, "a batch has invalid records: check the disk for errors")
     }
 }
 
@@ -287,7 +291,7 @@ impl<'a> Piece<'a> {
 ///
 /// The read uses `RWF_DONTCACHE`, so that it neither adds pages to the page cache nor evicts any. If the
 /// kernel, an emulator or the file system refuses the flag, `is_supported` is cleared and plain reads follow.
-fn read_once(file: &File, out: &mut [u8], position: u64, is_supported: &AtomicBool) -> io::Result<usize> {
+fn read_uncached(file: &File, out: &mut [u8], position: u64, is_supported: &AtomicBool) -> io::Result<usize> {
     scan::fill(out, position, |out, at| {
         if is_supported.load(Ordering::Relaxed) {
             match preadv2(file, &mut [IoSliceMut::new(out)], at, DONTCACHE) {

@@ -12,46 +12,46 @@ use std::{sync::Arc, time::Duration};
 use ottla_types::Clock;
 use parking_lot::Mutex;
 
-use self::backoff::{Rests, SLOW_APPEND};
+use self::backoff::{SLOW_APPEND, ThrottleState};
 
 /// The throttle for background I/O on the disk of one log directory.
-pub struct Background {
+pub struct BackgroundThrottle {
     clock: Arc<dyn Clock>,
-    rests: Mutex<Rests>,
+    state: Mutex<ThrottleState>,
 }
 
 /// A guard for a background read or write that is in progress.
 #[derive(Debug)]
-pub struct Transfer<'a>(Option<&'a Background>);
+pub struct Transfer<'a>(Option<&'a BackgroundThrottle>);
 
-impl Background {
+impl BackgroundThrottle {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, rests: Mutex::default() }
+        Self { clock, state: Mutex::default() }
     }
 
     /// Begins a transfer.
     #[must_use]
     pub fn begin(&self) -> Transfer<'_> {
-        self.with(Rests::begin);
+        self.with(ThrottleState::begin);
         Transfer(Some(self))
     }
 
     /// Schedules the pause after a transfer that took `busy`, and returns how long to wait. Call this only if
     /// you will actually wait, because the pause also delays all other callers.
     #[must_use]
-    pub fn rest_after(&self, busy: Duration) -> Duration {
-        self.with(|rests, now| rests.rest_after(busy, now))
+    pub fn pause_after(&self, busy: Duration) -> Duration {
+        self.with(|state, now| state.pause_after(busy, now))
     }
 
     /// Reports the duration of a sync that has just ended, and that an acknowledgement was waiting for.
     pub fn synced(&self, took: Duration) {
-        self.with(|rests, now| rests.synced(took, now));
+        self.with(|state, now| state.synced(took, now));
     }
 
     /// Reports the duration of an append that has just ended.
     pub(crate) fn appended(&self, took: Duration) {
         if took > SLOW_APPEND {
-            self.with(|rests, now| rests.appended(took, now));
+            self.with(|state, now| state.appended(took, now));
         }
     }
 
@@ -59,47 +59,47 @@ impl Background {
     /// has recently done so.
     #[must_use]
     pub fn step_bytes(&self) -> Option<usize> {
-        self.with(|rests, now| rests.step_bytes(now))
+        self.with(|state, now| state.step_bytes(now))
     }
 
     /// Reports that a backlog read missed the page cache.
     pub(crate) fn read_from_disk(&self) {
-        self.with(Rests::read_from_disk);
+        self.with(ThrottleState::read_from_disk);
     }
 
     /// True if, within the last second, a backlog read went to the disk and foreground traffic was delayed.
     pub(crate) fn is_delaying(&self) -> bool {
-        self.with(|rests, now| rests.is_delaying(now))
+        self.with(|state, now| state.is_delaying(now))
     }
 
     /// Returns the total time for which background work has been throttled.
     #[must_use]
-    pub fn rested(&self) -> Duration {
-        self.rests.lock().total()
+    pub fn throttled_time(&self) -> Duration {
+        self.state.lock().total()
     }
 
     /// Reads the clock under the lock, so that the throttling logic never sees time go backward.
-    fn with<R>(&self, work: impl FnOnce(&mut Rests, Duration) -> R) -> R {
-        let mut rests = self.rests.lock();
-        work(&mut rests, self.clock.monotonic())
+    fn with<R>(&self, work: impl FnOnce(&mut ThrottleState, Duration) -> R) -> R {
+        let mut state = self.state.lock();
+        work(&mut state, self.clock.monotonic())
     }
 }
 
-impl std::fmt::Debug for Background {
+impl std::fmt::Debug for BackgroundThrottle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Background").finish_non_exhaustive()
     }
 }
 
 impl Transfer<'_> {
-    /// Ends the transfer. Returns its duration for [`Background::rest_after`].
+    /// Ends the transfer. Returns its duration for [`BackgroundThrottle::pause_after`].
     #[must_use]
     pub fn end(mut self) -> Duration {
         self.finish()
     }
 
     fn finish(&mut self) -> Duration {
-        self.0.take().map_or(Duration::ZERO, |background| background.with(Rests::end))
+        self.0.take().map_or(Duration::ZERO, |background| background.with(ThrottleState::end))
     }
 }
 

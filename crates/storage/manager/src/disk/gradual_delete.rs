@@ -14,7 +14,7 @@ use std::{
 
 use ottla_types::Offset;
 
-use crate::{error::Fault, names};
+use crate::{error::StorageError, names};
 
 /// Maximum number of bytes that are freed at once. This is also the size of the largest folio in the page
 /// cache, which [`shorten`] relies on.
@@ -41,7 +41,7 @@ pub(crate) fn remove_dir(
             let Some((base, "log")) = name.to_str().and_then(names::parse_segment) else { continue };
             let read =
                 read.iter().find(|(read, _)| *read == base).map_or_else(Weak::new, |(_, file)| file.clone());
-            open_unread(&entry.path(), &read, |_| true).iter().for_each(|file| shorten(file, gently));
+            open_if_unused(&entry.path(), &read, |_| true).iter().for_each(|file| shorten(file, gently));
         }
     }
     fs::remove_dir_all(dir)
@@ -50,7 +50,7 @@ pub(crate) fn remove_dir(
 /// Opens a large file for truncation. Returns `None` if a reader is using the file, if `expected` rejects it,
 /// or if it cannot be opened. Also returns `None` for hard and symbolic links, because a backup may share the
 /// file with this log directory.
-pub(crate) fn open_unread(
+pub(crate) fn open_if_unused(
     path: &Path,
     read: &Weak<File>,
     expected: impl Fn(&Metadata) -> bool,
@@ -82,16 +82,16 @@ pub(crate) fn deleted(path: &Path) -> PathBuf {
     name.into()
 }
 
-pub(crate) fn remove_if_there(path: &Path) -> Result<(), Fault> {
+pub(crate) fn remove_if_there(path: &Path) -> Result<(), StorageError> {
     match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("remove", path)(e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("remove", path)(e)),
         _ => Ok(()),
     }
 }
 
-pub(crate) fn rename_if_there(path: &Path) -> Result<(), Fault> {
+pub(crate) fn mark_deleted_if_exists(path: &Path) -> Result<(), StorageError> {
     match fs::rename(path, deleted(path)) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("rename", path)(e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("rename", path)(e)),
         _ => Ok(()),
     }
 }

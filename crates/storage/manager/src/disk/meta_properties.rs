@@ -6,7 +6,7 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ottla_types::NodeId;
 use uuid::Uuid;
 
-use crate::{disk::text, error::Fault};
+use crate::{disk::text, error::StorageError};
 
 const FILE: &str = "meta.properties";
 
@@ -30,32 +30,32 @@ pub struct MetaProperties {
 
 impl MetaProperties {
     /// Reads the file of the directory `dir`. Returns `None` if the directory is not formatted.
-    pub fn read(dir: &Path) -> Result<Option<Self>, Fault> {
+    pub fn read(dir: &Path) -> Result<Option<Self>, StorageError> {
         let path = dir.join(FILE);
         let Some(text) = text::read_optional(&path)? else { return Ok(None) };
-        let damaged = |what: String| Fault::Damaged { path: path.clone(), what };
+        let corrupt = |what: String| StorageError::Corrupt { path: path.clone(), what };
         let values = parse_properties(&text);
         let value = |key: &str| {
-            values.get(key).cloned().ok_or_else(|| damaged(format!("it has no {key}. {RESTORE}")))
+            values.get(key).cloned().ok_or_else(|| corrupt(format!("it has no {key}. {RESTORE}")))
         };
         match value("version")?.as_str() {
             "1" => {}
             "0" => {
-                return Err(damaged(
+                return Err(corrupt(
                     "version 0 belongs to a ZooKeeper cluster: migrate it with Kafka 3.9 first".into(),
                 ));
             }
-            other => return Err(damaged(format!("version {other} is not supported"))),
+            other => return Err(corrupt(format!("version {other} is not supported"))),
         }
         let node_id = value("node.id")?;
         let node_id = node_id
             .parse()
-            .map_err(|_| damaged(format!("node.id {node_id:?} is not a number. {RESTORE}")))?;
+            .map_err(|_| corrupt(format!("node.id {node_id:?} is not a number. {RESTORE}")))?;
         let directory_id = match values.get("directory.id") {
             None => None,
             Some(id) => {
                 let bad = || {
-                    damaged(format!(
+                    corrupt(format!(
                         "directory.id {id:?} is not an id. Remove the line, and the next startup creates a \
                          new id. A controller of a dynamic quorum must then rejoin the quorum with that id"
                     ))
@@ -67,7 +67,7 @@ impl MetaProperties {
     }
 
     /// Writes and syncs the file. Replaces an existing one.
-    pub fn write(&self, dir: &Path) -> Result<(), Fault> {
+    pub fn write(&self, dir: &Path) -> Result<(), StorageError> {
         let mut text = String::from("#\n");
         writeln!(text, "cluster.id={}", self.cluster_id).expect("writing to a string cannot fail");
         if let Some(id) = self.directory_id {
@@ -80,13 +80,15 @@ impl MetaProperties {
 
     /// Formats `dir` as a log directory: creates it if needed, and writes the file. Returns an error if it is
     /// already formatted.
-    pub fn format(&self, dir: &Path) -> Result<(), Fault> {
+    pub fn format(&self, dir: &Path) -> Result<(), StorageError> {
         match std::fs::create_dir_all(dir) {
-            Err(e) if e.kind() != io::ErrorKind::AlreadyExists => return Err(Fault::io("create", dir)(e)),
+            Err(e) if e.kind() != io::ErrorKind::AlreadyExists => {
+                return Err(StorageError::io("create", dir)(e));
+            }
             _ => {}
         }
         if Self::read(dir)?.is_some() {
-            return Err(Fault::AlreadyFormatted { path: dir.to_path_buf() });
+            return Err(StorageError::AlreadyFormatted { path: dir.to_path_buf() });
         }
         self.write(dir)
     }
@@ -122,7 +124,7 @@ mod tests {
         assert_eq!(meta.node_id, 7);
         assert_eq!(meta.cluster_id, "4L6g3nShT-eMCtK--X86sw");
         assert_eq!(meta.directory_id, Some(Uuid::from_u128(1)));
-        assert!(matches!(meta.format(dir.path()), Err(Fault::AlreadyFormatted { .. })));
+        assert!(matches!(meta.format(dir.path()), Err(StorageError::AlreadyFormatted { .. })));
 
         let other = dir.path().join("a/b");
         meta.format(&other).expect("formats");
@@ -130,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn names_damage_and_remedy() {
+    fn names_corruption_and_remedy() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         for (text, word, remedy) in [
             ("version=1\nnode.id=x\ncluster.id=c\n", "not a number", "Write version=1"),
@@ -139,10 +141,10 @@ mod tests {
             ("version=1\nnode.id=1\ncluster.id=c\ndirectory.id=?\n", "not an id", "Remove the line"),
         ] {
             std::fs::write(dir.path().join(FILE), text).expect("writes");
-            let fault = MetaProperties::read(dir.path()).expect_err("refused").to_string();
-            assert!(fault.contains(word) && fault.contains(remedy), "{fault}");
+            let error = MetaProperties::read(dir.path()).expect_err("refused").to_string();
+            assert!(error.contains(word) && error.contains(remedy), "{error}");
             // Formatting over the file would lose the data, so the file must be moved away first.
-            assert!(!fault.contains("storage format") || fault.contains("move the file away"), "{fault}");
+            assert!(!error.contains("storage format") || error.contains("move the file away"), "{error}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::error::Fault;
+use crate::error::StorageError;
 
 /// Counts the changes, and how many of them have been synced.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl SharedSync {
     }
 
     /// Calls `sync`, unless another call has already synced all changes made so far.
-    pub(crate) fn sync(&self, sync: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
+    pub(crate) fn sync(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
         let needed = self.changes.load(Ordering::Acquire);
         let mut synced = self.synced.lock();
         if *synced < needed {
@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn syncs_again_only_after_a_change_or_a_failure() {
         let shared = SharedSync::default();
-        let is_due = || shared.sync(|| Err(Fault::Broken { path: "dir".into() })).is_err();
+        let is_due = || shared.sync(|| Err(StorageError::EarlierWriteFailed { path: "dir".into() })).is_err();
         shared.changed();
         assert!(is_due() && is_due());
         shared.sync(|| Ok(())).expect("succeeds");

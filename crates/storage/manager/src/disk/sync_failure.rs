@@ -14,28 +14,28 @@ use fiemap::{Fiemap, FiemapExtentFlags};
 use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 
-use crate::error::Fault;
+use crate::error::StorageError;
 
 const IN_DOUBT: &[u8] = b"1";
-const SOUND: &[u8] = b"0";
+const NO_FAILURE: &[u8] = b"0";
 
 /// Records in the lock file of a log directory whether a sync is in progress or has failed.
 #[derive(Debug)]
-pub(crate) struct Witness {
+pub(crate) struct SyncFailureFlag {
     file: File,
     /// Number of syncs that have begun and not succeeded.
     open: Mutex<usize>,
     doubted: bool,
 }
 
-impl Witness {
+impl SyncFailureFlag {
     /// Reads the flag from the lock file. `foreign` is true if the directory was last used by a broker other
     /// than Ottla, and that broker crashed.
     ///
     /// A flag that was set by an earlier run stays set until [`verified`](Self::verified) is called.
     pub(crate) fn new(file: File, foreign: bool) -> Self {
         let mut byte = [0];
-        let doubted = foreign || file.read_exact_at(&mut byte, 0).is_err() || byte != SOUND;
+        let doubted = foreign || file.read_exact_at(&mut byte, 0).is_err() || byte != NO_FAILURE;
         let witness = Self { file, open: Mutex::new(0), doubted };
         if doubted {
             witness.begin();
@@ -56,7 +56,7 @@ impl Witness {
     }
 
     /// Runs a sync of segments with the flag set. The flag stays set if the sync fails.
-    pub(crate) fn watch(&self, sync: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
+    pub(crate) fn watch(&self, sync: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
         self.begin();
         sync().inspect(|()| self.succeeded())
     }
@@ -81,7 +81,7 @@ impl Witness {
         *open = open.saturating_sub(1);
         if *open == 0 {
             // If this write fails, the only effect is that the next startup is slower.
-            let _ = self.file.write_all_at(SOUND, 0);
+            let _ = self.file.write_all_at(NO_FAILURE, 0);
         }
     }
 }
@@ -92,11 +92,11 @@ impl Witness {
 /// Returns the position from which the file is unreadable because a failed sync has left it without allocated
 /// blocks. Some versions of ext4 return EIO there instead of zeros. Other read errors are not reported this
 /// way, because they may affect synced records.
-pub(crate) fn drop_cache(file: &File, path: &Path) -> Result<Option<u64>, Fault> {
+pub(crate) fn drop_cache(file: &File, path: &Path) -> Result<Option<u64>, StorageError> {
     // The first sync may report a failure from the previous run, so try twice. Verification detects the
     // effects of that failure.
-    file.sync_data().or_else(|_| file.sync_data()).map_err(Fault::io("sync", path))?;
-    fadvise(file, 0, None, Advice::DontNeed).map_err(Fault::os("drop the cached pages of", path))?;
+    file.sync_data().or_else(|_| file.sync_data()).map_err(StorageError::io("sync", path))?;
+    fadvise(file, 0, None, Advice::DontNeed).map_err(StorageError::os("drop the cached pages of", path))?;
     let extents = Fiemap::new(file).map_while(Result::ok);
     let without_blocks = extents.filter(|extent| extent.fe_flags.contains(FiemapExtentFlags::DELALLOC));
     Ok(without_blocks.map(|extent| extent.fe_logical).find(|at| file.read_at(&mut [0], *at).is_err()))
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn doubts_until_verified_when_a_sync_has_not_succeeded() {
         let file = tempfile::tempfile().expect("a temporary file");
-        let start = || Witness::new(file.try_clone().expect("clones"), false);
+        let start = || SyncFailureFlag::new(file.try_clone().expect("clones"), false);
         let first = start();
         first.watch(|| Ok(())).expect("succeeds");
         assert!(first.is_doubted() && start().is_doubted(), "no run has verified the logs");
@@ -122,7 +122,7 @@ mod tests {
         };
         second.watch(sync).expect("succeeds");
         assert!(!start().is_doubted());
-        second.watch(|| Err(Fault::Broken { path: "log".into() })).expect_err("fails");
+        second.watch(|| Err(StorageError::EarlierWriteFailed { path: "log".into() })).expect_err("fails");
         second.watch(|| Ok(())).expect("succeeds for another log");
         assert!(start().is_doubted());
     }

@@ -4,29 +4,29 @@ use std::{fmt::Write as _, fs, io, path::Path};
 
 use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
-use crate::error::Fault;
+use crate::error::StorageError;
 
 /// Reads a file as text, or returns `None` if it does not exist. Invalid UTF-8 is replaced, so that it is the
 /// parser that reports the corruption.
-pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, Fault> {
+pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, StorageError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(Fault::io("read", path)(e)),
+        Err(e) => Err(StorageError::io("read", path)(e)),
     }
 }
 
 /// Replaces a file atomically, by writing a new one and renaming it. Readers see either the old or the new
 /// text. With `sync`, this also holds after a power failure.
-pub(crate) fn replace(path: &Path, bytes: &[u8], sync: bool) -> Result<(), Fault> {
+pub(crate) fn replace(path: &Path, bytes: &[u8], sync: bool) -> Result<(), StorageError> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = Path::new(&temporary);
-    fs::write(temporary, bytes).map_err(Fault::io("write", temporary))?;
+    fs::write(temporary, bytes).map_err(StorageError::io("write", temporary))?;
     if sync {
         sync_path(temporary)?;
     }
-    fs::rename(temporary, path).map_err(Fault::io("rename", temporary))?;
+    fs::rename(temporary, path).map_err(StorageError::io("rename", temporary))?;
     if sync && let Some(parent) = path.parent() {
         sync_path(parent)?;
     }
@@ -34,14 +34,14 @@ pub(crate) fn replace(path: &Path, bytes: &[u8], sync: bool) -> Result<(), Fault
 }
 
 /// Syncs a file or a directory.
-pub(crate) fn sync_path(path: &Path) -> Result<(), Fault> {
-    fs::File::open(path).and_then(|file| file.sync_all()).map_err(Fault::io("sync", path))
+pub(crate) fn sync_path(path: &Path) -> Result<(), StorageError> {
+    fs::File::open(path).and_then(|file| file.sync_all()).map_err(StorageError::io("sync", path))
 }
 
 /// Syncs the data of a file if it exists.
-pub(crate) fn sync_data_if_there(path: &Path) -> Result<(), Fault> {
+pub(crate) fn sync_data_if_there(path: &Path) -> Result<(), StorageError> {
     match fs::File::open(path).and_then(|file| file.sync_data()) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("sync", path)(e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("sync", path)(e)),
         _ => Ok(()),
     }
 }

@@ -2,11 +2,11 @@
 
 use std::{fs, sync::Arc};
 
-use ottla_records::Stamped;
+use ottla_records::StampedBatch;
 
 use crate::{
     disk::text::sync_path,
-    error::Fault,
+    error::StorageError,
     log::{Log, epochs, state::Segment},
     segment::{file_cache::SealedIndex, index::Index},
 };
@@ -17,9 +17,9 @@ impl Log {
     /// next, which stores the new log start.
     ///
     /// # Errors
-    /// [`Fault::OutOfOrder`] if the offsets of the batches do not fit; another [`Fault`] if the disk fails or
+    /// [`StorageError::OutOfOrder`] if the offsets of the batches do not fit; another [`StorageError`] if the disk fails or
     /// is full.
-    pub fn prepend(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+    pub fn prepend(&mut self, batches: &[StampedBatch]) -> Result<(), StorageError> {
         let start = self.log_start();
         let base = batches.first().map_or(start, |first| first.header.base_offset);
         if base == start {
@@ -37,40 +37,41 @@ impl Log {
 
     /// Writes and syncs a segment with offsets that are missing from the log. The batches must end where the
     /// next segment begins. An empty segment with the same base offset is replaced.
-    pub(crate) fn insert_segment(&mut self, batches: &[Stamped]) -> Result<(), Fault> {
+    pub(crate) fn insert_segment(&mut self, batches: &[StampedBatch]) -> Result<(), StorageError> {
         let Some(base) = batches.first().map(|first| first.header.base_offset) else { return Ok(()) };
         let reader = &self.reader;
         let mut segment = Segment::new(base, reader.shared.clock.wall().0);
         let mut index = Index::default();
-        let fits =
-            batches.iter().all(|it| segment.note(&mut index, &it.header, self.config.index_interval_bytes));
+        let fits = batches
+            .iter()
+            .all(|it| segment.add_batch(&mut index, &it.header, self.config.index_interval_bytes));
         let _locks = (reader.shared.checkpointing.lock(), reader.syncing.lock());
         let end = batches.last().map(|last| last.header.next_offset());
         let is_next = |other: &&Segment| other.base > base || (other.base == base && other.size > 0);
         let next = reader.state.read().segments.iter().find(is_next).map(|next| next.base);
         if !fits || end != next {
-            return Err(Fault::OutOfOrder {
+            return Err(StorageError::OutOfOrder {
                 path: reader.path(),
                 given: base,
                 log_end: next.unwrap_or(base),
             });
         }
-        *segment.handle.index.lock() = SealedIndex::Held(Arc::new(index));
+        *segment.handle.index.lock() = SealedIndex::Unstored(Arc::new(index));
 
         let path = reader.segment_path(base);
         // Files with this suffix are removed at startup, so a crash leaves no partial segment.
         let unfinished = path.with_extension("log.cleaned");
-        let bytes: Vec<u8> = batches.iter().flat_map(Stamped::to_bytes).collect();
-        fs::write(&unfinished, bytes).map_err(Fault::io("write", &unfinished))?;
+        let bytes: Vec<u8> = batches.iter().flat_map(StampedBatch::to_bytes).collect();
+        fs::write(&unfinished, bytes).map_err(StorageError::io("write", &unfinished))?;
         sync_path(&unfinished)?;
-        fs::rename(&unfinished, &path).map_err(Fault::io("rename", &unfinished))?;
+        fs::rename(&unfinished, &path).map_err(StorageError::io("rename", &unfinished))?;
         sync_path(&reader.path())?;
 
         let mut state = reader.state.write();
         state.segments.retain(|other| other.base != base);
         let place = state.segments.partition_point(|other| other.base < base);
         state.segments.insert(place, segment);
-        state.truncations = state.truncations.wrapping_add(1);
+        state.file_generation = state.file_generation.wrapping_add(1);
         Ok(())
     }
 }

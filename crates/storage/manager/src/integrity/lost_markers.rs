@@ -6,33 +6,33 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_records::{Batch, BatchHeader, Stamped};
+use ottla_records::{Batch, BatchHeader, StampedBatch};
 use ottla_storage_core::{
     LeaderEpochs, ProducerTable, TransactionEnd,
-    recovery::{LostMarkers, Outcomes, Substitutes, filler},
+    recovery::{KnownOutcomes, LostMarkers, SyntheticMarkers, placeholder_batches},
 };
 use ottla_types::{Offset, ProducerId};
 
-use crate::{error::Fault, log::Log, recovery::producers::replay_verified};
+use crate::{error::StorageError, log::Log, recovery::producers::replay_verified};
 
 /// The placeholder batches and synthetic markers that replace lost records.
-pub(crate) struct Fillers {
+pub(crate) struct GapBatches {
     /// The batches of each gap.
-    pub(crate) batches: Vec<Vec<Stamped>>,
+    pub(crate) batches: Vec<Vec<StampedBatch>>,
     /// The transactions that are aborted because their outcome is unknown, each as the producer id and the
     /// offset of the synthetic marker.
-    pub(crate) guesses: Vec<(ProducerId, Offset)>,
+    pub(crate) presumed_aborts: Vec<(ProducerId, Offset)>,
 }
 
 impl Log {
     /// Reads the log and returns the batches that fill `gaps`. The outcomes of transactions are taken from
     /// the producer `snapshot` and from the store's aborted transactions before `stored_end`.
-    pub(crate) fn fillers(
+    pub(crate) fn gap_batches(
         &self,
         gaps: &[Range<Offset>],
         snapshot: Option<(Offset, Bytes)>,
         stored_end: Offset,
-    ) -> Result<Fillers, Fault> {
+    ) -> Result<GapBatches, StorageError> {
         let reader = &self.reader;
         let at_start = reader.producers_at_start()?.and_then(|bytes| decode(&bytes));
         let mut lost = LostMarkers::new(&at_start.unwrap_or_default(), gaps.iter().cloned());
@@ -44,29 +44,29 @@ impl Log {
         }
         let (end, producers) =
             snapshot.and_then(|(end, bytes)| Some((end, decode(&bytes)?))).unwrap_or_default();
-        let mut known = Outcomes { end, producers, stored: Vec::new() };
+        let mut known = KnownOutcomes { end, producers, stored: Vec::new() };
         for offset in lost.offsets() {
             known.stored.extend(reader.aborted(offset..offset + 1, stored_end)?);
         }
-        let Substitutes { by_gap, undecided } = lost.decide(&known);
+        let SyntheticMarkers { by_gap, undecided } = lost.decide(&known);
         if !undecided.is_empty() {
             let what = format!(
                 "the lost offsets are too few for the markers of the producers {undecided:?}, so a salvage \
                  could commit aborted records. Restore the files, or also discard the earlier segments by \
                  moving them out of the directory"
             );
-            return Err(Fault::Damaged { path: reader.path(), what });
+            return Err(StorageError::Corrupt { path: reader.path(), what });
         }
         let epochs = LeaderEpochs::new(self.epochs());
         let epoch = |gap: &Range<Offset>| epochs.epoch_of(gap.start.max(self.log_start())).unwrap_or(-1);
         let guesses = by_gap.iter().flatten().filter(|one| one.is_guess);
-        Ok(Fillers {
+        Ok(GapBatches {
             batches: gaps
                 .iter()
                 .zip(&by_gap)
-                .map(|(gap, markers)| filler(gap, markers, epoch(gap)))
+                .map(|(gap, markers)| placeholder_batches(gap, markers, epoch(gap)))
                 .collect(),
-            guesses: guesses.map(|one| (one.batch.producer_id, one.batch.base_offset)).collect(),
+            presumed_aborts: guesses.map(|one| (one.batch.producer_id, one.batch.base_offset)).collect(),
         })
     }
 }

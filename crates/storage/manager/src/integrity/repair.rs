@@ -10,90 +10,102 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_storage_core::Copied;
+use ottla_storage_core::RepairResult;
 use ottla_types::Offset;
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{
         Log,
-        reader::{LogReader, view::View},
-        state::Damage,
+        reader::{LogReader, view::SegmentView},
+        state::CorruptRange,
     },
-    segment::checksums::{Block, Span, batches, is_sound},
+    segment::checksums::{Block, Span, batches, has_valid_crc},
 };
 
 /// Fetches batches from another replica, beginning with the one that contains the given offset. The second
 /// argument is the number of bytes needed. Returns `None` if no replica has an intact copy. An empty result
-/// means that compaction has removed the batches on that replica, which counts as [`Copied::OtherBytes`].
-pub type Source<'a> = dyn FnMut(Offset, usize) -> Option<Bytes> + 'a;
+/// means that compaction has removed the batches on that replica, which counts as [`RepairResult::ContentDiffers`].
+pub type RepairSource<'a> = dyn FnMut(Offset, usize) -> Option<Bytes> + 'a;
 
 impl LogReader {
     /// Overwrites corrupt batches with copies from `source`, provided that the index confirms that the copies
     /// match the original bytes.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn repair(&self, damage: &Damage, source: &mut Source<'_>) -> Result<Copied, Fault> {
-        let view = self.views().into_iter().find(|view| view.handle.base == damage.segment);
-        let Some(view) = view else { return Ok(Copied::All) };
-        let blocks: Vec<Block> =
-            self.with_index(&view, |index| index.blocks(damage.segment, damage.bytes.clone()).collect())?;
-        blocks
-            .iter()
-            .try_fold(Copied::All, |worst, block| Ok(worst.max(self.repair_block(&view, block, source)?)))
+    /// [`StorageError`] if the disk fails.
+    pub fn repair(
+        &self,
+        corruption: &CorruptRange,
+        source: &mut RepairSource<'_>,
+    ) -> Result<RepairResult, StorageError> {
+        let view = self.views().into_iter().find(|view| view.handle.base == corruption.segment);
+        let Some(view) = view else { return Ok(RepairResult::All) };
+        let blocks: Vec<Block> = self.with_index(&view, |index| {
+            index.blocks(corruption.segment, corruption.bytes.clone()).collect()
+        })?;
+        blocks.iter().try_fold(RepairResult::All, |worst, block| {
+            Ok(worst.max(self.repair_block(&view, block, source)?))
+        })
     }
 
-    fn repair_block(&self, view: &View, block: &Block, source: &mut Source<'_>) -> Result<Copied, Fault> {
+    fn repair_block(
+        &self,
+        view: &SegmentView,
+        block: &Block,
+        source: &mut RepairSource<'_>,
+    ) -> Result<RepairResult, StorageError> {
         let mut own = vec![0; block.len()];
         self.read_stored(view, block.bytes.start, &mut own)?;
-        let spans = block.damage(&own, &self.epochs());
+        let spans = block.corruption(&own, &self.epochs());
         let mut bytes = own.clone();
-        let copied =
-            spans.into_iter().map(|span| fill(&mut bytes, span, source)).fold(Copied::All, Copied::max);
-        let is_whole = block.is_whole(&bytes);
+        let copied = spans
+            .into_iter()
+            .map(|span| fill(&mut bytes, span, source))
+            .fold(RepairResult::All, RepairResult::max);
+        let is_whole = block.is_intact(&bytes);
         // The block is also written if it was intact as read, because that read may have come from the page
         // cache while the scrub saw different bytes on the disk.
         if is_whole || (bytes != own && block.has_whole_headers(&bytes)) {
             self.overwrite(view, block, &bytes)?;
         }
         Ok(match copied {
-            _ if is_whole => Copied::All,
-            Copied::All => Copied::OtherBytes,
+            _ if is_whole => RepairResult::All,
+            RepairResult::All => RepairResult::ContentDiffers,
             copied => copied,
         })
     }
 
-    fn overwrite(&self, view: &View, block: &Block, bytes: &[u8]) -> Result<(), Fault> {
+    fn overwrite(&self, view: &SegmentView, block: &Block, bytes: &[u8]) -> Result<(), StorageError> {
         // Truncations, retention and compaction take this lock.
         let _files = self.syncing.lock();
-        if self.state.read().truncations != view.truncations {
+        if self.state.read().file_generation != view.file_generation {
             return Ok(());
         }
         let file = self.open_segment(&view.handle)?;
         let path = self.segment_path(view.handle.base);
-        file.write_all_at(bytes, block.bytes.start).map_err(Fault::io("repair", &path))?;
+        file.write_all_at(bytes, block.bytes.start).map_err(StorageError::io("repair", &path))?;
         self.correct_file_time(view.handle.base);
-        let synced = self.shared.witness.watch(|| file.sync_data().map_err(Fault::io("sync", &path)));
+        let synced = self.shared.witness.watch(|| file.sync_data().map_err(StorageError::io("sync", &path)));
         // After a failed sync, unsynced appends to this file may be lost.
         synced.inspect_err(|_| self.state.write().broken = true)?;
-        self.note_damage(view, block, bytes)
+        self.record_corruption(view, block, bytes)
     }
 }
 
 /// Replaces a corrupt span of a block with batches from `source`. If no other replica has a batch, the local
 /// one is kept as long as its checksum is valid.
-fn fill(block: &mut [u8], (span, offsets): Span, source: &mut Source<'_>) -> Copied {
+fn fill(block: &mut [u8], (span, offsets): Span, source: &mut RepairSource<'_>) -> RepairResult {
     let mut at = span.start;
     let mut next = offsets.start;
-    let mut copied = Copied::All;
+    let mut copied = RepairResult::All;
     while at < span.end && next < offsets.end {
         let fetched = source(next, span.end - at).unwrap_or_else(|| {
-            copied = Copied::NoCopy;
+            copied = RepairResult::NoCopy;
             batches(&block[at..]).next().map_or_else(Bytes::new, |(_, own)| Bytes::copy_from_slice(own))
         });
         let before = at;
-        for (header, batch) in batches(&fetched).take_while(is_sound) {
+        for (header, batch) in batches(&fetched).take_while(has_valid_crc) {
             if at + batch.len() > span.end {
                 break;
             }
@@ -113,13 +125,13 @@ impl Log {
     /// open, its content is copied to the new file.
     ///
     /// # Errors
-    /// [`Fault`] if the disk is full or fails.
-    pub fn restore_files(&mut self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk is full or fails.
+    pub fn restore_files(&mut self) -> Result<(), StorageError> {
         let reader = &self.reader;
-        let damage = self.reader.damage();
+        let corruption = self.reader.corruption();
         let _files = reader.syncing.lock();
         for view in
-            reader.views().iter().filter(|view| damage.iter().any(|one| one.segment == view.handle.base))
+            reader.views().iter().filter(|view| corruption.iter().any(|one| one.segment == view.handle.base))
         {
             let path = reader.segment_path(view.handle.base);
             if path.exists() {
@@ -131,11 +143,11 @@ impl Log {
                 new.sync_data()
             });
             created
-                .map_err(Fault::io("restore", &path))
+                .map_err(StorageError::io("restore", &path))
                 .inspect_err(|_| drop(std::fs::remove_file(&path)))?;
             view.handle.close();
-            reader.state.write().names_unsynced = true;
+            reader.state.write().dir_unsynced = true;
         }
-        reader.sync_names()
+        reader.sync_dir()
     }
 }

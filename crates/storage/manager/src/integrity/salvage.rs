@@ -2,21 +2,21 @@
 //! (docs/adr/0081).
 //!
 //! Empty placeholder batches replace the records, so that all other records keep their offsets. The log is
-//! then marked with [`Loss::Salvaged`], because it may differ from the logs of other replicas.
+//! then marked with [`LogLoss::Salvaged`], because it may differ from the logs of other replicas.
 
 use std::{fmt, ops::Range, sync::Arc};
 
-use ottla_records::Stamped;
-use ottla_storage_core::recovery::Loss;
+use ottla_records::StampedBatch;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{LeaderEpoch, Offset, ProducerId};
 
 use crate::{
-    compaction::{rewrite::SegmentRewrite, transfers::Transfers},
-    error::{Fault, ReadError},
-    integrity::lost_markers::Fillers,
-    log::{Log, checkpoint, epochs, reader::LogReader, state::Damage},
+    compaction::{rewrite::SegmentRewrite, transfers::IoThrottle},
+    error::{ReadError, StorageError},
+    integrity::lost_markers::GapBatches,
+    log::{Log, checkpoint, epochs, reader::LogReader, state::CorruptRange},
     recovery::{
-        examine::{Examined, Place, examine, list},
+        examine::{ExaminedLog, LogLocation, examine, format_ranges},
         load,
         loader::PartitionLoader,
         producers::valid_snapshots,
@@ -25,7 +25,7 @@ use crate::{
 
 /// What a salvage would discard and abort.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Salvage {
+pub struct SalvagePlan {
     /// The offsets whose records are discarded.
     pub lost: Vec<Range<Offset>>,
     /// The transactions that are aborted because their outcome is unknown, each as the producer id and the
@@ -34,13 +34,13 @@ pub struct Salvage {
 }
 
 /// Decides whether a salvage goes ahead. It is called before any file is changed.
-pub type Consent<'a> = dyn FnMut(&Salvage) -> bool + 'a;
+pub type ConfirmSalvage<'a> = dyn FnMut(&SalvagePlan) -> bool + 'a;
 
-impl fmt::Display for Salvage {
+impl fmt::Display for SalvagePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.lost.is_empty() {
             true => write!(f, "accepts the log as it is and discards all other records")?,
-            false => write!(f, "discards the offsets {}", list(&self.lost))?,
+            false => write!(f, "discards the offsets {}", format_ranges(&self.lost))?,
         }
         self.aborted.iter().try_for_each(|(producer, offset)| {
             write!(f, ", aborts the transaction of producer {producer} that is open before offset {offset}")
@@ -53,16 +53,17 @@ impl Log {
     /// replaces this one, to `loader`. Returns false and changes nothing if `consent` declines.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails or is full, or if a gap has too few offsets for the markers of its
+    /// [`StorageError`] if the disk fails or is full, or if a gap has too few offsets for the markers of its
     /// transactions. The log then stays closed.
     pub fn salvage(
         &self,
         loader: Box<dyn PartitionLoader>,
-        consent: &mut Consent<'_>,
-    ) -> Result<bool, Fault> {
+        consent: &mut ConfirmSalvage<'_>,
+    ) -> Result<bool, StorageError> {
         let shared = &self.reader.shared;
         let config = loader.config();
-        let (mut state, found) = examine(shared, &Place::of(self.partition()), self.topic_id(), &config)?;
+        let (mut state, found) =
+            examine(shared, &LogLocation::of(self.partition()), self.topic_id(), &config)?;
         // The new log stays closed for now, because no checkpoint may be written before its gaps are filled.
         state.closed.clone_from(&self.reader.state.read().closed);
         let log = Self::new(shared, self.partition(), found.topic_id, state, None, config);
@@ -75,26 +76,30 @@ impl Log {
 
     fn fill_gaps(
         mut self,
-        mut found: Examined,
+        mut found: ExaminedLog,
         loader: Box<dyn PartitionLoader>,
-        consent: &mut Consent<'_>,
-    ) -> Result<bool, Fault> {
+        consent: &mut ConfirmSalvage<'_>,
+    ) -> Result<bool, StorageError> {
         // A snapshot that covers only synced batches is usable even if the end of the log is lost.
         let known = found.checkpoint.as_ref();
         let snapshots = known.map(|it| valid_snapshots(&self.reader, it, it.recovery_point)).transpose()?;
         let stored_end = known.map_or(0, |it| it.aborted_end.min(it.recovery_point));
-        let Fillers { batches, guesses } =
-            self.fillers(&found.judgement.gaps, snapshots.and_then(|it| it.latest), stored_end)?;
-        if !consent(&Salvage { lost: found.judgement.missing().cloned().collect(), aborted: guesses }) {
+        let GapBatches { batches, presumed_aborts: guesses } =
+            self.gap_batches(&found.judgement.gaps, snapshots.and_then(|it| it.latest), stored_end)?;
+        if !consent(&SalvagePlan { lost: found.judgement.missing().cloned().collect(), aborted: guesses }) {
             return Ok(false);
         }
         let earlier = self.reader.shared.stored_loss(self.partition(), self.topic_id());
         let loss = found.judgement.salvaged(earlier, self.log_end());
-        self.set_loss(Some(Loss::salvaged(Some(loss), None, found.foreign.unwrap_or(Offset::MAX))))?;
+        self.set_loss(Some(LogLoss::salvaged(
+            Some(loss),
+            None,
+            found.mismatched_segment.unwrap_or(Offset::MAX),
+        )))?;
         found.cleanup.apply(&self)?;
         batches.iter().try_for_each(|batches| self.insert_segment(batches))?;
         found.checkpoint.iter_mut().for_each(checkpoint::Checkpoint::forget_producers);
-        found.findings.quiet_from = self.log_end();
+        found.findings.replay_end = self.log_end();
         self.reader.state.write().aborted_end = 0;
         load::finish(self, &found, loader).map(|()| true)
     }
@@ -105,27 +110,31 @@ impl Log {
     /// # Errors
     /// [`ReadError`] if the disk fails or has no space for a copy of the segment, or if a range has too few
     /// offsets for the markers of its transactions.
-    pub fn cut_out(&mut self, ranges: &[Damage], consent: &mut Consent<'_>) -> Result<bool, ReadError> {
+    pub fn discard_corrupt_ranges(
+        &mut self,
+        ranges: &[CorruptRange],
+        consent: &mut ConfirmSalvage<'_>,
+    ) -> Result<bool, ReadError> {
         let Some(first) = ranges.first() else { return Ok(true) };
-        let lost: Vec<_> = ranges.iter().map(|damage| damage.offsets.clone()).collect();
-        let fillers = self.fillers(&lost, self.producer_snapshot(), self.reader.aborted_end())?;
-        if !consent(&Salvage { lost, aborted: fillers.guesses }) {
+        let lost: Vec<_> = ranges.iter().map(|corruption| corruption.offsets.clone()).collect();
+        let gap_batches = self.gap_batches(&lost, self.producer_snapshot(), self.reader.aborted_end())?;
+        if !consent(&SalvagePlan { lost, aborted: gap_batches.presumed_aborts }) {
             return Ok(false);
         }
-        self.set_loss(Some(Loss::salvaged(self.loss(), None, first.offsets.start)))?;
+        self.set_loss(Some(LogLoss::salvaged(self.loss(), None, first.offsets.start)))?;
         self.restore_files()?;
         let base = first.segment;
         self.rewrite(base, |reader, mut offsets, new| {
-            for (damage, batches) in ranges.iter().zip(&fillers.batches) {
-                copy(reader, offsets.start..damage.offsets.start, None, new)?;
+            for (corruption, batches) in ranges.iter().zip(&gap_batches.batches) {
+                copy(reader, offsets.start..corruption.offsets.start, None, new)?;
                 batches.iter().try_for_each(|batch| add(batch, new))?;
-                offsets.start = damage.offsets.end;
+                offsets.start = corruption.offsets.end;
             }
             copy(reader, offsets, None, new)
         })?;
         // Drop the snapshots, so that the next startup rebuilds the producer state from the changed log. They
         // are kept while corruption remains, because further calls need them.
-        if self.reader.damage().is_empty() {
+        if self.reader.corruption().is_empty() {
             let mut state = self.reader.state.write();
             state.snapshots.truncate(base);
             state.aborted_end = state.aborted_end.min(base);
@@ -141,7 +150,7 @@ impl Log {
     ///
     /// # Errors
     /// [`ReadError`] if a batch is corrupt, or if the disk fails or has no space for a copy of one segment.
-    pub fn restamp(&mut self, from: Offset, epoch: LeaderEpoch) -> Result<(), ReadError> {
+    pub fn rewrite_leader_epoch(&mut self, from: Offset, epoch: LeaderEpoch) -> Result<(), ReadError> {
         // The batches of the new epoch must not count as committed yet, even after a restart.
         self.lower_high_watermark(from)?;
         let first = self.reader.state.read().segment_of(from);
@@ -177,13 +186,17 @@ impl Log {
         let end = old.first().map_or(base, |old| old.end());
         let mut new = SegmentRewrite::begin(&old, self.config.index_interval_bytes)?;
         write(&self.reader, base.max(self.log_start())..end, &mut new)?;
-        let is_replaced = new.replace(&Unpaced)?;
-        if is_replaced { Ok(()) } else { Err(Fault::Broken { path: self.reader.path() }.into()) }
+        let is_replaced = new.replace(&Unthrottled)?;
+        if is_replaced {
+            Ok(())
+        } else {
+            Err(StorageError::EarlierWriteFailed { path: self.reader.path() }.into())
+        }
     }
 }
 
-fn add(batch: &Stamped, to: &mut SegmentRewrite) -> Result<(), Fault> {
-    to.add(&Unpaced, |out| {
+fn add(batch: &StampedBatch, to: &mut SegmentRewrite) -> Result<(), StorageError> {
+    to.add(&Unthrottled, |out| {
         out.extend_from_slice(&batch.to_bytes());
         Ok(Some(batch.header))
     })
@@ -203,9 +216,9 @@ fn copy(
             Some(Ok(batch)) if batch.header.base_offset < offsets.end => batch,
             // If compaction has removed the last offsets of this range, the read runs into the next corrupt
             // range, which is not an error here.
-            Some(Err(ReadError::Fault(Fault::Segment { .. })))
+            Some(Err(ReadError::StorageError(StorageError::Segment { .. })))
                 if from
-                    .damage()
+                    .corruption()
                     .iter()
                     .all(|known| !(offsets.start..offsets.end).contains(&known.offsets.start)) =>
             {
@@ -224,16 +237,16 @@ fn copy(
 }
 
 /// Disables throttling for a segment rewrite.
-struct Unpaced;
+struct Unthrottled;
 
-impl Transfers for Unpaced {
-    type End = Fault;
+impl IoThrottle for Unthrottled {
+    type End = StorageError;
 
     fn next_bytes(&self) -> usize {
         usize::MAX
     }
 
-    fn transferred(&self, _: usize) -> Result<(), Fault> {
+    fn transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }

@@ -14,7 +14,7 @@ use ottla_types::{Millis, Offset, TopicPartition};
 use rustix::{fs::OFlags, io::Errno};
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::reader::LogReader,
     log_dir::LogDir,
     names,
@@ -30,7 +30,7 @@ const SHARED_STEP: u64 = 256 << 10;
 
 /// Result of a step of [`LogReader::scrub`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Scrubbed {
+pub struct ScrubStep {
     /// Number of verified bytes.
     pub bytes: u64,
     /// Offset for the next step.
@@ -49,17 +49,17 @@ pub struct ScrubPosition {
 impl LogReader {
     /// Returns the base offset of the segment after the one that could not be read.
     #[must_use]
-    pub fn segment_after(&self, fault: &Fault) -> Option<Offset> {
-        let unreadable = fault.unreadable_segment()?;
+    pub fn segment_after(&self, error: &StorageError) -> Option<Offset> {
+        let unreadable = error.unreadable_segment()?;
         self.state.read().segments.iter().map(|segment| segment.base).find(|base| *base > unreadable)
     }
 
     /// Verifies up to about 1 MiB of batches from the offset `from` on. Any corruption found is reported by
-    /// [`damage`](Self::damage). Returns `None` at the log end.
+    /// [`corruption`](Self::corruption). Returns `None` at the log end.
     ///
     /// # Errors
-    /// [`Fault::Segment`] if a segment is corrupt and has no index; another [`Fault`] if the disk fails.
-    pub fn scrub(&self, from: Offset, buffer: &mut Vec<u8>) -> Result<Option<Scrubbed>, Fault> {
+    /// [`StorageError::Segment`] if a segment is corrupt and has no index; another [`StorageError`] if the disk fails.
+    pub fn scrub(&self, from: Offset, buffer: &mut Vec<u8>) -> Result<Option<ScrubStep>, StorageError> {
         self.retrying(|| {
             let state = self.state.read();
             let from = from.max(state.log_start);
@@ -71,18 +71,18 @@ impl LogReader {
             let step = if self.shared.background.step_bytes().is_some() { SHARED_STEP } else { STEP };
             let run: Vec<Block> =
                 self.with_index(&view, |index| index.blocks(base, start..start + step).collect())?;
-            let Some(last) = run.last() else { return Ok(Some(Scrubbed { bytes: 0, next: view.end })) };
+            let Some(last) = run.last() else { return Ok(Some(ScrubStep { bytes: 0, next: view.end })) };
 
             let skipped = (start % PAGE) as usize;
             let len = skipped + run.iter().map(Block::len).sum::<usize>();
             let out = aligned(buffer, len);
             let path = self.segment_path(base);
             self.read_or_zeros(start - skipped as u64, out, |at, out| {
-                read_past_cache(&path, at, out).map_err(Fault::io("read", &path))
+                read_past_cache(&path, at, out).map_err(StorageError::io("read", &path))
             })?;
             self.examine(&view, &run, &out[skipped..len])?;
             let next = if last.bytes.end < view.size { last.offsets.end } else { view.end };
-            Ok(Some(Scrubbed { bytes: last.bytes.end - start, next }))
+            Ok(Some(ScrubStep { bytes: last.bytes.end - start, next }))
         })
     }
 }
@@ -112,8 +112,8 @@ impl LogDir {
     /// Returns the stored progress of the scrub. `None` before its first pass.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn scrub_position(&self) -> Result<Option<ScrubPosition>, Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn scrub_position(&self) -> Result<Option<ScrubPosition>, StorageError> {
         let value = self.shared.store.get(Family::Index, names::SCRUB_KEY)?.unwrap_or_default();
         let mut reader = Reader(&value);
         let numbers = reader.i64().zip(reader.i64());
@@ -125,8 +125,8 @@ impl LogDir {
     /// Stores the progress of the scrub, so that it continues after a restart.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn set_scrub_position(&self, position: &ScrubPosition) -> Result<(), Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn set_scrub_position(&self, position: &ScrubPosition) -> Result<(), StorageError> {
         let (name, offset) =
             position.next.as_ref().map(|(name, at)| (name.to_string(), *at)).unwrap_or_default();
         let value = [&position.began.0.to_le_bytes(), &offset.to_le_bytes(), name.as_bytes()].concat();

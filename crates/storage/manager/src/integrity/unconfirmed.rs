@@ -16,8 +16,8 @@ use crate::{
     log::reader::LogReader,
     names,
     segment::{
-        scan::{At, HEADERS, Scanner, read_range},
-        survey::list_segments,
+        inspect::list_segments,
+        scan::{HEADER_WINDOW, ScanResult, Scanner, read_range},
     },
 };
 
@@ -47,9 +47,9 @@ fn segment_with(dir: &Path, offset: Offset) -> Option<PathBuf> {
 fn read(path: &Path, offset: Offset, max_bytes: usize) -> io::Result<Option<Bytes>> {
     let file = File::open(path)?;
     let mut window = Vec::new();
-    let mut scanner = Scanner::new(&file, file.metadata()?.len(), HEADERS, &mut window);
+    let mut scanner = Scanner::new(&file, file.metadata()?.len(), HEADER_WINDOW, &mut window);
     let mut position = 0;
-    while let At::Batch(header) = scanner.at(position)?
+    while let ScanResult::Batch(header) = scanner.at(position)?
         && header.base_offset <= offset
     {
         if offset < header.next_offset() && scanner.is_checksum_valid(position, &header)? {

@@ -9,7 +9,7 @@ use ottla_storage_core::AbortedTransaction;
 use ottla_types::Offset;
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{Log, reader::LogReader},
     names,
     store::{Family, codec::Reader},
@@ -20,8 +20,8 @@ impl Log {
     /// `aborted` must be ordered by marker offset. Transactions that are already stored are ignored.
     ///
     /// # Errors
-    /// [`Fault`] if the disk is full or the store fails.
-    pub fn store_aborted(&mut self, aborted: &[AbortedTransaction]) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk is full or the store fails.
+    pub fn store_aborted(&mut self, aborted: &[AbortedTransaction]) -> Result<(), StorageError> {
         let reader = &self.reader;
         let end = self.reader.aborted_end();
         let new = &aborted[aborted.partition_point(|known| known.last_offset < end)..];
@@ -36,7 +36,7 @@ impl Log {
             let value = [one.producer_id, one.first_offset, one.last_stable_offset].map(i64::to_le_bytes);
             changes.put(Family::Index, &key(one.last_offset), value.as_flattened());
         }
-        crate::check_room(&reader.shared.path, changes.size_in_bytes() as u64)?;
+        crate::check_free_space(&reader.shared.path, changes.size_in_bytes() as u64)?;
         changes.commit()?;
         reader.state.write().aborted_end = last.last_offset + 1;
         reader.mark_dirty();
@@ -46,8 +46,8 @@ impl Log {
     /// Deletes stored aborted transactions by their first offsets, which must be sorted.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn forget_aborted(&mut self, first_offsets: &[Offset]) -> Result<(), Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn forget_aborted(&mut self, first_offsets: &[Offset]) -> Result<(), StorageError> {
         let Some((first, last)) = first_offsets.first().zip(first_offsets.last()) else { return Ok(()) };
         let mut changes = self.reader.shared.store.changes();
         for one in self.reader.aborted(*first..last + 1, self.reader.aborted_end())? {
@@ -72,8 +72,12 @@ impl LogReader {
     /// out.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn aborted(&self, offsets: Range<Offset>, end: Offset) -> Result<Vec<AbortedTransaction>, Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn aborted(
+        &self,
+        offsets: Range<Offset>,
+        end: Offset,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
         let mut found = Vec::new();
         if offsets.start >= end {
             return Ok(found);

@@ -2,24 +2,24 @@
 
 use std::sync::Arc;
 
-use ottla_records::Stamped;
+use ottla_records::StampedBatch;
 use ottla_types::Offset;
 use rustix::io::Errno;
 
 use crate::{
-    cache::pin::Pin,
+    cache::pin::BufferPin,
     disk::gradual_delete::remove_if_there,
-    error::Fault,
+    error::StorageError,
     log::{
         Log,
-        state::{NONE, Segment},
+        state::{NO_TIMESTAMP, Segment},
     },
     segment::{file_cache::SealedIndex, index, write::write_batches},
 };
 
 /// Result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Appended {
+pub struct AppendInfo {
     /// Base offset of the first batch.
     pub base_offset: Offset,
     /// Offset of the last record.
@@ -38,9 +38,9 @@ impl Log {
     /// because followers of compacted logs need them. `batches` must not be empty.
     ///
     /// # Errors
-    /// [`Fault`] if the offsets do not ascend, or if the disk is full or fails. If the write to the first
+    /// [`StorageError`] if the offsets do not ascend, or if the disk is full or fails. If the write to the first
     /// segment fails, the log contains none of `batches`.
-    pub fn append(&mut self, batches: &[Stamped]) -> Result<Appended, Fault> {
+    pub fn append(&mut self, batches: &[StampedBatch]) -> Result<AppendInfo, StorageError> {
         self.append_all(batches, None)
     }
 
@@ -49,41 +49,53 @@ impl Log {
     ///
     /// # Errors
     /// Same as [`Log::append`].
-    pub fn append_pinned(&mut self, batches: &[Stamped], pin: &Pin) -> Result<Appended, Fault> {
+    pub fn append_pinned(
+        &mut self,
+        batches: &[StampedBatch],
+        pin: &BufferPin,
+    ) -> Result<AppendInfo, StorageError> {
         self.append_all(batches, Some(pin))
     }
 
-    fn append_all(&mut self, batches: &[Stamped], pin: Option<&Pin>) -> Result<Appended, Fault> {
+    fn append_all(
+        &mut self,
+        batches: &[StampedBatch],
+        pin: Option<&BufferPin>,
+    ) -> Result<AppendInfo, StorageError> {
         assert!(!batches.is_empty(), "an append needs a batch");
         self.check_order(batches)?;
         let mut left = batches;
-        let mut all: Option<Appended> = None;
+        let mut all: Option<AppendInfo> = None;
         while !left.is_empty() {
             let rolled = self.roll_if_due(&left[0])?;
             let (now, later) = left.split_at(self.fitting(left));
             let (position, bytes) = self.append_group(now, pin)?;
-            let last_offset = now.last().map_or(NONE, |batch| batch.header.last_offset());
+            let last_offset = now.last().map_or(NO_TIMESTAMP, |batch| batch.header.last_offset());
             all = Some(match all {
-                None => {
-                    Appended { base_offset: now[0].header.base_offset, last_offset, position, bytes, rolled }
-                }
-                Some(a) => Appended { last_offset, bytes: a.bytes + bytes, rolled: a.rolled | rolled, ..a },
+                None => AppendInfo {
+                    base_offset: now[0].header.base_offset,
+                    last_offset,
+                    position,
+                    bytes,
+                    rolled,
+                },
+                Some(a) => AppendInfo { last_offset, bytes: a.bytes + bytes, rolled: a.rolled | rolled, ..a },
             });
             left = later;
         }
         Ok(all.expect("there was a batch"))
     }
 
-    fn check_order(&self, batches: &[Stamped]) -> Result<(), Fault> {
+    fn check_order(&self, batches: &[StampedBatch]) -> Result<(), StorageError> {
         let state = self.reader.state.read();
         if state.broken {
-            return Err(Fault::Broken { path: self.reader.path() });
+            return Err(StorageError::EarlierWriteFailed { path: self.reader.path() });
         }
         let mut log_end = state.log_end;
         for batch in batches {
             let given = batch.header.base_offset;
             if given < log_end || batch.header.last_offset_delta < 0 {
-                return Err(Fault::OutOfOrder { path: self.reader.path(), given, log_end });
+                return Err(StorageError::OutOfOrder { path: self.reader.path(), given, log_end });
             }
             log_end = batch.header.next_offset();
         }
@@ -91,7 +103,7 @@ impl Log {
     }
 
     /// Returns how many of `batches` fit into the active segment. It is at least one.
-    fn fitting(&self, batches: &[Stamped]) -> usize {
+    fn fitting(&self, batches: &[StampedBatch]) -> usize {
         if batches.len() == 1 {
             return 1;
         }
@@ -107,7 +119,7 @@ impl Log {
     }
 
     /// Begins a new segment if the active one is full, too old, or cannot hold `batch`.
-    fn roll_if_due(&mut self, batch: &Stamped) -> Result<bool, Fault> {
+    fn roll_if_due(&mut self, batch: &StampedBatch) -> Result<bool, StorageError> {
         if self.reader.state.read().active().size == 0 {
             self.move_empty_segment(batch)?;
             return Ok(false);
@@ -115,7 +127,7 @@ impl Log {
         let config = &self.config;
         let state = self.reader.state.read();
         let active = state.active();
-        let waited = if active.first_timestamp == NONE {
+        let waited = if active.first_timestamp == NO_TIMESTAMP {
             self.reader.shared.clock.wall().0.saturating_sub(active.created)
         } else {
             batch.header.max_timestamp.saturating_sub(active.first_timestamp)
@@ -135,7 +147,7 @@ impl Log {
     }
 
     /// Gives the empty active segment another base offset if it cannot hold `batch`.
-    fn move_empty_segment(&self, batch: &Stamped) -> Result<(), Fault> {
+    fn move_empty_segment(&self, batch: &StampedBatch) -> Result<(), StorageError> {
         let (handle, created) = {
             let state = self.reader.state.read();
             (Arc::clone(&state.active().handle), state.active().created)
@@ -159,7 +171,7 @@ impl Log {
     }
 
     /// Frees the disk space that `preallocate` reserved for the segment that was just sealed.
-    fn release_reserve(&self) -> Result<(), Fault> {
+    fn release_preallocation(&self) -> Result<(), StorageError> {
         if !self.config.preallocate {
             return Ok(());
         }
@@ -176,24 +188,28 @@ impl Log {
 
     /// Seals the active segment and begins a new one at `base`. The index stays in memory until the next
     /// checkpoint writes it to the store.
-    pub(crate) fn seal_active(&mut self, base: Offset) -> Result<(), Fault> {
+    pub(crate) fn seal_active(&mut self, base: Offset) -> Result<(), StorageError> {
         let now = self.reader.shared.clock.wall().0;
         {
             let mut state = self.reader.state.write();
             let mut index = std::mem::take(&mut state.index);
             index.shrink();
-            *state.active().handle.index.lock() = SealedIndex::Held(Arc::new(index));
+            *state.active().handle.index.lock() = SealedIndex::Unstored(Arc::new(index));
             state.segments.push(Segment::new(base, now));
             state.stored = None;
         }
-        self.release_reserve()?;
+        self.release_preallocation()?;
         self.reader.mark_dirty();
         Ok(())
     }
 
-    fn append_group(&mut self, batches: &[Stamped], pin: Option<&Pin>) -> Result<(u64, usize), Fault> {
+    fn append_group(
+        &mut self,
+        batches: &[StampedBatch],
+        pin: Option<&BufferPin>,
+    ) -> Result<(u64, usize), StorageError> {
         let shared = &self.reader.shared;
-        let bytes: usize = batches.iter().map(Stamped::size_in_bytes).sum();
+        let bytes: usize = batches.iter().map(StampedBatch::size_in_bytes).sum();
         let (handle, position) = {
             let state = self.reader.state.read();
             (Arc::clone(&state.active().handle), state.active().size)
@@ -213,11 +229,11 @@ impl Log {
             if file.set_len(position).is_err() {
                 self.reader.state.write().broken = true;
             }
-            return Err(Fault::io("append to", self.reader.segment_path(handle.base))(source));
+            return Err(StorageError::io("append to", self.reader.segment_path(handle.base))(source));
         }
         shared.background.appended(shared.clock.monotonic().saturating_sub(began));
         shared.write_behind.appended(&handle, bytes);
-        if batches[0].header.max_timestamp == NONE {
+        if batches[0].header.max_timestamp == NO_TIMESTAMP {
             self.reader.correct_file_time(handle.base);
         }
         self.publish(batches, bytes, pin);
@@ -225,30 +241,32 @@ impl Log {
     }
 
     /// Prepares the file of a new segment. Empties the file if a crash left one with the same name.
-    fn begin_file(&self, file: &std::fs::File) -> Result<(), Fault> {
+    fn begin_file(&self, file: &std::fs::File) -> Result<(), StorageError> {
         let path = || self.reader.path();
-        file.set_len(0).map_err(|e| Fault::io("empty a segment of", path())(e))?;
+        file.set_len(0).map_err(|e| StorageError::io("empty a segment of", path())(e))?;
         if self.config.preallocate {
             let flags = rustix::fs::FallocateFlags::KEEP_SIZE;
             match rustix::fs::fallocate(file, flags, 0, u64::from(self.config.segment_bytes)) {
                 // The reservation is optional: appends still work while there is space.
                 Err(Errno::NOSPC) => {}
-                reserved => reserved.map_err(|e| Fault::os("reserve space for a segment of", path())(e))?,
+                reserved => {
+                    reserved.map_err(|e| StorageError::os("reserve space for a segment of", path())(e))?
+                }
             }
         }
-        self.reader.state.write().names_unsynced = true;
+        self.reader.state.write().dir_unsynced = true;
         Ok(())
     }
 
     /// Makes written batches visible to readers.
-    fn publish(&self, batches: &[Stamped], bytes: usize, pin: Option<&Pin>) {
+    fn publish(&self, batches: &[StampedBatch], bytes: usize, pin: Option<&BufferPin>) {
         let shared = &self.reader.shared;
         let kept = shared.tail.prepare(batches, bytes, pin);
         let mut own_bytes = None;
         let log_end = {
             let mut state = self.reader.state.write();
             for batch in batches {
-                let noted = state.note(&batch.header, self.config.index_interval_bytes);
+                let noted = state.add_batch(&batch.header, self.config.index_interval_bytes);
                 assert!(noted, "the segment was not rolled before a batch that it cannot hold");
             }
             match kept {
@@ -272,7 +290,7 @@ impl Log {
 }
 
 /// True if a segment that begins at `base` can hold the offsets of `batch`.
-fn holds(base: Offset, batch: &Stamped) -> bool {
+fn holds(base: Offset, batch: &StampedBatch) -> bool {
     let header = &batch.header;
     header.base_offset >= base && index::relative(base, header.last_offset()).is_some()
 }

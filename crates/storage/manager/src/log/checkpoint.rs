@@ -11,17 +11,17 @@ use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use crate::{
     disk::text,
-    error::Fault,
+    error::StorageError,
     log::{
         log_start::LogStart,
         reader::LogReader,
-        state::{Segment, State, Stored},
+        state::{LogState, Segment, StoredIndexPrefix},
     },
     names,
     segment::{
-        file_cache::{Handle, SealedIndex},
+        file_cache::{SealedIndex, SegmentHandle},
         index::{CHUNK, End, Index},
-        leftovers,
+        partition_files,
     },
     store::{
         Changes, Family, Store,
@@ -45,12 +45,12 @@ pub(crate) struct Checkpoint {
     pub(crate) log_end: Offset,
     pub(crate) recovery_point: Offset,
     /// True if the directory may not have been synced since files were removed.
-    pub(crate) names_unsynced: bool,
+    pub(crate) dir_unsynced: bool,
     /// Offsets of the two producer snapshots.
     pub(crate) latest_snapshot: Option<Offset>,
     pub(crate) synced_snapshot: Option<Offset>,
     /// True if no batch of a producer with an id came after the latest snapshot.
-    pub(crate) quiet: bool,
+    pub(crate) covers_log_end: bool,
     /// Number of entries of the active segment's index, which is stored in chunks.
     pub(crate) index_entries: usize,
     pub(crate) index_interval: u32,
@@ -73,7 +73,7 @@ pub(crate) struct SegmentRecord {
 }
 
 impl Checkpoint {
-    fn of(state: &State, topic_id: TopicId) -> Self {
+    fn of(state: &LogState, topic_id: TopicId) -> Self {
         let segments = state.segments.iter().map(|s| SegmentRecord {
             base: s.base,
             size: s.size,
@@ -87,10 +87,10 @@ impl Checkpoint {
             log_start: state.log_start,
             log_end: state.log_end,
             recovery_point: state.recovery_point,
-            names_unsynced: state.names_unsynced,
+            dir_unsynced: state.dir_unsynced,
             latest_snapshot: snapshots.latest.as_ref().map(|(offset, _)| *offset),
             synced_snapshot: snapshots.synced.as_ref().map(|(offset, _)| *offset),
-            quiet: snapshots.quiet,
+            covers_log_end: snapshots.covers_log_end,
             index_entries: state.index.len(),
             index_interval: state.index.interval(),
             index_end: state.index.end(),
@@ -118,8 +118,8 @@ impl Checkpoint {
         let mut out = Vec::with_capacity(144 + self.epochs.len() * 12 + self.segments.len() * 40);
         out.push(VERSION);
         out.extend_from_slice(&RESERVED);
-        out.push(u8::from(self.names_unsynced));
-        out.push(u8::from(self.quiet));
+        out.push(u8::from(self.dir_unsynced));
+        out.push(u8::from(self.covers_log_end));
         out.extend_from_slice(self.topic_id.0.as_bytes());
         let snapshots = [self.latest_snapshot, self.synced_snapshot].map(|offset| offset.unwrap_or(-1));
         for number in [self.log_start, self.log_end, self.recovery_point, snapshots[0], snapshots[1]] {
@@ -180,10 +180,10 @@ impl Checkpoint {
             log_start,
             log_end,
             recovery_point,
-            names_unsynced,
+            dir_unsynced: names_unsynced,
             latest_snapshot,
             synced_snapshot,
-            quiet,
+            covers_log_end: quiet,
             index_entries,
             index_interval,
             index_end,
@@ -195,16 +195,16 @@ impl Checkpoint {
 }
 
 /// The updates to apply to a log's in-memory state once its checkpoint is committed.
-pub(crate) struct Written {
-    stored: Stored,
+pub(crate) struct PendingCheckpoint {
+    stored: StoredIndexPrefix,
     snapshots: u32,
-    sealed: Vec<(Arc<Handle>, Arc<Index>)>,
+    sealed: Vec<(Arc<SegmentHandle>, Arc<Index>)>,
     checkpoint: Checkpoint,
 }
 
 /// Adds the checkpoint of a log to `changes`. The caller must hold the log directory's checkpoint lock until
-/// it has committed the changes and called [`written`].
-pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<'_>) -> Written {
+/// it has committed the changes and called [`mark_committed`].
+pub(crate) fn stage(reader: &LogReader, state: &LogState, changes: &mut Changes<'_>) -> PendingCheckpoint {
     let partition = reader.partition();
     let mut checkpoint = Checkpoint::of(state, reader.topic_id());
     let snapshots = &state.snapshots;
@@ -228,20 +228,23 @@ pub(crate) fn describe(reader: &LogReader, state: &State, changes: &mut Changes<
     let mut sealed = Vec::new();
     let (_, all_but_active) = state.segments.split_last().expect("a log has a segment");
     for Segment { handle, .. } in all_but_active {
-        if let SealedIndex::Held(index) = &*handle.index.lock() {
+        if let SealedIndex::Unstored(index) = &*handle.index.lock() {
             changes.put(Family::Index, &names::sealed_key(partition, handle.base), &index.to_bytes());
             sealed.push((Arc::clone(handle), Arc::clone(index)));
         }
     }
     let active = state.active();
-    let stored =
-        Stored { base: active.base, entries: state.index.len(), generation: state.index.generation() };
+    let stored = StoredIndexPrefix {
+        base: active.base,
+        entries: state.index.len(),
+        generation: state.index.generation(),
+    };
     let snapshots = if fits { snapshots.version } else { snapshots.stored_version };
-    Written { stored, snapshots, sealed, checkpoint }
+    PendingCheckpoint { stored, snapshots, sealed, checkpoint }
 }
 
 /// Adds the chunks of the active segment's index that changed since the last checkpoint.
-fn describe_index(reader: &LogReader, state: &State, changes: &mut Changes<'_>) {
+fn describe_index(reader: &LogReader, state: &LogState, changes: &mut Changes<'_>) {
     let partition = reader.partition();
     let base = state.active().base;
     let usable =
@@ -273,8 +276,8 @@ fn describe_index(reader: &LogReader, state: &State, changes: &mut Changes<'_>) 
     }
 }
 
-/// Records in the log's state that the changes of [`describe`] are in the store.
-pub(crate) fn written(reader: &LogReader, written: Written) {
+/// Records in the log's state that the changes of [`stage`] are in the store.
+pub(crate) fn mark_committed(reader: &LogReader, written: PendingCheckpoint) {
     {
         let mut state = reader.state.write();
         state.stored = Some(written.stored);
@@ -291,7 +294,7 @@ pub(crate) fn written(reader: &LogReader, written: Written) {
 ///
 /// Because the store also contains the leader epochs, a failure to write `leader-epoch-checkpoint` only marks
 /// the log as dirty, and the next checkpoint retries the file.
-pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) -> Result<(), Fault> {
+pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) -> Result<(), StorageError> {
     store_one(reader, log_start, synced).inspect_err(|_| reader.mark_dirty())?;
     if write_epochs(reader).is_err() {
         reader.mark_dirty();
@@ -300,7 +303,7 @@ pub(crate) fn write_one(reader: &Arc<LogReader>, log_start: bool, synced: bool) 
 }
 
 /// Same as [`write_one`], but does not write `leader-epoch-checkpoint`.
-pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Result<(), Fault> {
+pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Result<(), StorageError> {
     let mut changes = reader.shared.store.changes();
     let done = {
         let state = reader.state.read();
@@ -309,26 +312,29 @@ pub(crate) fn store_one(reader: &LogReader, log_start: bool, synced: bool) -> Re
             let producers = at_start.map(|(_, producers)| producers.clone()).unwrap_or_default();
             LogStart::of(&state, producers).put(reader, &mut changes);
         }
-        describe(reader, &state, &mut changes)
+        stage(reader, &state, &mut changes)
     };
     if synced {
         changes.commit_synced()?
     } else {
         changes.commit()?
     }
-    written(reader, done);
+    mark_committed(reader, done);
     Ok(())
 }
 
 /// Writes and syncs one log's checkpoint before compaction replaces the segments in `range`. If the process
 /// dies during the replacement, recovery then verifies only the segments in `range`, whether they are the old
 /// or the new ones. The caller must hold the log directory's checkpoint lock.
-pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>) -> Result<(), Fault> {
+pub(crate) fn write_before_replacement(
+    reader: &LogReader,
+    range: &Range<Offset>,
+) -> Result<(), StorageError> {
     let partition = reader.partition();
     let mut changes = reader.shared.store.changes();
     let done = {
         let state = reader.state.read();
-        let done = describe(reader, &state, &mut changes);
+        let done = stage(reader, &state, &mut changes);
         let mut checkpoint = done.checkpoint.clone();
         for replaced in checkpoint.segments.iter_mut().filter(|segment| range.contains(&segment.base)) {
             replaced.size = UNVERIFIED;
@@ -338,14 +344,14 @@ pub(crate) fn write_before_replacement(reader: &LogReader, range: &Range<Offset>
         done
     };
     changes.commit_synced()?;
-    written(reader, done);
+    mark_committed(reader, done);
     write_epochs(reader)
 }
 
 /// Updates `leader-epoch-checkpoint`. Recovery can read the epochs of local records from their batches, so
 /// the file is only synced if the log has remote records. If the store is lost, nothing else shows that those
 /// exist.
-pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
+pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), StorageError> {
     // A truncation and a checkpoint may write the file concurrently, and the older content must not replace
     // the newer.
     let _one_at_a_time = reader.writing_epochs.lock();
@@ -359,7 +365,8 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
     };
     let path = reader.path().join(names::EPOCHS);
     let text = text::epochs_text(&epochs);
-    let replaced = reader.shared.files.with_room(|| text::replace(&path, text.as_bytes(), has_remote));
+    let replaced =
+        reader.shared.files.with_descriptor_retry(|| text::replace(&path, text.as_bytes(), has_remote));
     // The next checkpoint tries again.
     replaced.inspect_err(|_| reader.state.write().epochs_changed = true)
 }
@@ -367,18 +374,18 @@ pub(crate) fn write_epochs(reader: &LogReader) -> Result<(), Fault> {
 /// Writes an empty producer snapshot in Kafka's format at the log start offset, so that a Kafka broker that
 /// takes over the directory rebuilds its producer state from the whole log. Without any snapshot, Kafka would
 /// assume that a cleanly closed log has no producers.
-pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), Fault> {
+pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), StorageError> {
     if reader.state.read().remote_start.is_some() {
         let is_there = reader.path().join(names::kafka_snapshot(reader.log_start())).exists();
         return if is_there { Ok(()) } else { reader.leave_remote_snapshot() };
     }
     let (start, none_ever) = {
         let state = reader.state.read();
-        let none =
-            state.snapshots.quiet && state.snapshots.latest.as_ref().is_some_and(|(_, blob)| blob.is_empty());
+        let none = state.snapshots.covers_log_end
+            && state.snapshots.latest.as_ref().is_some_and(|(_, blob)| blob.is_empty());
         (state.log_start, none || state.log_end == state.log_start)
     };
-    if none_ever || leftovers::has_snapshot(&reader.path())? {
+    if none_ever || partition_files::has_snapshot(&reader.path())? {
         return Ok(());
     }
     LogStart { offset: start, ..LogStart::default() }.write_kafka_snapshot(reader)
@@ -389,7 +396,7 @@ pub(crate) fn read_snapshot(
     store: &Store,
     partition: &TopicPartition,
     slot: u8,
-) -> Result<Option<Bytes>, Fault> {
+) -> Result<Option<Bytes>, StorageError> {
     Ok(store.get(Family::Index, &names::snapshot_key(partition, slot))?.map(Bytes::from))
 }
 
@@ -398,7 +405,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decodes_its_encoding_and_rejects_cut_bytes() {
+    fn decodes_its_encoding_and_rejects_truncated_bytes() {
         let checkpoint = example();
         let bytes = checkpoint.to_bytes();
         assert_eq!(Checkpoint::from_bytes(&bytes), Some(checkpoint));
@@ -406,9 +413,9 @@ mod tests {
             assert_eq!(Checkpoint::from_bytes(&bytes[..len]), None);
         }
         for at in 0..bytes.len() {
-            let mut damaged = bytes.clone();
-            damaged[at] = 0xff;
-            let _ = Checkpoint::from_bytes(&damaged);
+            let mut corrupt = bytes.clone();
+            corrupt[at] = 0xff;
+            let _ = Checkpoint::from_bytes(&corrupt);
         }
     }
 
@@ -418,10 +425,10 @@ mod tests {
             log_start: 3,
             log_end: 90,
             recovery_point: 80,
-            names_unsynced: true,
+            dir_unsynced: true,
             latest_snapshot: Some(85),
             synced_snapshot: None,
-            quiet: true,
+            covers_log_end: true,
             index_entries: 7,
             index_interval: 4096,
             index_end: End { relative: 30, position: 15, digest: 5, has_gaps: true },

@@ -8,17 +8,17 @@ use std::{fs, path::PathBuf, sync::Arc, time::UNIX_EPOCH};
 use ottla_types::{Millis, Offset, millis};
 
 use crate::{
-    disk::gradual_delete::{deleted, remove_if_there, rename_if_there},
-    error::Fault,
+    disk::gradual_delete::{deleted, mark_deleted_if_exists, remove_if_there},
+    error::StorageError,
     log::{Log, checkpoint, old_segment::OldSegment, reader::LogReader, state::Segment},
     names,
-    segment::leftovers::kafka_files,
+    segment::partition_files::kafka_files,
     store::Family,
 };
 
 /// Segments that [`Log::delete_below_start`] deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct HeadDeletion {
+pub struct DeletionStats {
     /// Number of segments.
     pub segments: usize,
     /// Their total size in bytes.
@@ -28,22 +28,22 @@ pub struct HeadDeletion {
 /// Segments that [`LogReader::detach_below_start`] has removed from a log. Their files end in `.deleted`. If
 /// [`remove_files`](Self::remove_files) is never called, they are removed at the next startup.
 #[derive(Debug, Default)]
-pub struct DetachedHead {
+pub struct DetachedSegments {
     /// Number and size of the segments.
-    pub deletion: HeadDeletion,
+    pub deletion: DeletionStats,
     segments: Vec<OldSegment>,
     /// Kafka's index files and producer snapshots.
     others: Vec<PathBuf>,
 }
 
-impl DetachedHead {
+impl DetachedSegments {
     /// Removes the files, which frees their disk space. As long as `gently` returns true, they are freed in
     /// small steps. Otherwise they are freed at once, which is faster but delays other syncs on the disk.
     /// Ignores missing files, because the log may have been deleted or moved in the meantime.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn remove_files(&self, gently: &dyn Fn() -> bool) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn remove_files(&self, gently: &dyn Fn() -> bool) -> Result<(), StorageError> {
         self.segments.iter().try_for_each(|segment| segment.remove(gently))?;
         self.others.iter().try_for_each(|path| remove_if_there(path))
     }
@@ -66,9 +66,9 @@ impl Log {
     /// always stays, as in Kafka. Readers that use a deleted segment can finish.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails.
-    pub fn delete_below_start(&mut self) -> Result<HeadDeletion, Fault> {
-        let mut head = DetachedHead::default();
+    /// [`StorageError`] if the disk or the store fails.
+    pub fn delete_below_start(&mut self) -> Result<DeletionStats, StorageError> {
+        let mut head = DetachedSegments::default();
         let detached = self.reader.detach_below_start(&mut head);
         head.remove_files(&|| false).and(detached)?;
         Ok(head.deletion)
@@ -78,8 +78,8 @@ impl Log {
     /// active segment is empty.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn roll(&mut self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn roll(&mut self) -> Result<(), StorageError> {
         if self.reader.state.read().active().size == 0 {
             return Ok(());
         }
@@ -128,32 +128,32 @@ impl LogReader {
     /// nothing if the owner truncates or removes the log in the meantime.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails.
-    pub fn detach_below_start(self: &Arc<Self>, head: &mut DetachedHead) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk or the store fails.
+    pub fn detach_below_start(self: &Arc<Self>, head: &mut DetachedSegments) -> Result<(), StorageError> {
         // Read the log start before the sync, because the owner may advance it afterwards, and only this
         // value is known to be durable.
         let (start, cuts) = {
             let state = self.state.read();
-            (state.log_start, state.cuts)
+            (state.log_start, state.tail_truncations)
         };
         self.shared.sync_store()?;
         if self.state.read().segment_of(start) > 0 && !self.is_removed() {
             self.leave_remote_snapshot()
-                .or_else(|fault| if self.is_removed() { Ok(()) } else { Err(fault) })?;
+                .or_else(|error| if self.is_removed() { Ok(()) } else { Err(error) })?;
         }
         let checkpointing = self.shared.checkpointing.lock();
         let _sync = self.syncing.lock();
-        if self.is_removed() || self.state.read().cuts != cuts {
+        if self.is_removed() || self.state.read().tail_truncations != cuts {
             return Ok(());
         }
         if self.state.read().remote_start.is_some() {
-            checkpoint::write_epochs(self).or_else(Fault::unless_temporary)?;
+            checkpoint::write_epochs(self).or_else(StorageError::unless_temporary)?;
         }
-        let Some(last) = self.drop_head(start, head)? else { return Ok(()) };
+        let Some(last) = self.detach_oldest_segments(start, head)? else { return Ok(()) };
         drop(checkpointing);
         let dir = self.path();
-        for path in self.shared.files.with_room(|| kafka_files(&dir, last))? {
-            rename_if_there(&path)?;
+        for path in self.shared.files.with_descriptor_retry(|| kafka_files(&dir, last))? {
+            mark_deleted_if_exists(&path)?;
             head.others.push(deleted(&path));
         }
         Ok(())
@@ -162,7 +162,11 @@ impl LogReader {
     /// Removes the segments below `start` from the log, and renames their files so that they are not loaded
     /// after a restart. Returns the base offset of the last one. The caller must hold the log directory's
     /// checkpoint lock and the `syncing` lock.
-    fn drop_head(self: &Arc<Self>, start: Offset, head: &mut DetachedHead) -> Result<Option<Offset>, Fault> {
+    fn detach_oldest_segments(
+        self: &Arc<Self>,
+        start: Offset,
+        head: &mut DetachedSegments,
+    ) -> Result<Option<Offset>, StorageError> {
         let dropped: Vec<Segment> = {
             let mut state = self.state.write();
             let first = state.segment_of(start);
@@ -170,11 +174,11 @@ impl LogReader {
                 return Ok(None);
             }
             // Readers that were about to read one of these segments notice the change and read again.
-            state.truncations = state.truncations.wrapping_add(1);
-            state.names_unsynced = true;
+            state.file_generation = state.file_generation.wrapping_add(1);
+            state.dir_unsynced = true;
             state.recovery_point = state.recovery_point.max(state.segments[first].base);
             let base = state.segments[first].base;
-            state.damage.retain(|damage| damage.segment >= base);
+            state.corruption.retain(|corruption| corruption.segment >= base);
             state.segments.drain(..first).collect()
         };
         head.deletion.segments += dropped.len();
@@ -182,7 +186,7 @@ impl LogReader {
         let old = |segment: &Segment| OldSegment::new(self, &segment.handle);
         // Oldest first: after a crash, the remaining segments still form one contiguous run.
         let renamed =
-            dropped.iter().try_for_each(|segment| rename_if_there(&self.segment_path(segment.base)));
+            dropped.iter().try_for_each(|segment| mark_deleted_if_exists(&self.segment_path(segment.base)));
         head.segments.extend(dropped.iter().map(old));
         renamed?;
         let mut changes = self.shared.store.changes();

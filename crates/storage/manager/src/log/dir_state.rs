@@ -10,20 +10,20 @@ use std::{
 };
 
 use ottla_metrics::Timings;
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Clock, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::{
-    cache::{read_ahead::ReadAhead, tail::TailCache},
+    cache::{read_ahead::ReadAheadBudget, tail::TailCache},
     disk::{
-        background::Background, deleter::Deleter, meta_properties::MetaProperties, shared_sync::SharedSync,
-        space::check_room, sync_failure::Witness, text,
+        background::BackgroundThrottle, deleter::Deleter, meta_properties::MetaProperties,
+        shared_sync::SharedSync, space::check_free_space, sync_failure::SyncFailureFlag, text,
     },
-    error::Fault,
+    error::StorageError,
     names,
-    segment::{file_cache::Files, index::Index, write_behind::WriteBehind},
-    store::{Changes, Family, Store, clean_shutdown::Start},
+    segment::{file_cache::FileCache, index::Index, write_behind::WriteBehind},
+    store::{Changes, Family, Store, clean_shutdown::LastShutdown},
 };
 
 /// Maximum number of sealed segments' indexes in memory, with up to 96 KiB each. Beyond it, the oldest is
@@ -34,7 +34,7 @@ const SEALED_INDEXES: usize = 32;
 const SMALL_SNAPSHOT: usize = 8 << 10;
 
 /// The stored record losses by partition, each with its topic id.
-pub(crate) type Losses = HashMap<TopicPartition, (TopicId, Loss)>;
+pub(crate) type Losses = HashMap<TopicPartition, (TopicId, LogLoss)>;
 
 /// State that all logs of a log directory share. `L` is the type of an open log, which is generic so that
 /// this module does not depend on it.
@@ -46,14 +46,14 @@ pub(crate) struct DirState<L> {
     pub(crate) flushes: Arc<Timings>,
     /// See [`DirOptions::verify_interval`](crate::DirOptions::verify_interval).
     pub(crate) verify_interval: std::time::Duration,
-    pub(crate) files: Files,
+    pub(crate) files: FileCache,
     pub(crate) tail: TailCache<L>,
-    pub(crate) read_ahead: Arc<ReadAhead>,
-    pub(crate) background: Background,
+    pub(crate) read_ahead: Arc<ReadAheadBudget>,
+    pub(crate) background: BackgroundThrottle,
     pub(crate) write_behind: WriteBehind,
     /// True while reads of whole segments use `RWF_DONTCACHE`. Set to false if the kernel does not support
     /// the flag.
-    pub(crate) reads_once: AtomicBool,
+    pub(crate) use_dontcache: AtomicBool,
     /// True while compaction writes with `O_DIRECT`. Set to false if the file system does not support the
     /// flag.
     pub(crate) direct: AtomicBool,
@@ -62,36 +62,36 @@ pub(crate) struct DirState<L> {
     /// Held while a checkpoint is collected and committed, and by operations that would invalidate it.
     pub(crate) checkpointing: Mutex<()>,
     pub(crate) cleaned_file: Mutex<CleanedFile>,
-    pub(crate) start: Start,
+    pub(crate) last_shutdown: LastShutdown,
     /// Losses that earlier runs have stored.
     pub(crate) losses: Losses,
     /// Offsets from Kafka's checkpoint files, read when the directory was opened.
-    pub(crate) texts: Texts,
+    pub(crate) kafka_checkpoints: KafkaCheckpoints,
     /// See [`DirOptions::recovery_threads`](crate::DirOptions::recovery_threads).
     pub(crate) recovery_threads: AtomicUsize,
     pub(crate) previous_broker_epoch: Option<i64>,
-    pub(crate) logs: Mutex<BTreeMap<TopicPartition, Registered<L>>>,
+    pub(crate) logs: Mutex<BTreeMap<TopicPartition, RegisteredLog<L>>>,
     pub(crate) sealed: Mutex<VecDeque<Arc<Index>>>,
     /// True if the store may have unsynced log starts, losses or deletions, from this process or from a
     /// killed one.
     pub(crate) unsynced: Mutex<bool>,
     pub(crate) deleter: Deleter,
     /// Counter that makes directory names unique.
-    pub(crate) names: AtomicU32,
+    pub(crate) name_counter: AtomicU32,
     /// Syncs the log directory after logs are created. Loaded logs count as new, because a killed process may
     /// not have synced their directory entries.
-    pub(crate) log_names: SharedSync,
+    pub(crate) dir_sync: SharedSync,
     /// Lets concurrent truncations share one sync of the store, because RocksDB would run their syncs one
     /// after the other.
-    pub(crate) stored_cuts: SharedSync,
+    pub(crate) truncation_sync: SharedSync,
     pub(crate) high_watermarks_file: HighWatermarksFile,
     /// Holds the directory's lock file, and records in it whether a sync may have failed.
-    pub(crate) witness: Witness,
+    pub(crate) witness: SyncFailureFlag,
 }
 
 /// Offsets from Kafka's checkpoint files.
 #[derive(Debug, Default)]
-pub(crate) struct Texts {
+pub(crate) struct KafkaCheckpoints {
     pub(crate) recovery_points: HashMap<TopicPartition, Offset>,
     pub(crate) log_starts: HashMap<TopicPartition, Offset>,
     pub(crate) high_watermarks: HashMap<TopicPartition, Offset>,
@@ -128,14 +128,14 @@ impl HighWatermarksFile {
 }
 
 /// A log in the directory. After it is closed, only its last offsets are kept.
-pub(crate) struct Registered<L> {
+pub(crate) struct RegisteredLog<L> {
     pub(crate) reader: Weak<L>,
-    pub(crate) closed: Option<Line>,
+    pub(crate) closed: Option<CheckpointOffsets>,
 }
 
 /// One log's offsets for Kafka's checkpoint files.
 #[derive(Clone, Copy)]
-pub(crate) struct Line {
+pub(crate) struct CheckpointOffsets {
     pub(crate) recovery_point: Offset,
     /// `None` if the log starts at the base offset of its first segment.
     pub(crate) log_start: Option<Offset>,
@@ -153,7 +153,7 @@ impl<L> DirState<L> {
     /// Returns a number that makes the name of a directory unique.
     pub(crate) fn unique(&self, topic_id: TopicId) -> u128 {
         let wall = u128::from(self.clock.wall().0.unsigned_abs());
-        let turn = u128::from(self.names.fetch_add(1, Ordering::Relaxed));
+        let turn = u128::from(self.name_counter.fetch_add(1, Ordering::Relaxed));
         topic_id.0.as_u128() ^ (wall << 32) ^ turn
     }
 
@@ -168,26 +168,26 @@ impl<L> DirState<L> {
     }
 
     /// Deletes the store's entries of a partition that has no open log.
-    pub(crate) fn forget_closed(&self, partition: &TopicPartition) -> Result<(), Fault> {
+    pub(crate) fn forget_closed(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         if self.is_open(partition) { Ok(()) } else { self.commit_to_sync(self.deletions_for(partition)) }
     }
 
     /// Deletes a log's checkpoint from the store because it is no longer valid.
-    pub(crate) fn forget_checkpoint(&self, partition: &TopicPartition) -> Result<(), Fault> {
+    pub(crate) fn forget_checkpoint(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         let mut changes = self.store.changes();
         changes.delete(Family::Index, &names::checkpoint_key(partition));
         self.commit_to_sync(changes)
     }
 
     /// Writes changes that [`sync_store`](Self::sync_store) will sync.
-    pub(crate) fn commit_to_sync(&self, changes: Changes<'_>) -> Result<(), Fault> {
+    pub(crate) fn commit_to_sync(&self, changes: Changes<'_>) -> Result<(), StorageError> {
         changes.commit()?;
         *self.unsynced.lock() = true;
         Ok(())
     }
 
     /// Syncs all log starts and deletions in the store. Does nothing if they are synced.
-    pub(crate) fn sync_store(&self) -> Result<(), Fault> {
+    pub(crate) fn sync_store(&self) -> Result<(), StorageError> {
         let mut unsynced = self.unsynced.lock();
         if *unsynced {
             self.store.sync()?;
@@ -223,12 +223,12 @@ impl<L> DirState<L> {
     /// True if the disk has enough free space to store a producer snapshot of this size. RocksDB needs space
     /// for several copies of it.
     pub(crate) fn has_room_for_producers(&self, bytes: usize) -> bool {
-        bytes <= SMALL_SNAPSHOT || check_room(&self.path, 4 * bytes as u64).is_ok()
+        bytes <= SMALL_SNAPSHOT || check_free_space(&self.path, 4 * bytes as u64).is_ok()
     }
 }
 
-pub(crate) fn read_texts(path: &Path) -> Result<Texts, Fault> {
-    let read = |name: &str| -> Result<HashMap<TopicPartition, Offset>, Fault> {
+pub(crate) fn read_kafka_checkpoints(path: &Path) -> Result<KafkaCheckpoints, StorageError> {
+    let read = |name: &str| -> Result<HashMap<TopicPartition, Offset>, StorageError> {
         let Some(text) = text::read_optional(&path.join(name))? else { return Ok(HashMap::new()) };
         if text.is_empty() {
             return Ok(HashMap::new());
@@ -239,7 +239,7 @@ pub(crate) fn read_texts(path: &Path) -> Result<Texts, Fault> {
         });
         Ok(entries.into_iter().collect())
     };
-    Ok(Texts {
+    Ok(KafkaCheckpoints {
         recovery_points: read(names::RECOVERY_POINTS)?,
         log_starts: read(names::LOG_STARTS)?,
         high_watermarks: read(names::HIGH_WATERMARKS)?,

@@ -46,7 +46,7 @@ pub(crate) fn note_last(last_of: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderE
 }
 
 /// Removes epochs that the batches contradict: a batch of an older epoch lies at or after their start.
-/// `last_of` has the base offset of the last batch of each epoch.
+/// `last_batch_of_epoch` has the base offset of the last batch of each epoch.
 ///
 /// This happens if a leader wrote nothing in its epoch, the next leader then sent batches of an older epoch,
 /// and this process was killed before it saved the list.

@@ -13,8 +13,8 @@ use ottla_types::{LeaderEpoch, METADATA_TOPIC, Millis, Offset, TopicId, TopicPar
 
 use crate::{
     disk::text,
-    error::Fault,
-    log::{epochs, reader::LogReader, state::State},
+    error::StorageError,
+    log::{epochs, reader::LogReader, state::LogState},
     names,
     store::{
         Changes, Family, Store,
@@ -30,20 +30,20 @@ const HAS_REMOTE: u8 = 0xff;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogStart {
     pub(crate) offset: Offset,
-    pub(crate) remote: Option<Remote>,
+    pub(crate) remote: Option<RemoteStart>,
     /// Snapshot of the producers before `offset`.
     pub(crate) producers: Bytes,
 }
 
 /// The prefix of a log that exists only in remote storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteStart {
     start: Offset,
     /// The leader epochs of the remote records, which cannot be read from local batches.
     epochs: Vec<(LeaderEpoch, Offset)>,
 }
 
-impl Remote {
+impl RemoteStart {
     pub(crate) fn start(&self) -> Offset {
         self.start
     }
@@ -59,7 +59,11 @@ impl Remote {
     /// Derives the remote prefix, which ends at the first local segment, from Kafka's checkpoint files.
     /// `start` comes from `log-start-offset-checkpoint`. Because each file may be outdated or lost, the log's
     /// owner drops the prefix unless the topic is tiered.
-    pub(crate) fn of_texts(partition: &TopicPartition, start: Option<Offset>, state: &State) -> Option<Self> {
+    pub(crate) fn from_kafka_checkpoints(
+        partition: &TopicPartition,
+        start: Option<Offset>,
+        state: &LogState,
+    ) -> Option<Self> {
         let first_epoch =
             state.epochs.first().map(|(_, first)| *first).filter(|first| *first < state.log_start);
         if &*partition.topic == METADATA_TOPIC {
@@ -72,9 +76,9 @@ impl Remote {
 
 impl LogStart {
     /// Returns the entry that describes `state`.
-    pub(crate) fn of(state: &State, producers: Bytes) -> Self {
+    pub(crate) fn of(state: &LogState, producers: Bytes) -> Self {
         let remote =
-            state.remote_start.and_then(|start| Remote::between(start, state.log_start, &state.epochs));
+            state.remote_start.and_then(|start| RemoteStart::between(start, state.log_start, &state.epochs));
         Self { offset: state.log_start, remote, producers }
     }
 
@@ -84,7 +88,7 @@ impl LogStart {
         store: &Store,
         partition: &TopicPartition,
         topic_id: TopicId,
-    ) -> Result<Option<Self>, Fault> {
+    ) -> Result<Option<Self>, StorageError> {
         let value = store.get(Family::Index, &names::log_start_key(partition))?.unwrap_or_default();
         let mut reader = Reader(&value);
         let id = reader.bytes(16);
@@ -99,7 +103,7 @@ impl LogStart {
             reader = Reader(rest);
             let start = reader.i64()?;
             let epochs = (0..reader.count(12)?).map(|_| Some((reader.i32()?, reader.i64()?)));
-            remote = Some(Remote { start, epochs: epochs.collect::<Option<_>>()? });
+            remote = Some(RemoteStart { start, epochs: epochs.collect::<Option<_>>()? });
         }
         Some(Self { offset, remote, producers: Bytes::copy_from_slice(reader.0) })
     }
@@ -107,7 +111,7 @@ impl LogStart {
     pub(crate) fn put(&self, reader: &LogReader, changes: &mut Changes<'_>) {
         let mut value = reader.topic_id().0.as_bytes().to_vec();
         value.extend_from_slice(&self.offset.to_le_bytes());
-        if let Some(Remote { start, epochs }) = &self.remote {
+        if let Some(RemoteStart { start, epochs }) = &self.remote {
             value.push(HAS_REMOTE);
             value.extend_from_slice(&start.to_le_bytes());
             put_count(&mut value, epochs.len());
@@ -129,7 +133,7 @@ impl LogStart {
     }
 
     /// Writes the entry. It survives a power failure once the store is synced.
-    pub(crate) fn write(&self, reader: &LogReader) -> Result<(), Fault> {
+    pub(crate) fn write(&self, reader: &LogReader) -> Result<(), StorageError> {
         let mut changes = reader.shared.store.changes();
         self.put(reader, &mut changes);
         reader.shared.commit_to_sync(changes)
@@ -142,15 +146,18 @@ impl LogStart {
     /// Writes the producer snapshot in Kafka's format. Kafka needs the transactions that are open at the log
     /// start in order to find the aborted ones, and so does our recovery if the store is lost. The file also
     /// shows that no earlier segment is missing.
-    pub(crate) fn write_kafka_snapshot(&self, reader: &LogReader) -> Result<(), Fault> {
+    pub(crate) fn write_kafka_snapshot(&self, reader: &LogReader) -> Result<(), StorageError> {
         let path = reader.path().join(names::kafka_snapshot(self.offset));
         let is_needed = self.remote.is_some();
-        reader.shared.files.with_room(|| text::replace(&path, &self.table().kafka_snapshot(), is_needed))
+        reader
+            .shared
+            .files
+            .with_descriptor_retry(|| text::replace(&path, &self.table().kafka_snapshot(), is_needed))
     }
 
     /// Applies the remote prefix of this entry to `state`, and drops the leader epochs before the first
     /// record.
-    pub(crate) fn apply_remote(&self, state: &mut State) {
+    pub(crate) fn apply_remote(&self, state: &mut LogState) {
         let before = state.epochs.clone();
         // `leader-epoch-checkpoint` is only synced for logs with a remote prefix, so rewrite it when the log
         // first gets one.
@@ -171,7 +178,7 @@ impl LogStart {
 
 /// Reads Kafka's producer snapshot at `offset` and returns it in our format. The result is empty if the file
 /// is missing or corrupt.
-pub(crate) fn read_kafka_snapshot(dir: &Path, offset: Offset) -> Result<Bytes, Fault> {
+pub(crate) fn read_kafka_snapshot(dir: &Path, offset: Offset) -> Result<Bytes, StorageError> {
     let path = dir.join(names::kafka_snapshot(offset));
     match fs::read(&path).map(|bytes| ProducerTable::from_kafka_snapshot(&bytes)) {
         Ok(Ok(table)) if !table.is_blank() => Ok(table.snapshot()),
@@ -182,31 +189,31 @@ pub(crate) fn read_kafka_snapshot(dir: &Path, offset: Offset) -> Result<Bytes, F
             );
             Ok(Bytes::new())
         }
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(Fault::io("read", &path)(e)),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(StorageError::io("read", &path)(e)),
         _ => Ok(Bytes::new()),
     }
 }
 
 impl LogReader {
-    pub(crate) fn stored_start(&self) -> Result<Option<LogStart>, Fault> {
+    pub(crate) fn stored_start(&self) -> Result<Option<LogStart>, StorageError> {
         LogStart::read(&self.shared.store, self.partition(), self.topic_id())
     }
 
     /// Writes a producer snapshot in Kafka's format at the log start, if the log has remote records. If the
     /// disk is full, the next deletion or a clean shutdown tries again.
-    pub(crate) fn leave_remote_snapshot(&self) -> Result<(), Fault> {
+    pub(crate) fn leave_remote_snapshot(&self) -> Result<(), StorageError> {
         if self.state.read().remote_start.is_none() {
             return Ok(());
         }
         let start = self.stored_start()?;
-        start.map_or(Ok(()), |start| start.write_kafka_snapshot(self)).or_else(Fault::unless_temporary)
+        start.map_or(Ok(()), |start| start.write_kafka_snapshot(self)).or_else(StorageError::unless_temporary)
     }
 
     /// Returns the stored snapshot of the producers before the log start. `None` if there is none.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn producers_at_start(&self) -> Result<Option<Bytes>, Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn producers_at_start(&self) -> Result<Option<Bytes>, StorageError> {
         Ok(self.stored_start()?.filter(|start| start.offset == self.log_start()).map(|start| start.producers))
     }
 }

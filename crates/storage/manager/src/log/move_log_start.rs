@@ -1,16 +1,16 @@
 //! Moves the local or the remote start of a log.
 
 use bytes::Bytes;
-use ottla_storage_core::RemoteHead;
+use ottla_storage_core::RemotePrefix;
 use ottla_types::Offset;
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{
         Log, checkpoint,
-        log_start::{LogStart, Remote},
+        log_start::{LogStart, RemoteStart},
         reader::LogReader,
-        state::State,
+        state::LogState,
     },
 };
 
@@ -30,8 +30,8 @@ impl Log {
     /// [`LogDir::sync_store`]: crate::LogDir::sync_store
     ///
     /// # Errors
-    /// [`Fault::OutOfOrder`] if `offset` is beyond the log end; another [`Fault`] if the store fails.
-    pub fn advance_log_start(&mut self, offset: Offset, producers: &[u8]) -> Result<(), Fault> {
+    /// [`StorageError::OutOfOrder`] if `offset` is beyond the log end; another [`StorageError`] if the store fails.
+    pub fn advance_log_start(&mut self, offset: Offset, producers: &[u8]) -> Result<(), StorageError> {
         let local = self.log_start();
         if offset <= self.remote_start().unwrap_or(local) {
             return Ok(());
@@ -40,7 +40,7 @@ impl Log {
             true => self.reader.producers_at_start()?.unwrap_or_default(),
             false => Bytes::copy_from_slice(producers),
         };
-        let remote = Remote::between(offset, local, &self.reader.state.read().epochs);
+        let remote = RemoteStart::between(offset, local, &self.reader.state.read().epochs);
         self.set_start(&LogStart { offset: offset.max(local), remote, producers })
     }
 
@@ -49,12 +49,12 @@ impl Log {
     ///
     /// # Errors
     /// As for [`advance_log_start`](Self::advance_log_start).
-    pub fn offload(&mut self, offset: Offset, producers: Bytes) -> Result<(), Fault> {
+    pub fn offload(&mut self, offset: Offset, producers: Bytes) -> Result<(), StorageError> {
         let local = self.log_start();
         if offset <= local {
             return Ok(());
         }
-        let remote = Remote::between(self.remote_start().unwrap_or(local), offset, &self.epochs());
+        let remote = RemoteStart::between(self.remote_start().unwrap_or(local), offset, &self.epochs());
         self.set_start(&LogStart { offset, remote, producers })
     }
 
@@ -62,9 +62,9 @@ impl Log {
     /// records copied so far allow.
     ///
     /// # Errors
-    /// The inner [`Fault`] comes from this log's store, and the outer one from the store of `source`.
-    pub fn follow_start(&mut self, source: &LogReader) -> Result<Result<(), Fault>, Fault> {
-        let starts = |state: &State| (state.log_start, state.remote_start);
+    /// The inner [`StorageError`] comes from this log's store, and the outer one from the store of `source`.
+    pub fn follow_start(&mut self, source: &LogReader) -> Result<Result<(), StorageError>, StorageError> {
+        let starts = |state: &LogState| (state.log_start, state.remote_start);
         let (start, remote_start) = starts(&source.state.read());
         if remote_start.is_none() {
             return Ok(self.advance_log_start(start.min(self.log_end()), b""));
@@ -82,11 +82,11 @@ impl Log {
         })
     }
 
-    fn set_start(&mut self, start: &LogStart) -> Result<(), Fault> {
+    fn set_start(&mut self, start: &LogStart) -> Result<(), StorageError> {
         let offset = start.offset;
         let log_end = self.log_end();
         if offset > log_end {
-            return Err(Fault::OutOfOrder { path: self.reader.path(), given: offset, log_end });
+            return Err(StorageError::OutOfOrder { path: self.reader.path(), given: offset, log_end });
         }
         start.write(&self.reader)?;
         let mut state = self.reader.state.write();
@@ -103,14 +103,14 @@ impl Log {
     /// in the prefix.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn attach_head(&mut self, head: &RemoteHead) -> Result<(), Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn attach_remote_prefix(&mut self, head: &RemotePrefix) -> Result<(), StorageError> {
         let start = start_after(head);
         let checkpointing = self.reader.shared.checkpointing.lock();
         let mut state = self.reader.state.write();
         state.snapshots.latest = None;
         state.snapshots.synced = None;
-        state.snapshots.quiet = false;
+        state.snapshots.covers_log_end = false;
         state.snapshots.resets = state.snapshots.resets.wrapping_add(1);
         state.snapshots.advance_start(start.offset, start.producers.clone());
         state.aborted_end = state.aborted_end.min(start.offset);
@@ -126,14 +126,14 @@ impl Log {
     ///
     /// # Errors
     /// Same as [`Log::truncate_to`].
-    pub fn start_from(&mut self, head: &RemoteHead) -> Result<(), Fault> {
-        self.start_over(&start_after(head))?;
+    pub fn start_from(&mut self, head: &RemotePrefix) -> Result<(), StorageError> {
+        self.truncate_fully(&start_after(head))?;
         self.reader.leave_remote_snapshot()
     }
 }
 
-fn start_after(head: &RemoteHead) -> LogStart {
+fn start_after(head: &RemotePrefix) -> LogStart {
     let producers = if head.producers.is_blank() { Bytes::new() } else { head.producers.snapshot() };
-    let remote = Remote::between(head.log_start, head.local_start, head.epochs.entries());
+    let remote = RemoteStart::between(head.log_start, head.local_start, head.epochs.entries());
     LogStart { offset: head.local_start, remote, producers }
 }

@@ -10,10 +10,10 @@ use std::{
 use ottla_types::Offset;
 
 use crate::{
-    disk::gradual_delete::{deleted, open_unread, remove_if_there, shorten},
-    error::Fault,
+    disk::gradual_delete::{deleted, open_if_unused, remove_if_there, shorten},
+    error::StorageError,
     log::reader::LogReader,
-    segment::file_cache::Handle,
+    segment::file_cache::SegmentHandle,
 };
 
 /// A segment that a log has replaced or deleted. Its file ends in `.deleted`, and any such files that remain
@@ -37,7 +37,7 @@ fn id_of(file: &Metadata) -> FileId {
 
 impl OldSegment {
     /// Closes a segment's file, which has been renamed. The caller must hold the log's `syncing` lock.
-    pub(crate) fn new(log: &Arc<LogReader>, handle: &Handle) -> Self {
+    pub(crate) fn new(log: &Arc<LogReader>, handle: &SegmentHandle) -> Self {
         let renamed = fs::symlink_metadata(deleted(&log.segment_path(handle.base)));
         let file = renamed.ok().map(|renamed| id_of(&renamed));
         Self { log: Arc::downgrade(log), base: handle.base, file, read: handle.close() }
@@ -48,8 +48,8 @@ impl OldSegment {
     /// the same name.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub(crate) fn remove(&self, gently: &dyn Fn() -> bool) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub(crate) fn remove(&self, gently: &dyn Fn() -> bool) -> Result<(), StorageError> {
         let Some(log) = self.log.upgrade() else { return Ok(()) };
         let path = deleted(&log.segment_path(self.base));
         let unread = {
@@ -58,11 +58,11 @@ impl OldSegment {
             if log.is_removed() {
                 return Ok(());
             }
-            let unread = open_unread(&path, &self.read, |found| self.file == Some(id_of(found)));
+            let unread = open_if_unused(&path, &self.read, |found| self.file == Some(id_of(found)));
             if unread.is_some() {
                 // Make the rename durable before the file is shortened. A power failure could otherwise bring
                 // back the shortened file under its old name, and recovery would delete all records after it.
-                log.sync_names()?;
+                log.sync_dir()?;
             }
             unread
         };

@@ -23,8 +23,8 @@ use ottla_types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
-    disk::{background::Background, gradual_delete::OpenFiles},
-    log::{dir_state::DirState, state::State},
+    disk::{background::BackgroundThrottle, gradual_delete::OpenFiles},
+    log::{dir_state::DirState, state::LogState},
     names,
 };
 
@@ -47,7 +47,7 @@ pub struct LogReader {
     future: RwLock<Option<String>>,
     /// Empty while the topic id is unknown.
     topic_id: OnceLock<TopicId>,
-    pub(crate) state: RwLock<State>,
+    pub(crate) state: RwLock<LogState>,
     /// Held while files are synced, and during truncations.
     pub(crate) syncing: Mutex<()>,
     /// Held while `leader-epoch-checkpoint` is written.
@@ -94,7 +94,7 @@ impl LogReader {
         shared: &Arc<SharedDir>,
         partition: &TopicPartition,
         topic_id: TopicId,
-        state: RwLock<State>,
+        state: RwLock<LogState>,
         future: Option<String>,
     ) -> Self {
         Self {
@@ -131,7 +131,7 @@ impl LogReader {
 
     /// Returns the throttle for background I/O on the log's disk.
     #[must_use]
-    pub fn background(&self) -> &Background {
+    pub fn background(&self) -> &BackgroundThrottle {
         &self.shared.background
     }
 

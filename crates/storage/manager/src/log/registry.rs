@@ -6,22 +6,23 @@ use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 
 use crate::{
     disk::text,
-    error::Fault,
+    error::StorageError,
     log::{
-        dir_state::{CleanedFile, Line, Registered, Texts},
+        dir_state::{CheckpointOffsets, CleanedFile, KafkaCheckpoints, RegisteredLog},
         reader::{LogReader, SharedDir},
     },
     names,
     store::Family,
 };
 
-impl Line {
+impl CheckpointOffsets {
     fn of(reader: &LogReader) -> Self {
         let state = reader.state.read();
         if state.closed.is_some() {
             // Keep the offsets that the files had at startup. If the log has no checkpoint, the next startup
             // needs them to detect the loss again.
-            let Texts { recovery_points, log_starts, high_watermarks, cleaned } = &reader.shared.texts;
+            let KafkaCheckpoints { recovery_points, log_starts, high_watermarks, cleaned } =
+                &reader.shared.kafka_checkpoints;
             let [recovery_point, log_start, high_watermark, cleaned] =
                 [recovery_points, log_starts, high_watermarks, cleaned]
                     .map(|of| of.get(reader.partition()).copied());
@@ -45,23 +46,23 @@ impl Line {
 
 impl SharedDir {
     pub(crate) fn register(&self, reader: &Arc<LogReader>) {
-        if let Some(&offset) = self.texts.high_watermarks.get(reader.partition()) {
+        if let Some(&offset) = self.kafka_checkpoints.high_watermarks.get(reader.partition()) {
             reader.high_watermark.store(offset.min(reader.log_end()), Ordering::Relaxed);
         }
-        match self.texts.cleaned.get(reader.partition()) {
+        match self.kafka_checkpoints.cleaned.get(reader.partition()) {
             Some(&offset) if offset <= reader.log_end() => reader.cleaned.store(offset, Ordering::Relaxed),
             // Corruption has shortened the log, so the new records that reuse these offsets have not been
             // cleaned.
             Some(_) => self.cleaned_file.lock().outdated = true,
             None => {}
         }
-        let registered = Registered { reader: Arc::downgrade(reader), closed: None };
+        let registered = RegisteredLog { reader: Arc::downgrade(reader), closed: None };
         self.logs.lock().insert(reader.partition().clone(), registered);
     }
 
     /// Records that a log was closed. Its offsets are kept for Kafka's checkpoint files.
     pub(crate) fn unregister(&self, reader: &LogReader) {
-        let registered = Registered { reader: Weak::new(), closed: Some(Line::of(reader)) };
+        let registered = RegisteredLog { reader: Weak::new(), closed: Some(CheckpointOffsets::of(reader)) };
         self.logs.lock().insert(reader.partition().clone(), registered);
     }
 
@@ -73,7 +74,7 @@ impl SharedDir {
 
     /// Removes a log from the list, and its entries from the store. Does nothing if a new log of the
     /// partition uses them.
-    pub(crate) fn forget(&self, reader: &Arc<LogReader>) -> Result<(), Fault> {
+    pub(crate) fn forget(&self, reader: &Arc<LogReader>) -> Result<(), StorageError> {
         let partition = reader.partition();
         {
             let mut logs = self.logs.lock();
@@ -96,7 +97,7 @@ impl SharedDir {
     /// The deletion is synced together with earlier unsynced deletions, because a power failure could
     /// otherwise bring back entries that contradict the new log's records. One sync covers all partitions, so
     /// a new log usually costs only two lookups.
-    pub(crate) fn forget_previous(&self, partition: &TopicPartition) -> Result<(), Fault> {
+    pub(crate) fn forget_previous(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         // Hold the lock until the sync is done, so that no other new log gets records before the sync.
         let mut unsynced = self.unsynced.lock();
         if *unsynced || self.has_entries(partition)? {
@@ -107,7 +108,7 @@ impl SharedDir {
         self.write_cleaned_if(|file| file.names.contains(partition))
     }
 
-    fn has_entries(&self, partition: &TopicPartition) -> Result<bool, Fault> {
+    fn has_entries(&self, partition: &TopicPartition) -> Result<bool, StorageError> {
         for key in [names::checkpoint_key(partition), names::log_start_key(partition)] {
             if self.store.get(Family::Index, &key)?.is_some() {
                 return Ok(true);
@@ -117,7 +118,10 @@ impl SharedDir {
     }
 
     /// Writes `cleaner-offset-checkpoint` if `needed` is true for its state.
-    pub(crate) fn write_cleaned_if(&self, needed: impl FnOnce(&CleanedFile) -> bool) -> Result<(), Fault> {
+    pub(crate) fn write_cleaned_if(
+        &self,
+        needed: impl FnOnce(&CleanedFile) -> bool,
+    ) -> Result<(), StorageError> {
         // Only one writer at a time, because older content could otherwise replace newer content.
         let mut file = self.cleaned_file.lock();
         if needed(&file) {
@@ -130,10 +134,10 @@ impl SharedDir {
         Ok(())
     }
 
-    pub(crate) fn lines(&self) -> Vec<(TopicPartition, Line)> {
+    pub(crate) fn lines(&self) -> Vec<(TopicPartition, CheckpointOffsets)> {
         let logs = self.logs.lock();
-        let line = |registered: &Registered<LogReader>| match registered.reader.upgrade() {
-            Some(reader) => Some(Line::of(&reader)),
+        let line = |registered: &RegisteredLog<LogReader>| match registered.reader.upgrade() {
+            Some(reader) => Some(CheckpointOffsets::of(&reader)),
             None => registered.closed,
         };
         let known = |(partition, registered)| Some((TopicPartition::clone(partition), line(registered)?));
@@ -143,11 +147,11 @@ impl SharedDir {
     pub(crate) fn write_text(
         &self,
         name: &str,
-        lines: &[(TopicPartition, Line)],
-        keep: &dyn Fn(&Line) -> Option<Offset>,
-    ) -> Result<(), Fault> {
+        lines: &[(TopicPartition, CheckpointOffsets)],
+        keep: &dyn Fn(&CheckpointOffsets) -> Option<Offset>,
+    ) -> Result<(), StorageError> {
         let kept: Vec<_> = lines.iter().filter_map(|(p, line)| Some((p, keep(line)?))).collect();
         let text = text::offsets_text(kept.into_iter());
-        self.files.with_room(|| text::replace(&self.path.join(name), text.as_bytes(), true))
+        self.files.with_descriptor_retry(|| text::replace(&self.path.join(name), text.as_bytes(), true))
     }
 }

@@ -11,13 +11,13 @@ use crate::{
     cache::tail::TailBatch,
     log::epochs,
     segment::{
-        file_cache::Handle,
+        file_cache::SegmentHandle,
         index::{self, Index},
     },
 };
 
 /// Stands for a missing timestamp, as in Kafka's format.
-pub(crate) const NONE: i64 = -1;
+pub(crate) const NO_TIMESTAMP: i64 = -1;
 
 /// One segment.
 #[derive(Clone, Debug)]
@@ -32,20 +32,27 @@ pub(crate) struct Segment {
     /// Wall-clock time at which the segment began. `segment.ms` counts from this time if the first batch has
     /// no timestamp.
     pub(crate) created: i64,
-    pub(crate) handle: Arc<Handle>,
+    pub(crate) handle: Arc<SegmentHandle>,
 }
 
 impl Segment {
     pub(crate) fn new(base: Offset, created: i64) -> Self {
-        Self { base, size: 0, max_timestamp: NONE, first_timestamp: NONE, created, handle: Handle::new(base) }
+        Self {
+            base,
+            size: 0,
+            max_timestamp: NO_TIMESTAMP,
+            first_timestamp: NO_TIMESTAMP,
+            created,
+            handle: SegmentHandle::new(base),
+        }
     }
 
     /// Adds a batch at the segment's end. Returns false if the segment cannot hold the batch's offset or
     /// position.
-    pub(crate) fn note(&mut self, index: &mut Index, header: &BatchHeader, interval: u32) -> bool {
+    pub(crate) fn add_batch(&mut self, index: &mut Index, header: &BatchHeader, interval: u32) -> bool {
         let Some(relative) = index::relative(self.base, header.base_offset) else { return false };
         let Ok(position) = u32::try_from(self.size) else { return false };
-        index.note(header, (relative, position), self.max_timestamp, interval);
+        index.add_batch(header, (relative, position), self.max_timestamp, interval);
         if self.size == 0 {
             self.first_timestamp = header.max_timestamp;
         }
@@ -59,14 +66,14 @@ impl Segment {
 ///
 /// An empty snapshot means that no batch before its offset came from a producer with an id.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Snapshots {
+pub(crate) struct ProducerSnapshots {
     /// The newest snapshot.
     pub(crate) latest: Option<(Offset, Bytes)>,
     /// The newest snapshot whose batches are all synced. Recovery after a power failure uses this one.
     pub(crate) synced: Option<(Offset, Bytes)>,
     /// True if no batch of a producer with an id came after `latest`. That snapshot is then valid for the log
     /// end, too.
-    pub(crate) quiet: bool,
+    pub(crate) covers_log_end: bool,
     /// Counts the calls of [`forget_older`](Self::forget_older).
     pub(crate) resets: u32,
     /// Counts changes of the snapshots.
@@ -75,13 +82,13 @@ pub(crate) struct Snapshots {
     pub(crate) stored_version: u32,
 }
 
-impl Snapshots {
+impl ProducerSnapshots {
     /// Returns the snapshots of an empty log.
     pub(crate) fn empty_at(offset: Offset) -> Self {
         Self {
             latest: Some((offset, Bytes::new())),
             synced: None,
-            quiet: true,
+            covers_log_end: true,
             resets: 0,
             version: 1,
             stored_version: 0,
@@ -105,7 +112,7 @@ impl Snapshots {
             self.synced = Some(old);
         }
         self.latest = Some((offset, snapshot));
-        self.quiet = offset == log_end;
+        self.covers_log_end = offset == log_end;
         self.version = self.version.wrapping_add(1);
     }
 
@@ -141,14 +148,14 @@ impl Snapshots {
 
     /// Drops snapshots that cover batches at or after `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
-        let cut = |slot: Option<(Offset, Bytes)>| match slot {
+        let truncate = |slot: Option<(Offset, Bytes)>| match slot {
             Some((offset, bytes)) if offset <= end => Some((offset, bytes)),
             Some((_, bytes)) if bytes.is_empty() => Some((end, bytes)),
             _ => None,
         };
-        let latest = cut(self.latest.take());
-        self.synced = cut(self.synced.take());
-        self.quiet = self.quiet && latest.is_some();
+        let latest = truncate(self.latest.take());
+        self.synced = truncate(self.synced.take());
+        self.covers_log_end = self.covers_log_end && latest.is_some();
         self.latest = latest.or_else(|| self.synced.clone());
         self.version = self.version.wrapping_add(1);
     }
@@ -156,7 +163,7 @@ impl Snapshots {
 
 /// Part of the active segment's index that is already in the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Stored {
+pub(crate) struct StoredIndexPrefix {
     pub(crate) base: Offset,
     pub(crate) entries: usize,
     pub(crate) generation: u32,
@@ -164,7 +171,7 @@ pub(crate) struct Stored {
 
 /// State of one log. Readers see it under a lock; only the owner changes it.
 #[derive(Debug)]
-pub(crate) struct State {
+pub(crate) struct LogState {
     pub(crate) log_start: Offset,
     /// First offset of the records that precede the log in remote storage. The epochs reach back to it.
     pub(crate) remote_start: Option<Offset>,
@@ -183,31 +190,31 @@ pub(crate) struct State {
     /// Approximate size of the batches after the recovery point.
     pub(crate) unsynced_bytes: u64,
     /// True if new or removed directory entries may not be synced.
-    pub(crate) names_unsynced: bool,
+    pub(crate) dir_unsynced: bool,
     /// Counts removals and replacements of files. Readers that use files without the lock read again if the
     /// number has changed.
-    pub(crate) truncations: u32,
+    pub(crate) file_generation: u32,
     /// Counts truncations at the end of the log. A compaction that began before such a truncation is
     /// discarded.
-    pub(crate) cuts: u32,
-    pub(crate) snapshots: Snapshots,
+    pub(crate) tail_truncations: u32,
+    pub(crate) snapshots: ProducerSnapshots,
     /// `None` if the index chunks in the store cannot be reused.
-    pub(crate) stored: Option<Stored>,
+    pub(crate) stored: Option<StoredIndexPrefix>,
     /// True after a failed write or sync. The log then accepts no more writes.
     pub(crate) broken: bool,
     /// Known corrupt ranges, ordered by segment and position. No range is longer than a block.
-    pub(crate) damage: Vec<Damage>,
+    pub(crate) corruption: Vec<CorruptRange>,
     /// The store has the aborted transactions whose markers are before this offset.
     pub(crate) aborted_end: Offset,
     /// Set if the log's files contradict their checkpoint, and this state is only an empty placeholder for
     /// them. Such a state is never checkpointed.
-    pub(crate) closed: Option<Box<Closed>>,
+    pub(crate) closed: Option<Box<ClosedLogInfo>>,
 }
 
 /// Describes the files of a closed log, which recovery refused to open because they contradict their
 /// checkpoint.
 #[derive(Clone, Debug)]
-pub(crate) struct Closed {
+pub(crate) struct ClosedLogInfo {
     /// The epoch of their last batch, and the offset after it.
     pub(crate) end: EpochEnd,
     /// The size of their batches in bytes.
@@ -216,7 +223,7 @@ pub(crate) struct Closed {
     pub(crate) problem: String,
 }
 
-impl State {
+impl LogState {
     /// Returns the state of an empty log that begins at `offset`.
     pub(crate) fn empty(offset: Offset, created: i64) -> Self {
         Self {
@@ -230,13 +237,13 @@ impl State {
             epochs_changed: false,
             recovery_point: offset,
             unsynced_bytes: 0,
-            names_unsynced: true,
-            truncations: 0,
-            cuts: 0,
-            snapshots: Snapshots::empty_at(offset),
+            dir_unsynced: true,
+            file_generation: 0,
+            tail_truncations: 0,
+            snapshots: ProducerSnapshots::empty_at(offset),
             stored: None,
             broken: false,
-            damage: Vec::new(),
+            corruption: Vec::new(),
             aborted_end: 0,
             closed: None,
         }
@@ -262,15 +269,15 @@ impl State {
     }
 
     /// Adds a batch at the log end. Returns false if the active segment cannot hold it.
-    pub(crate) fn note(&mut self, header: &BatchHeader, interval: u32) -> bool {
+    pub(crate) fn add_batch(&mut self, header: &BatchHeader, interval: u32) -> bool {
         let active = self.segments.last_mut().expect("a log has a segment");
-        if !active.note(&mut self.index, header, interval) {
+        if !active.add_batch(&mut self.index, header, interval) {
             return false;
         }
         self.log_end = header.next_offset();
         self.unsynced_bytes += header.size_in_bytes() as u64;
         if header.has_producer_id() {
-            self.snapshots.quiet = false;
+            self.snapshots.covers_log_end = false;
         }
         let newest = self.epochs.last().map_or(-1, |&(epoch, _)| epoch);
         if header.partition_leader_epoch > newest
@@ -284,7 +291,7 @@ impl State {
 
 /// A range of corrupt or unreadable batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct CorruptRange {
     /// Base offset of the segment.
     pub segment: Offset,
     /// Positions in the segment file.

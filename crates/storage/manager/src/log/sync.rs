@@ -5,7 +5,9 @@ use std::{fs::File, sync::Arc};
 use ottla_types::Offset;
 use smallvec::SmallVec;
 
-use crate::{disk::text, error::Fault, log::reader::LogReader, names, segment::file_cache::Handle};
+use crate::{
+    disk::text, error::StorageError, log::reader::LogReader, names, segment::file_cache::SegmentHandle,
+};
 
 impl LogReader {
     /// Syncs all batches before `offset`. Returns the new recovery point: the log end at the time of the
@@ -14,9 +16,9 @@ impl LogReader {
     /// only the remaining batches.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails. The content on disk is then unknown, so the log accepts no more writes.
+    /// [`StorageError`] if the disk fails. The content on disk is then unknown, so the log accepts no more writes.
     /// Running out of file descriptors also fails the call, but leaves the log writable.
-    pub fn sync_up_to(self: &Arc<Self>, offset: Offset) -> Result<Offset, Fault> {
+    pub fn sync_up_to(self: &Arc<Self>, offset: Offset) -> Result<Offset, StorageError> {
         {
             let state = self.state.read();
             if state.recovery_point >= offset {
@@ -27,21 +29,21 @@ impl LogReader {
         let (targets, end, names_too, bytes, snapshots) = {
             let mut state = self.state.write();
             if state.broken {
-                return Err(Fault::Broken { path: self.path() });
+                return Err(StorageError::EarlierWriteFailed { path: self.path() });
             }
             if state.recovery_point >= offset {
                 return Ok(state.recovery_point);
             }
             let from = state.segment_of(state.recovery_point);
-            let targets: SmallVec<[Arc<Handle>; 2]> = state.segments[from..]
+            let targets: SmallVec<[Arc<SegmentHandle>; 2]> = state.segments[from..]
                 .iter()
                 .filter(|segment| segment.size > 0)
                 .map(|segment| Arc::clone(&segment.handle))
                 .collect();
-            let names_too = std::mem::take(&mut state.names_unsynced);
+            let names_too = std::mem::take(&mut state.dir_unsynced);
             (targets, state.log_end, names_too, state.unsynced_bytes, state.snapshots.clone())
         };
-        let files: Result<Vec<_>, Fault> = targets
+        let files: Result<Vec<_>, StorageError> = targets
             .iter()
             .map(|handle| {
                 self.shared.files.get(handle, !self.is_removed(), || self.segment_path(handle.base))
@@ -49,7 +51,7 @@ impl LogReader {
             .collect();
         let files = files.inspect_err(|_| {
             // No sync was attempted, so the state on disk is unchanged. The next call tries again.
-            self.state.write().names_unsynced |= names_too;
+            self.state.write().dir_unsynced |= names_too;
         })?;
         let started = self.shared.clock.monotonic();
         let synced = self.sync_files(&targets, &files, names_too);
@@ -65,14 +67,14 @@ impl LogReader {
                 self.mark_dirty();
                 Ok(recovery_point)
             }
-            Err(fault) if fault.is_out_of_descriptors() => {
+            Err(error) if error.is_out_of_descriptors() => {
                 // The next call tries again, also for the directories.
-                state.names_unsynced |= names_too;
-                Err(fault)
+                state.dir_unsynced |= names_too;
+                Err(error)
             }
-            Err(fault) => {
+            Err(error) => {
                 state.broken = true;
-                Err(fault)
+                Err(error)
             }
         }
     }
@@ -85,11 +87,16 @@ impl LogReader {
         is_behind && state.recovery_point < state.log_end
     }
 
-    fn sync_files(&self, targets: &[Arc<Handle>], files: &[Arc<File>], names_too: bool) -> Result<(), Fault> {
+    fn sync_files(
+        &self,
+        targets: &[Arc<SegmentHandle>],
+        files: &[Arc<File>],
+        names_too: bool,
+    ) -> Result<(), StorageError> {
         self.shared.witness.watch(|| {
             targets.iter().zip(files).try_for_each(|(handle, file)| {
                 rustix::fs::fdatasync(&**file)
-                    .map_err(|e| Fault::os("sync", self.segment_path(handle.base))(e))
+                    .map_err(|e| StorageError::os("sync", self.segment_path(handle.base))(e))
             })
         })?;
         if names_too { self.sync_all_names() } else { Ok(()) }
@@ -99,22 +106,22 @@ impl LogReader {
     /// the `syncing` lock.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub(crate) fn sync_names(&self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub(crate) fn sync_dir(&self) -> Result<(), StorageError> {
         // Appends may create a file meanwhile, which sets the flag again.
-        if !std::mem::take(&mut self.state.write().names_unsynced) {
+        if !std::mem::take(&mut self.state.write().dir_unsynced) {
             return Ok(());
         }
-        self.sync_all_names().inspect_err(|_| self.state.write().names_unsynced = true)
+        self.sync_all_names().inspect_err(|_| self.state.write().dir_unsynced = true)
     }
 
     /// Syncs `partition.metadata` and the directory entries. A power failure could otherwise leave synced
     /// records without a topic id.
-    fn sync_all_names(&self) -> Result<(), Fault> {
+    fn sync_all_names(&self) -> Result<(), StorageError> {
         let path = self.path();
         let room = &self.shared.files;
-        room.with_room(|| text::sync_data_if_there(&path.join(names::PARTITION_METADATA)))?;
-        room.with_room(|| text::sync_path(&path))?;
-        self.shared.log_names.sync(|| room.with_room(|| text::sync_path(&self.shared.path)))
+        room.with_descriptor_retry(|| text::sync_data_if_there(&path.join(names::PARTITION_METADATA)))?;
+        room.with_descriptor_retry(|| text::sync_path(&path))?;
+        self.shared.dir_sync.sync(|| room.with_descriptor_retry(|| text::sync_path(&self.shared.path)))
     }
 }

@@ -11,21 +11,21 @@ use parking_lot::MutexGuard;
 
 use crate::{
     disk::gradual_delete::remove_if_there,
-    error::Fault,
+    error::StorageError,
     log::{
         Log, checkpoint, epochs,
         log_start::LogStart,
         reader::{LogReader, verify::SKIP_NONE},
-        state::{NONE, Segment, State},
+        state::{LogState, NO_TIMESTAMP, Segment},
     },
     segment::{
         index::{self, Index},
-        leftovers,
+        partition_files,
     },
 };
 
 /// The point at which a log is truncated.
-struct Cut {
+struct TruncationPoint {
     /// Index of the new last segment in the list of segments.
     segment: usize,
     /// New size of that segment in bytes.
@@ -41,9 +41,9 @@ impl Log {
     /// change the log end if it is lower than `offset`.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails. The log then accepts no more writes. If the disk refuses a write because
+    /// [`StorageError`] if the disk fails. The log then accepts no more writes. If the disk refuses a write because
     /// it is full, or the system is out of file descriptors, nothing has changed.
-    pub fn truncate_to(&mut self, offset: Offset) -> Result<(), Fault> {
+    pub fn truncate_to(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.check_not_broken()?;
         if offset >= self.log_end() {
             self.forget_epochs_from(offset);
@@ -60,42 +60,47 @@ impl Log {
             drop((checkpointing, syncing));
             return self.truncate_fully_and_start_at(offset);
         }
-        let cut = self.reader.cut_at(offset, self.config.index_interval_bytes)?;
+        let point = self.reader.truncation_point(offset, self.config.index_interval_bytes)?;
         // Open the files before the state changes. If file descriptors ran out later, the truncation could be
         // neither completed nor reverted.
-        let (file, leftovers) = self.prepare_cut(&cut, offset)?;
+        let (file, leftovers) = self.prepare_truncation(&point, offset)?;
         self.lower_cleaned(offset)?;
-        let kept = cut.segment + 1;
-        let position = cut.position;
-        let old = self.change_state(checkpointing, false, |old| state_after(old, cut, offset))?;
+        let kept = point.segment + 1;
+        let position = point.position;
+        let old = self.change_state(checkpointing, false, |old| state_after(old, point, offset))?;
         self.change_files(|| {
             self.remove_segments(&old.segments[kept..], false)?;
             if let Some(file) = &file {
-                file.set_len(position).map_err(Fault::io("truncate a segment of", self.reader.path()))?;
+                file.set_len(position)
+                    .map_err(StorageError::io("truncate a segment of", self.reader.path()))?;
                 self.reader.correct_file_time(old.segments[kept - 1].base);
             }
-            leftovers::remove_all(leftovers)?;
-            self.sync_cut(file.as_deref())
+            partition_files::remove_all(leftovers)?;
+            self.sync_truncation(file.as_deref())
         })
     }
 
     /// Syncs a truncation. A power failure could otherwise bring back batches that the leader does not have,
     /// and the controller would count them when it compares the logs of replicas. The caller must hold the
     /// `syncing` lock.
-    fn sync_cut(&self, file: Option<&File>) -> Result<(), Fault> {
+    fn sync_truncation(&self, file: Option<&File>) -> Result<(), StorageError> {
         if let Some(file) = file {
-            let sync = || file.sync_data().map_err(Fault::io("sync a segment of", self.reader.path()));
+            let sync = || file.sync_data().map_err(StorageError::io("sync a segment of", self.reader.path()));
             self.reader.shared.witness.watch(sync)?;
         }
-        self.reader.sync_names().or_else(Fault::unless_temporary)
+        self.reader.sync_dir().or_else(StorageError::unless_temporary)
     }
 
     /// Opens the file to truncate, if it exists, and lists the Kafka files to remove. Both steps need file
     /// descriptors.
-    fn prepare_cut(&self, cut: &Cut, offset: Offset) -> Result<(Option<Arc<File>>, Vec<PathBuf>), Fault> {
-        let handle = Arc::clone(&self.reader.state.read().segments[cut.segment].handle);
+    fn prepare_truncation(
+        &self,
+        point: &TruncationPoint,
+        offset: Offset,
+    ) -> Result<(Option<Arc<File>>, Vec<PathBuf>), StorageError> {
+        let handle = Arc::clone(&self.reader.state.read().segments[point.segment].handle);
         let leftovers = self.leftovers(Some(handle.base), offset)?;
-        let there = cut.position > 0 || self.reader.segment_path(handle.base).exists();
+        let there = point.position > 0 || self.reader.segment_path(handle.base).exists();
         let file = if there { Some(self.reader.open_segment(&handle)?) } else { None };
         Ok((file, leftovers))
     }
@@ -104,11 +109,11 @@ impl Log {
     ///
     /// # Errors
     /// Same as [`Log::truncate_to`].
-    pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), Fault> {
-        self.start_over(&LogStart { offset, ..LogStart::default() })
+    pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), StorageError> {
+        self.truncate_fully(&LogStart { offset, ..LogStart::default() })
     }
 
-    pub(crate) fn start_over(&mut self, start: &LogStart) -> Result<(), Fault> {
+    pub(crate) fn truncate_fully(&mut self, start: &LogStart) -> Result<(), StorageError> {
         self.check_not_broken()?;
         let offset = start.offset;
         self.lower_high_watermark(offset)?;
@@ -119,14 +124,14 @@ impl Log {
         self.lower_cleaned(offset)?;
         // Write `leader-epoch-checkpoint`. Without that file and the store, recovery would expect the log to
         // begin at 0.
-        let mut new = State { epochs_changed: true, ..State::empty(offset, shared.clock.wall().0) };
+        let mut new = LogState { epochs_changed: true, ..LogState::empty(offset, shared.clock.wall().0) };
         new.snapshots.latest = Some((offset, start.producers.clone()));
         start.apply_remote(&mut new);
         let old = self.change_state(checkpointing, true, |_| new)?;
         self.change_files(|| {
             self.remove_segments(&old.segments, true)?;
-            leftovers::remove_all(leftovers)?;
-            self.sync_cut(None)?;
+            partition_files::remove_all(leftovers)?;
+            self.sync_truncation(None)?;
             if offset == 0 {
                 return Ok(());
             }
@@ -134,13 +139,13 @@ impl Log {
             let handle = Arc::clone(&self.reader.state.read().active().handle);
             let made = shared.files.get(&handle, true, || self.reader.segment_path(offset));
             // The store knows the log start too, so the first append can create the file instead.
-            made.map(drop).or_else(Fault::unless_temporary)
+            made.map(drop).or_else(StorageError::unless_temporary)
         })
     }
 
     /// Lowers the offset up to which the log counts as cleaned before a truncation to `offset`, because new
     /// records that have not been cleaned may reuse the later offsets.
-    fn lower_cleaned(&self, offset: Offset) -> Result<(), Fault> {
+    fn lower_cleaned(&self, offset: Offset) -> Result<(), StorageError> {
         let cleaned = &self.reader.cleaned;
         let before = cleaned.fetch_min(offset, Ordering::Relaxed);
         if before > offset {
@@ -151,7 +156,7 @@ impl Log {
     }
 
     /// Replaces the state with a truncated one, writes it to the store, and returns the old state.
-    /// `starts_over` is true if all batches are removed. The caller must hold the `syncing` lock. The log
+    /// `is_full_truncation` is true if all batches are removed. The caller must hold the `syncing` lock. The log
     /// directory's checkpoint lock is released before the first sync, so that concurrent truncations of many
     /// logs can share their syncs.
     ///
@@ -160,31 +165,31 @@ impl Log {
     fn change_state(
         &self,
         checkpointing: MutexGuard<'_, ()>,
-        starts_over: bool,
-        truncate: impl FnOnce(&mut State) -> State,
-    ) -> Result<State, Fault> {
+        is_full_truncation: bool,
+        truncate: impl FnOnce(&mut LogState) -> LogState,
+    ) -> Result<LogState, StorageError> {
         let (old, log_start, synced) = {
             let mut state = self.reader.state.write();
             let mut new = truncate(&mut state);
-            new.truncations = state.truncations.wrapping_add(1);
-            new.cuts = state.cuts.wrapping_add(1);
+            new.file_generation = state.file_generation.wrapping_add(1);
+            new.tail_truncations = state.tail_truncations.wrapping_add(1);
             // A lowered log start must be synced, because after a power failure, the old log start could be
             // beyond the log end, which would empty the log.
-            let log_start = starts_over || new.log_start < state.log_start;
+            let log_start = is_full_truncation || new.log_start < state.log_start;
             let synced = log_start || state.recovery_point > new.log_end;
             (std::mem::replace(&mut *state, new), log_start, synced)
         };
-        if let Err(fault) = checkpoint::store_one(&self.reader, log_start, false) {
-            self.restore_state(old, &fault);
-            return Err(fault);
+        if let Err(error) = checkpoint::store_one(&self.reader, log_start, false) {
+            self.restore_state(old, &error);
+            return Err(error);
         }
         drop(checkpointing);
         // The checkpoint must be durable before `leader-epoch-checkpoint` is created, because recovery
         // expects a checkpoint whenever it finds that file.
         if synced || !self.reader.path().join(crate::names::EPOCHS).exists() {
             let shared = &self.reader.shared;
-            shared.stored_cuts.changed();
-            self.change_files(|| shared.stored_cuts.sync(|| shared.store.sync()))?;
+            shared.truncation_sync.changed();
+            self.change_files(|| shared.truncation_sync.sync(|| shared.store.sync()))?;
         }
         // The store also has the epochs, so a failed write can be left to the next checkpoint.
         if checkpoint::write_epochs(&self.reader).is_err() {
@@ -195,12 +200,12 @@ impl Log {
 
     /// Reverts to the `old` state if the disk was too full to store the new one. After any other error, the
     /// log accepts no more writes.
-    fn restore_state(&self, mut old: State, fault: &Fault) {
+    fn restore_state(&self, mut old: LogState, error: &StorageError) {
         self.reader.mark_dirty();
         let mut state = self.reader.state.write();
-        if fault.is_disk_full() {
-            old.truncations = state.truncations.wrapping_add(1);
-            old.cuts = state.cuts;
+        if error.is_disk_full() {
+            old.file_generation = state.file_generation.wrapping_add(1);
+            old.tail_truncations = state.tail_truncations;
             // The store may have a part of the new state, so the next checkpoint writes everything again.
             old.stored = None;
             old.tail.clear();
@@ -213,17 +218,24 @@ impl Log {
 
     /// Changes the files after the state has changed. A failure stops all further writes, because the files
     /// then contain batches beyond the log end, and a new append would overwrite only the first of them.
-    fn change_files(&self, change: impl FnOnce() -> Result<(), Fault>) -> Result<(), Fault> {
+    fn change_files(&self, change: impl FnOnce() -> Result<(), StorageError>) -> Result<(), StorageError> {
         change().inspect_err(|_| self.reader.state.write().broken = true)
     }
 
-    fn check_not_broken(&self) -> Result<(), Fault> {
-        if self.reader.state.read().broken { Err(Fault::Broken { path: self.reader.path() }) } else { Ok(()) }
+    fn check_not_broken(&self) -> Result<(), StorageError> {
+        if self.reader.state.read().broken {
+            Err(StorageError::EarlierWriteFailed { path: self.reader.path() })
+        } else {
+            Ok(())
+        }
     }
 
-    fn leftovers(&self, last_segment: Option<Offset>, log_end: Offset) -> Result<Vec<PathBuf>, Fault> {
+    fn leftovers(&self, last_segment: Option<Offset>, log_end: Offset) -> Result<Vec<PathBuf>, StorageError> {
         let dir = self.reader.path();
-        self.reader.shared.files.with_room(|| leftovers::of_kafka(&dir, last_segment, log_end))
+        self.reader
+            .shared
+            .files
+            .with_descriptor_retry(|| partition_files::stale_kafka_files(&dir, last_segment, log_end))
     }
 
     /// Removes epochs without records that begin at or after `offset`. Another leader may have written at
@@ -237,26 +249,26 @@ impl Log {
         }
     }
 
-    fn remove_segments(&self, dropped: &[Segment], whole_log: bool) -> Result<(), Fault> {
+    fn remove_segments(&self, dropped: &[Segment], whole_log: bool) -> Result<(), StorageError> {
         for segment in dropped.iter().rev() {
             segment.handle.close();
             remove_if_there(&self.reader.segment_path(segment.base))?;
         }
         if whole_log || !dropped.is_empty() {
-            self.reader.state.write().names_unsynced = true;
+            self.reader.state.write().dir_unsynced = true;
         }
         Ok(())
     }
 }
 
 /// Returns the state after a truncation to `offset`. Takes the cached batches out of `old`.
-fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
-    let mut segments = old.segments[..=cut.segment].to_vec();
+fn state_after(old: &mut LogState, point: TruncationPoint, offset: Offset) -> LogState {
+    let mut segments = old.segments[..=point.segment].to_vec();
     let active = segments.last_mut().expect("a log has a segment");
-    active.size = cut.position;
-    active.max_timestamp = cut.max_timestamp;
-    if cut.position == 0 {
-        active.first_timestamp = NONE;
+    active.size = point.position;
+    active.max_timestamp = point.max_timestamp;
+    if point.position == 0 {
+        active.first_timestamp = NO_TIMESTAMP;
     }
     let mut tail = std::mem::take(&mut old.tail);
     while tail.back().is_some_and(|batch| batch.next > offset) {
@@ -269,24 +281,29 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
     let mut snapshots = old.snapshots.clone();
     let epochs_changed = epochs::truncate_from_end(&mut epochs, offset);
     snapshots.truncate(offset);
-    State {
+    LogState {
         log_start: old.log_start.min(offset),
         remote_start: if old.log_start <= offset { old.remote_start } else { None },
         log_end: offset,
         segments,
-        index: cut.index,
+        index: point.index,
         tail,
         epochs,
         epochs_changed: epochs_changed || old.epochs_changed,
         recovery_point: old.recovery_point.min(offset),
         unsynced_bytes: old.unsynced_bytes,
-        names_unsynced: old.names_unsynced,
-        truncations: old.truncations,
-        cuts: old.cuts,
+        dir_unsynced: old.dir_unsynced,
+        file_generation: old.file_generation,
+        tail_truncations: old.tail_truncations,
         snapshots,
         stored: None,
         broken: false,
-        damage: old.damage.iter().filter(|damage| damage.offsets.end <= offset).cloned().collect(),
+        corruption: old
+            .corruption
+            .iter()
+            .filter(|corruption| corruption.offsets.end <= offset)
+            .cloned()
+            .collect(),
         aborted_end: old.aborted_end.min(offset),
         closed: None,
     }
@@ -295,23 +312,24 @@ fn state_after(old: &mut State, cut: Cut, offset: Offset) -> State {
 impl LogReader {
     /// Finds the truncation point that removes every batch at or after `offset`, which must be greater than
     /// the first segment's base offset. `interval` is `index.interval.bytes`.
-    fn cut_at(&self, offset: Offset, interval: u32) -> Result<Cut, Fault> {
+    fn truncation_point(&self, offset: Offset, interval: u32) -> Result<TruncationPoint, StorageError> {
         let place = self.state.read().segment_of(offset);
         let view = self.state.read().view(place).expect("a log has a segment");
         let base = view.handle.base;
         let mut index = self.with_index(&view, Index::clone)?;
         let mut kept = Segment::new(base, 0);
         let floor = index.floor(index::relative(base, offset).unwrap_or(u32::MAX));
-        let entry = floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NONE, digest: 0 });
+        let entry =
+            floor.unwrap_or(index::Entry { relative: 0, position: 0, max_before: NO_TIMESTAMP, digest: 0 });
         index.rewind(entry);
         kept.size = entry.position.into();
         kept.max_timestamp = entry.max_before;
         if floor.is_some() && base + i64::from(entry.relative) < offset {
             self.walk(&view, (kept.size, SKIP_NONE), |_, _, header| {
-                let goes_on = header.next_offset() <= offset && kept.note(&mut index, &header, interval);
+                let goes_on = header.next_offset() <= offset && kept.add_batch(&mut index, &header, interval);
                 Ok((!goes_on || header.next_offset() == offset).then_some(()))
             })?;
         }
-        Ok(Cut { segment: place, position: kept.size, index, max_timestamp: kept.max_timestamp })
+        Ok(TruncationPoint { segment: place, position: kept.size, index, max_timestamp: kept.max_timestamp })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use super::LogDir;
 use crate::{
     disk::parallel::in_parallel,
-    error::Fault,
+    error::StorageError,
     log::{checkpoint, reader::LogReader},
     names,
 };
@@ -15,7 +15,7 @@ use crate::{
 const STEP: usize = 1 << 20;
 
 /// Writes one of Kafka's checkpoint files.
-type WriteFile<'a> = dyn Fn() -> Result<(), Fault> + Sync + 'a;
+type WriteFile<'a> = dyn Fn() -> Result<(), StorageError> + Sync + 'a;
 
 /// Amount of data that a checkpoint wrote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,9 +40,9 @@ impl LogDir {
     /// checkpoints.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next checkpoint
+    /// [`StorageError`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next checkpoint
     /// then writes the missing changes.
-    pub fn checkpoint(&self) -> Result<CheckpointReport, Fault> {
+    pub fn checkpoint(&self) -> Result<CheckpointReport, StorageError> {
         let _one_at_a_time = self.shared.checkpointing.lock();
         let dirty: Vec<Arc<LogReader>> =
             std::mem::take(&mut *self.shared.dirty.lock()).iter().filter_map(Weak::upgrade).collect();
@@ -59,7 +59,7 @@ impl LogDir {
                 if !self.shared.has_room_for_producers(state.snapshots.unstored_bytes()) {
                     reader.mark_dirty();
                 } else if !reader.is_removed() && state.closed.is_none() {
-                    described.push((reader, checkpoint::describe(reader, &state, &mut changes)));
+                    described.push((reader, checkpoint::stage(reader, &state, &mut changes)));
                 }
                 if changes.size_in_bytes() >= STEP {
                     break;
@@ -70,16 +70,16 @@ impl LogDir {
             // The checkpoint must be durable before `leader-epoch-checkpoint` is written, because recovery
             // expects a checkpoint whenever it finds that file.
             let has_new_epochs = described.iter().any(|(reader, _)| reader.state.read().epochs_changed);
-            if let Err(fault) = if has_new_epochs { changes.commit_synced() } else { changes.commit() } {
+            if let Err(error) = if has_new_epochs { changes.commit_synced() } else { changes.commit() } {
                 for reader in before {
                     reader.clear_dirty();
                     reader.mark_dirty();
                 }
-                return Err(fault);
+                return Err(error);
             }
             let mut with_new_epochs = Vec::new();
             for (reader, written) in described {
-                checkpoint::written(reader, written);
+                checkpoint::mark_committed(reader, written);
                 with_new_epochs.extend(reader.state.read().epochs_changed.then_some(reader));
             }
             // Continue after a failure: the other logs are no longer marked as dirty, so their files must be
@@ -91,7 +91,7 @@ impl LogDir {
 
     /// Writes `leader-epoch-checkpoint` for each log. The file is only synced for logs with remote records,
     /// so their number determines how many threads are used.
-    fn write_epochs(&self, logs: Vec<&Arc<LogReader>>) -> Result<(), Fault> {
+    fn write_epochs(&self, logs: Vec<&Arc<LogReader>>) -> Result<(), StorageError> {
         let tiered = logs.iter().filter(|log| log.state.read().remote_start.is_some()).count();
         let write = |log: &Arc<LogReader>| checkpoint::write_epochs(log).inspect_err(|_| log.mark_dirty());
         in_parallel(logs, tiered.min(self.max_threads()), write).into_iter().collect()
@@ -101,8 +101,8 @@ impl LogDir {
     /// logs. Costs nothing without such changes.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn sync_store(&self) -> Result<(), Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn sync_store(&self) -> Result<(), StorageError> {
         self.shared.sync_store()
     }
 
@@ -112,8 +112,8 @@ impl LogDir {
     /// and the other offsets if its store is lost.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn write_kafka_checkpoints(&self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn write_kafka_checkpoints(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         let lines = shared.lines();
         let recovery_points =
@@ -121,7 +121,9 @@ impl LogDir {
         let log_starts = || shared.write_text(names::LOG_STARTS, &lines, &|it| it.log_start);
         let high_watermarks = || shared.write_high_watermarks();
         let files: Vec<&WriteFile<'_>> = vec![&recovery_points, &log_starts, &high_watermarks];
-        in_parallel(files, self.max_threads(), |write| write()).into_iter().collect::<Result<(), Fault>>()?;
+        in_parallel(files, self.max_threads(), |write| write())
+            .into_iter()
+            .collect::<Result<(), StorageError>>()?;
         self.write_cleaned_offsets()
     }
 
@@ -136,8 +138,8 @@ impl LogDir {
     /// out of date. After a crash, logs are cleaned again from the offsets in the file.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn write_cleaned_offsets(&self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn write_cleaned_offsets(&self) -> Result<(), StorageError> {
         self.shared.write_cleaned_if(|file| file.outdated)
     }
 }

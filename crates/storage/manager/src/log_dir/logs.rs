@@ -12,15 +12,15 @@ use super::LogDir;
 use crate::{
     config::LogConfig,
     disk::{gradual_delete::OpenFiles, text},
-    error::Fault,
-    log::{Log, state::State},
-    names::{self, Aside},
+    error::StorageError,
+    log::{Log, state::LogState},
+    names::{self, RetiredDirKind},
     recovery::{
-        examine::Place,
+        examine::LogLocation,
         load,
         loader::{LoadReport, PartitionLoader},
     },
-    segment::leftovers,
+    segment::partition_files,
 };
 
 impl LogDir {
@@ -28,15 +28,15 @@ impl LogDir {
     /// receives the log before the call returns.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
+    /// [`StorageError`] if the disk fails.
     pub fn open_log(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
         loader: Box<dyn PartitionLoader>,
-    ) -> Result<LoadReport, Fault> {
+    ) -> Result<LoadReport, StorageError> {
         if self.shared.path.join(partition.to_string()).is_dir() {
-            load::load_one(&self.shared, &Place::of(partition), loader, topic_id)
+            load::load_one(&self.shared, &LogLocation::of(partition), loader, topic_id)
         } else {
             let config = loader.config();
             loader.done(self.create_log(partition, topic_id, config)?);
@@ -48,26 +48,26 @@ impl LogDir {
     /// the first append creates the first segment. The directory of an interrupted creation is reused.
     ///
     /// # Errors
-    /// [`Fault::Exists`] if the partition already has a log, or if a file has the directory's name; another
-    /// [`Fault`] if the disk fails.
+    /// [`StorageError::Exists`] if the partition already has a log, or if a file has the directory's name; another
+    /// [`StorageError`] if the disk fails.
     pub fn create_log(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
         config: Arc<LogConfig>,
-    ) -> Result<Log, Fault> {
+    ) -> Result<Log, StorageError> {
         let path = self.shared.path.join(partition.to_string());
         match fs::create_dir(&path) {
             Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => {
                 if !path.is_dir() {
-                    return Err(Fault::Exists { path });
+                    return Err(StorageError::Exists { path });
                 }
-                if load::read_topic_id(&self.shared, &Place::of(partition))?.is_some() {
-                    return Err(Fault::Exists { path });
+                if load::read_topic_id(&self.shared, &LogLocation::of(partition))?.is_some() {
+                    return Err(StorageError::Exists { path });
                 }
-                leftovers::clear(&path)?;
+                partition_files::clear(&path)?;
             }
-            created => created.map_err(Fault::io("create", &path))?,
+            created => created.map_err(StorageError::io("create", &path))?,
         }
         self.begin_log(&path, partition, topic_id, config, None)
     }
@@ -76,21 +76,21 @@ impl LogDir {
     /// [`promote`](Self::promote) completes the replacement. The directory is named as in Kafka.
     ///
     /// # Errors
-    /// [`Fault::Exists`] if the partition has a log in this log directory; another [`Fault`] if the disk
+    /// [`StorageError::Exists`] if the partition has a log in this log directory; another [`StorageError`] if the disk
     /// fails.
     pub fn create_future(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
         config: Arc<LogConfig>,
-    ) -> Result<Log, Fault> {
+    ) -> Result<Log, StorageError> {
         let own = self.shared.path.join(partition.to_string());
         if self.shared.is_open(partition) || own.exists() {
-            return Err(Fault::Exists { path: own });
+            return Err(StorageError::Exists { path: own });
         }
         let future = names::future(partition, self.shared.unique(topic_id));
         let path = self.shared.path.join(&future);
-        fs::create_dir(&path).map_err(Fault::io("create", &path))?;
+        fs::create_dir(&path).map_err(StorageError::io("create", &path))?;
         self.begin_log(&path, partition, topic_id, config, Some(future))
     }
 
@@ -102,19 +102,18 @@ impl LogDir {
         topic_id: TopicId,
         config: Arc<LogConfig>,
         future: Option<String>,
-    ) -> Result<Log, Fault> {
+    ) -> Result<Log, StorageError> {
         let file = path.join(names::PARTITION_METADATA);
         let text = text::partition_metadata_text(topic_id);
-        let prepared = self
-            .shared
-            .forget_previous(partition)
-            .and_then(|()| self.shared.files.with_room(|| text::replace(&file, text.as_bytes(), false)));
+        let prepared = self.shared.forget_previous(partition).and_then(|()| {
+            self.shared.files.with_descriptor_retry(|| text::replace(&file, text.as_bytes(), false))
+        });
         prepared.inspect_err(|_| {
             // If this cleanup fails too, the next creation or the next startup removes the directory.
-            let _ = leftovers::clear(path);
+            let _ = partition_files::clear(path);
             let _ = fs::remove_dir(path);
         })?;
-        let state = State::empty(0, self.shared.clock.wall().0);
+        let state = LogState::empty(0, self.shared.clock.wall().0);
         let log = Log::new(&self.shared, partition, topic_id, state, future, config);
         log.reader().mark_dirty();
         Ok(log)
@@ -124,9 +123,9 @@ impl LogDir {
     /// directory and syncs the name. Sync the log's content first.
     ///
     /// # Errors
-    /// [`Fault::Exists`] if the partition has a log in this log directory; another [`Fault`] if the disk
+    /// [`StorageError::Exists`] if the partition has a log in this log directory; another [`StorageError`] if the disk
     /// fails.
-    pub fn promote(&self, log: &Log) -> Result<(), Fault> {
+    pub fn promote(&self, log: &Log) -> Result<(), StorageError> {
         let reader = log.reader();
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
@@ -137,13 +136,13 @@ impl LogDir {
         let from = reader.path();
         let to = self.shared.path.join(reader.partition().to_string());
         if to.exists() {
-            return Err(Fault::Exists { path: to });
+            return Err(StorageError::Exists { path: to });
         }
-        fs::rename(&from, &to).map_err(Fault::io("rename", &from))?;
-        if let Err(fault) = text::sync_path(&self.shared.path) {
+        fs::rename(&from, &to).map_err(StorageError::io("rename", &from))?;
+        if let Err(error) = text::sync_path(&self.shared.path) {
             // Revert the rename, because the partition's own log is still in the other log directory.
             let _ = fs::rename(&to, &from);
-            return Err(fault);
+            return Err(error);
         }
         reader.set_promoted();
         reader.mark_dirty();
@@ -154,57 +153,61 @@ impl LogDir {
     /// the background. Readers that still use its files can finish.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails.
-    pub fn remove_log(&self, log: Log) -> Result<(), Fault> {
-        let (to, read) = self.set_aside(&log, Aside::Delete)?;
+    /// [`StorageError`] if the disk or the store fails.
+    pub fn remove_log(&self, log: Log) -> Result<(), StorageError> {
+        let (to, read) = self.retire_log(&log, RetiredDirKind::Delete)?;
         self.shared.deleter.delete(to, read);
         Ok(())
     }
 
     /// Syncs a log and durably renames its directory to `-delete`, so that a copy in another log directory
     /// can replace it. Returns the new path. If the directory still has this name at the next startup, it is
-    /// deleted. The log counts as removed until [`put_back`](Self::put_back) is called.
+    /// deleted. The log counts as removed until [`revert_replacement`](Self::revert_replacement) is called.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails. The directory then keeps its old name, unless reverting the rename fails
+    /// [`StorageError`] if the disk fails. The directory then keeps its old name, unless reverting the rename fails
     /// too.
-    pub fn put_aside(&self, log: &Log) -> Result<PathBuf, Fault> {
+    pub fn rename_for_replacement(&self, log: &Log) -> Result<PathBuf, StorageError> {
         let reader = log.reader();
         // Sync now, because acknowledgements may be waiting for a sync, which would fail after the rename. An
         // error does not matter, because the copy is complete.
         let _ = reader.sync_up_to(reader.log_end());
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
-        let name = names::aside(reader.partition(), self.shared.unique(reader.topic_id()), Aside::Delete);
+        let name = names::retired_dir(
+            reader.partition(),
+            self.shared.unique(reader.topic_id()),
+            RetiredDirKind::Delete,
+        );
         let from = reader.path();
         let to = self.shared.path.join(name);
         reader.set_removed(true);
-        let renamed = fs::rename(&from, &to).map_err(Fault::io("rename", &from));
-        if let Err(fault) = renamed.and_then(|()| text::sync_path(&self.shared.path)) {
+        let renamed = fs::rename(&from, &to).map_err(StorageError::io("rename", &from));
+        if let Err(error) = renamed.and_then(|()| text::sync_path(&self.shared.path)) {
             let _ = fs::rename(&to, &from);
             reader.set_removed(false);
-            return Err(fault);
+            return Err(error);
         }
         Ok(to)
     }
 
-    /// Reverts [`put_aside`](Self::put_aside) if the replacement failed.
+    /// Reverts [`rename_for_replacement`](Self::rename_for_replacement) if the replacement failed.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn put_back(&self, log: &Log, aside: &Path) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn revert_replacement(&self, log: &Log, aside: &Path) -> Result<(), StorageError> {
         let reader = log.reader();
-        fs::rename(aside, reader.path()).map_err(Fault::io("rename", aside))?;
+        fs::rename(aside, reader.path()).map_err(StorageError::io("rename", aside))?;
         reader.set_removed(false);
         text::sync_path(&self.shared.path)
     }
 
-    /// Removes a log after [`put_aside`](Self::put_aside): deletes its entries in the store at once, and its
+    /// Removes a log after [`rename_for_replacement`](Self::rename_for_replacement): deletes its entries in the store at once, and its
     /// directory in the background. Readers that still use its files can finish.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn remove_aside(&self, log: Log, aside: PathBuf) -> Result<(), Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn remove_replaced(&self, log: Log, aside: PathBuf) -> Result<(), StorageError> {
         let reader = log.reader();
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
@@ -217,24 +220,25 @@ impl LogDir {
     /// path.
     ///
     /// # Errors
-    /// [`Fault`] if the disk or the store fails.
-    pub fn stray_log(&self, log: Log) -> Result<PathBuf, Fault> {
-        self.set_aside(&log, Aside::Stray).map(|(path, _)| path)
+    /// [`StorageError`] if the disk or the store fails.
+    pub fn stray_log(&self, log: Log) -> Result<PathBuf, StorageError> {
+        self.retire_log(&log, RetiredDirKind::Stray).map(|(path, _)| path)
     }
 
     /// Renames a log's directory. Returns the new path, and the files that readers have not finished with.
-    fn set_aside(&self, log: &Log, why: Aside) -> Result<(PathBuf, OpenFiles), Fault> {
+    fn retire_log(&self, log: &Log, why: RetiredDirKind) -> Result<(PathBuf, OpenFiles), StorageError> {
         let reader = log.reader();
         let partition = reader.partition();
         let _checkpoint = self.shared.checkpointing.lock();
         let _sync = reader.syncing.lock();
-        let to = self.shared.path.join(names::aside(partition, self.shared.unique(reader.topic_id()), why));
+        let to =
+            self.shared.path.join(names::retired_dir(partition, self.shared.unique(reader.topic_id()), why));
         let from = reader.path();
         // Mark the log before the rename, because other threads may open its files by name.
         reader.set_removed(true);
         if let Err(error) = fs::rename(&from, &to) {
             reader.set_removed(false);
-            return Err(Fault::io("rename", &from)(error));
+            return Err(StorageError::io("rename", &from)(error));
         }
         let read = reader.remove();
         self.shared.forget(&reader)?;
@@ -245,8 +249,8 @@ impl LogDir {
     /// nothing if the partition has a new log in this log directory.
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn forget_missing(&self, partition: &TopicPartition) -> Result<(), Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn forget_missing(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         self.shared.forget_closed(partition)
     }
 }
@@ -254,7 +258,7 @@ impl LogDir {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use ottla_records::{Batch, BatchBuilder, Stamped};
+    use ottla_records::{Batch, BatchBuilder, StampedBatch};
     use ottla_types::SystemClock;
 
     use super::*;
@@ -269,7 +273,7 @@ mod tests {
         (temporary, dir)
     }
 
-    fn batch() -> Stamped {
+    fn batch() -> StampedBatch {
         let mut builder = BatchBuilder::new(0);
         builder.append(1, None, Some(b"value"), &[]);
         let built: Bytes = builder.build();
@@ -283,7 +287,7 @@ mod tests {
         let (temporary, dir) = open();
         let id = TopicId::METADATA;
         let name = |n| TopicPartition::new("t", n);
-        let syncs_of = |work: &mut dyn FnMut() -> Result<Log, Fault>| {
+        let syncs_of = |work: &mut dyn FnMut() -> Result<Log, StorageError>| {
             let before = dir.store().syncs();
             let log = work().expect("creates");
             (dir.store().syncs() - before, log)
@@ -305,8 +309,8 @@ mod tests {
 
         // A move to another log directory and back needs a sync, too.
         dir.checkpoint().expect("checkpoints");
-        let aside = dir.put_aside(&first).expect("renames");
-        dir.remove_aside(first, aside).expect("removes");
+        let aside = dir.rename_for_replacement(&first).expect("renames");
+        dir.remove_replaced(first, aside).expect("removes");
         let (syncs, first) = create_future(0);
         assert_eq!(syncs, 1);
         dir.remove_log(first).expect("removes");

@@ -20,7 +20,7 @@ use rustix::{fs::FallocateFlags, io::Errno};
 use super::LogDir;
 use crate::{
     disk::{gradual_delete::remove_if_there, space::reserve_of},
-    error::Fault,
+    error::StorageError,
     names,
 };
 
@@ -35,18 +35,18 @@ impl LogDir {
     /// Returns the size of the reserve in bytes.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn reserve_size(&self) -> Result<u64, Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn reserve_size(&self) -> Result<u64, StorageError> {
         Ok(reserve_of(self.space()?.0))
     }
 
     /// Returns the number of free inodes of the volume. `None` if the file system has no fixed number.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn free_inodes(&self) -> Result<Option<u64>, Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn free_inodes(&self) -> Result<Option<u64>, StorageError> {
         let path = self.path();
-        let found = rustix::fs::statvfs(path).map_err(Fault::os("read the free inodes of", path))?;
+        let found = rustix::fs::statvfs(path).map_err(StorageError::os("read the free inodes of", path))?;
         Ok((found.f_files > 0).then_some(found.f_favail))
     }
 
@@ -54,21 +54,21 @@ impl LogDir {
     /// system does not support preallocation.
     ///
     /// # Errors
-    /// [`Fault`] if the disk is full or fails.
-    pub fn fill_reserve(&self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk is full or fails.
+    pub fn fill_reserve(&self) -> Result<(), StorageError> {
         self.allocate_reserve()?;
         self.shared.deleter.set_disk_full(false);
         self.shared.store.resume_compactions()
     }
 
-    pub(super) fn allocate_reserve(&self) -> Result<(), Fault> {
+    pub(super) fn allocate_reserve(&self) -> Result<(), StorageError> {
         let path = path(self.path());
         let size = self.reserve_size()?;
-        let reserved = self.shared.files.with_room(|| {
-            let file = fs::File::create(&path).map_err(Fault::io("create", &path))?;
+        let reserved = self.shared.files.with_descriptor_retry(|| {
+            let file = fs::File::create(&path).map_err(StorageError::io("create", &path))?;
             match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, size) {
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-                reserved => reserved.map_err(|errno| Fault::os("reserve space for", &path)(errno)),
+                reserved => reserved.map_err(|errno| StorageError::os("reserve space for", &path)(errno)),
             }
         });
         // An incomplete reserve is useless, so remove it.
@@ -89,15 +89,15 @@ impl LogDir {
     /// possible, until [`fill_reserve`](Self::fill_reserve).
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn free_reserve(&self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn free_reserve(&self) -> Result<(), StorageError> {
         self.shared.deleter.set_disk_full(true);
         remove_if_there(&path(self.path()))
     }
 
     /// Reserves space for a clean shutdown, but only if the same amount remains free for startup. Otherwise
     /// startup continues without this reserve.
-    pub(super) fn reserve_for_stop(&self) {
+    pub(super) fn reserve_for_shutdown(&self) {
         if let (Ok(size), Ok(file)) = (self.reserve_size(), empty_stop_reserve(self.path())) {
             let size = size / STOP_FRACTION;
             let fits = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, 2 * size).is_ok();
@@ -108,8 +108,8 @@ impl LogDir {
     /// Frees all reserved disk space, before the logs are closed.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails, or is still too full for the store.
-    pub fn make_room_for_stop(&self) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails, or is still too full for the store.
+    pub fn free_reserves_for_shutdown(&self) -> Result<(), StorageError> {
         drop(empty_stop_reserve(self.path()));
         self.free_reserve()?;
         // Reopen the store however little space is free, because shutdown cannot wait for more.
@@ -118,7 +118,7 @@ impl LogDir {
 }
 
 /// Frees the reserved space and inodes of the log directory `dir`, before its store is opened.
-pub(crate) fn free(dir: &Path) -> Result<(), Fault> {
+pub(crate) fn free(dir: &Path) -> Result<(), StorageError> {
     drop(empty_stop_reserve(dir));
     inode_paths(dir).chain([path(dir)]).try_for_each(|path| remove_if_there(&path))
 }

@@ -10,21 +10,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage_core::{EpochEnd, recovery::Loss};
+use ottla_storage_core::{EpochEnd, recovery::LogLoss};
 use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
 
 use crate::{
-    disk::{gradual_delete::remove_if_there, space::check_room, text},
-    error::Fault,
+    disk::{gradual_delete::remove_if_there, space::check_free_space, text},
+    error::StorageError,
     log::Log,
     log_dir::LogDir,
-    names::{self, Aside},
-    segment::survey::list_segments,
+    names::{self, RetiredDirKind},
+    segment::inspect::list_segments,
 };
 
 /// The file that marks a directory as an [`OldLog`]. It contains the topic id, the partition, the last leader
 /// epoch and the log end offset.
-const REFILL: &str = "refill";
+const RESYNC_FILE: &str = "refill";
 
 /// The files of a log that is being replaced by a resync from the leader.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub struct OldLog {
 
 impl OldLog {
     fn read(path: PathBuf) -> Option<Self> {
-        let note = fs::read_to_string(path.join(REFILL)).ok()?;
+        let note = fs::read_to_string(path.join(RESYNC_FILE)).ok()?;
         let [topic, partition, epoch, end] = note.split_whitespace().collect::<Vec<_>>()[..] else {
             return None;
         };
@@ -52,19 +52,19 @@ impl OldLog {
     /// an old log.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn keep(&self) -> Result<(), Fault> {
-        remove_if_there(&self.path.join(REFILL))
+    /// [`StorageError`] if the disk fails.
+    pub fn keep(&self) -> Result<(), StorageError> {
+        remove_if_there(&self.path.join(RESYNC_FILE))
     }
 }
 
 impl LogDir {
-    /// Returns the logs that [`Log::set_aside`] has left in this run or an earlier one.
+    /// Returns the logs that [`Log::move_segments_to_stray`] has left in this run or an earlier one.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn old_logs(&self) -> Result<Vec<OldLog>, Fault> {
-        let entries = fs::read_dir(self.path()).map_err(Fault::io("list", self.path()))?.flatten();
+    /// [`StorageError`] if the disk fails.
+    pub fn old_logs(&self) -> Result<Vec<OldLog>, StorageError> {
+        let entries = fs::read_dir(self.path()).map_err(StorageError::io("list", self.path()))?.flatten();
         let strays = entries.filter(|entry| entry.file_name().to_string_lossy().ends_with("-stray"));
         Ok(strays.filter_map(|entry| OldLog::read(entry.path())).collect())
     }
@@ -72,12 +72,16 @@ impl LogDir {
     /// Deletes an old log in the background.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn delete_old_log(&self, old: &OldLog) -> Result<(), Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn delete_old_log(&self, old: &OldLog) -> Result<(), StorageError> {
         // If the deletion is interrupted, the `-delete` suffix makes the next startup finish it.
         let name = TopicPartition::new("refilled", old.id.partition);
-        let to = self.path().join(names::aside(&name, self.shared.unique(old.id.topic), Aside::Delete));
-        fs::rename(&old.path, &to).map_err(Fault::io("rename", &old.path))?;
+        let to = self.path().join(names::retired_dir(
+            &name,
+            self.shared.unique(old.id.topic),
+            RetiredDirKind::Delete,
+        ));
+        fs::rename(&old.path, &to).map_err(StorageError::io("rename", &old.path))?;
         self.shared.deleter.delete(to, Vec::new());
         Ok(())
     }
@@ -85,11 +89,14 @@ impl LogDir {
 
 impl Log {
     /// Creates an empty `-stray` directory beside this log.
-    pub(crate) fn create_stray(&self) -> Result<PathBuf, Fault> {
+    pub(crate) fn create_stray(&self) -> Result<PathBuf, StorageError> {
         let shared = &self.reader.shared;
-        let path =
-            shared.path.join(names::aside(self.partition(), shared.unique(self.topic_id()), Aside::Stray));
-        fs::create_dir(&path).map_err(Fault::io("create", &path))?;
+        let path = shared.path.join(names::retired_dir(
+            self.partition(),
+            shared.unique(self.topic_id()),
+            RetiredDirKind::Stray,
+        ));
+        fs::create_dir(&path).map_err(StorageError::io("create", &path))?;
         Ok(path)
     }
 
@@ -98,8 +105,8 @@ impl Log {
     /// them but must not truncate them.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails or is full.
-    pub fn keep_segments(&self, offsets: Range<Offset>) -> Result<PathBuf, Fault> {
+    /// [`StorageError`] if the disk fails or is full.
+    pub fn keep_segments(&self, offsets: Range<Offset>) -> Result<PathBuf, StorageError> {
         let shared = &self.reader.shared;
         let files = list_segments(&self.reader.path())?;
         let ends = files.iter().skip(1).map(|next| next.base).chain([Offset::MAX]);
@@ -117,31 +124,31 @@ impl Log {
     }
 
     /// Moves all segments into an [`OldLog`] and returns its path, or `None` if they are all empty. The
-    /// caller must then truncate the whole log and store [`Loss::End`]. A failed call can be retried.
+    /// caller must then truncate the whole log and store [`LogLoss::End`]. A failed call can be retried.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails, or has no space for a second log of this size.
-    pub fn set_aside(&mut self) -> Result<Option<PathBuf>, Fault> {
+    /// [`StorageError`] if the disk fails, or has no space for a second log of this size.
+    pub fn move_segments_to_stray(&mut self) -> Result<Option<PathBuf>, StorageError> {
         let shared = std::sync::Arc::clone(&self.reader.shared);
         let files = list_segments(&self.reader.path())?;
         let size = files.iter().map(|file| file.size).sum();
         let mut stray = None;
         if size > 0 {
-            check_room(&shared.path, size)?;
+            check_free_space(&shared.path, size)?;
             let path = stray.insert(self.keep_segments(Offset::MIN..Offset::MAX)?);
             let EpochEnd { epoch, end_offset } = self.reader.state.read().end_of_files();
             let note = format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
-            text::replace(&path.join(REFILL), note.as_bytes(), true)?;
+            text::replace(&path.join(RESYNC_FILE), note.as_bytes(), true)?;
         }
-        // Remove the files before the loss is stored, because `Loss::End` claims that the log is a prefix of
+        // Remove the files before the loss is stored, because `LogLoss::End` claims that the log is a prefix of
         // the partition, which is not true of these files.
         files.iter().rev().try_for_each(|file| remove_if_there(&file.path))?;
         text::sync_path(&self.reader.path())?;
         // Keep the former start of an earlier loss, because until the truncation the checkpoint may still
         // have the later log start that this loss caused.
         self.set_loss(Some(match self.loss() {
-            None | Some(Loss::End) => Loss::End,
-            Some(earlier) => Loss::Salvaged { former_start: earlier.former_start(), gap: Offset::MAX },
+            None | Some(LogLoss::End) => LogLoss::End,
+            Some(earlier) => LogLoss::Salvaged { former_start: earlier.former_start(), gap: Offset::MAX },
         }))?;
         if self.reader.state.write().closed.take().is_some() {
             shared.high_watermarks_file.lowered(self.partition());
@@ -153,10 +160,13 @@ impl Log {
 
 /// Creates a hard link to a file. Copies the file instead if the log will modify it, or if the file system
 /// does not support hard links.
-fn keep(from: &Path, to: &Path, may_share: bool) -> Result<(), Fault> {
+fn keep(from: &Path, to: &Path, may_share: bool) -> Result<(), StorageError> {
     if !may_share || fs::hard_link(from, to).is_err() {
-        check_room(from, fs::metadata(from).map_err(Fault::io("read the size of", from))?.len())?;
-        fs::copy(from, to).map_err(Fault::io("create", to))?;
+        check_free_space(
+            from,
+            fs::metadata(from).map_err(StorageError::io("read the size of", from))?.len(),
+        )?;
+        fs::copy(from, to).map_err(StorageError::io("create", to))?;
     }
     text::sync_path(to)
 }

@@ -6,7 +6,7 @@ use ottla_types::Offset;
 
 use crate::{
     disk::{gradual_delete::remove_if_there, text},
-    error::Fault,
+    error::StorageError,
     log::Log,
     names,
 };
@@ -20,19 +20,20 @@ pub(crate) struct Cleanup {
     /// Files to remove in this order, each with the reason.
     pub(crate) removed: Vec<(Offset, &'static str)>,
     /// Byte ranges to truncate from the ends of segments, such as torn writes.
-    pub(crate) cut: Vec<(Offset, Range<u64>)>,
+    pub(crate) truncations: Vec<(Offset, Range<u64>)>,
     /// True if the log needs an empty file at its start.
-    pub(crate) starts_anew: bool,
+    pub(crate) needs_empty_segment: bool,
 }
 
 impl Cleanup {
-    pub(crate) fn apply(&self, log: &Log) -> Result<(), Fault> {
+    pub(crate) fn apply(&self, log: &Log) -> Result<(), StorageError> {
         let reader = &log.reader;
         if !self.strays.is_empty() {
             let stray = log.create_stray()?;
             for base in &self.strays {
                 let path = reader.segment_path(*base);
-                fs::rename(&path, stray.join(names::segment(*base))).map_err(Fault::io("rename", &path))?;
+                fs::rename(&path, stray.join(names::segment(*base)))
+                    .map_err(StorageError::io("rename", &path))?;
             }
             tracing::warn!(
                 "{} has the offsets {} to {}. It cannot use the segments {:?}, because they are corrupt, are \
@@ -54,20 +55,21 @@ impl Cleanup {
             // must not bring them back.
             text::sync_path(&reader.path())?;
         }
-        for (base, torn) in &self.cut {
+        for (base, torn) in &self.truncations {
             let path = reader.segment_path(*base);
             let bytes = torn.end - torn.start;
             tracing::warn!(path = %path.display(), position = torn.start, bytes, "truncated a corrupt tail");
-            let file = fs::File::options().write(true).open(&path).map_err(Fault::io("open", &path))?;
-            file.set_len(torn.start).map_err(Fault::io("truncate", &path))?;
+            let file =
+                fs::File::options().write(true).open(&path).map_err(StorageError::io("open", &path))?;
+            file.set_len(torn.start).map_err(StorageError::io("truncate", &path))?;
         }
-        if self.starts_anew {
+        if self.needs_empty_segment {
             // An empty file shows where the log begins, even if the store is lost.
             let path = reader.segment_path(log.log_start());
-            fs::File::create(&path).map_err(Fault::io("create", &path))?;
+            fs::File::create(&path).map_err(StorageError::io("create", &path))?;
             // Without this file and the store, recovery would expect the log to begin at 0.
             text::replace(&reader.path().join(names::EPOCHS), text::epochs_text(&[]).as_bytes(), false)
-                .or_else(Fault::unless_temporary)?;
+                .or_else(StorageError::unless_temporary)?;
         }
         Ok(())
     }

@@ -10,37 +10,38 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage_core::recovery::{Expected, Gaps, Judgement, Loss};
+use ottla_storage_core::recovery::{ExpectedLog, GapPolicy, LogLoss, RecoveryPlan};
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{
     config::LogConfig,
     disk::text,
-    error::Fault,
+    error::StorageError,
     log::{
         checkpoint::Checkpoint,
         epochs,
-        log_start::{LogStart, Remote, read_kafka_snapshot},
+        log_start::{LogStart, RemoteStart, read_kafka_snapshot},
         reader::SharedDir,
-        state::{Snapshots, State},
+        state::{LogState, ProducerSnapshots},
     },
     names,
     recovery::{
-        cleanup::Cleanup, loader::LoadReport, producers::Findings, rebuild::Rebuild, restored_segments,
+        cleanup::Cleanup, loader::LoadReport, producers::ProducerScanResult, rebuild::Rebuild,
+        restored_segments,
     },
-    segment::leftovers::{self, Listing},
-    store::{Family, clean_shutdown::Start},
+    segment::partition_files::{self, Listing},
+    store::{Family, clean_shutdown::LastShutdown},
 };
 
 /// The directory of a log, as parsed from its name.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct LogLocation {
     pub(crate) partition: TopicPartition,
     /// Name of the directory of a future log; see [`names::future`]. `None` if it has the partition's name.
     pub(crate) future: Option<String>,
 }
 
-impl Place {
+impl LogLocation {
     /// Returns the location of the partition's current log, as opposed to a future log.
     pub(crate) fn of(partition: &TopicPartition) -> Self {
         Self { partition: partition.clone(), future: None }
@@ -55,7 +56,7 @@ impl Place {
 }
 
 /// The results of [`examine`] other than the state of the log.
-pub(crate) struct Examined {
+pub(crate) struct ExaminedLog {
     pub(crate) topic_id: TopicId,
     /// The checkpoint, if it is valid.
     pub(crate) checkpoint: Option<Checkpoint>,
@@ -64,39 +65,39 @@ pub(crate) struct Examined {
     /// True if the valid checkpoint no longer describes the log.
     pub(crate) is_stale: bool,
     pub(crate) has_kafka_files: bool,
-    pub(crate) judgement: Judgement,
-    /// See [`Rebuild::foreign`].
-    pub(crate) foreign: Option<Offset>,
+    pub(crate) judgement: RecoveryPlan,
+    /// See [`Rebuild::mismatched_segment`].
+    pub(crate) mismatched_segment: Option<Offset>,
     /// The end offset of the older segments that an operator has restored; 0 if there are none.
-    pub(crate) put_back_end: Offset,
-    pub(crate) findings: Findings,
+    pub(crate) restored_end: Offset,
+    pub(crate) findings: ProducerScanResult,
     pub(crate) cleanup: Cleanup,
     /// The entry that must replace the log start in the store.
     pub(crate) new_start: Option<LogStart>,
     pub(crate) report: LoadReport,
 }
 
-impl Examined {
+impl ExaminedLog {
     /// Returns the loss that this recovery has found in a log that ends at `log_end`.
-    pub(crate) fn loss(&self, log_end: Offset) -> Option<Loss> {
+    pub(crate) fn loss(&self, log_end: Offset) -> Option<LogLoss> {
         let found = self.judgement.loss;
-        let foreign = self.foreign.map(|_| Loss::Closed { end: log_end, missing: 0 });
+        let foreign = self.mismatched_segment.map(|_| LogLoss::Closed { end: log_end, missing: 0 });
         found.filter(|loss| loss.is_closed()).or(foreign).or(found)
     }
 
     /// Describes that loss.
     pub(crate) fn problem(&self) -> String {
-        match (self.foreign, self.judgement.missing().next()) {
+        match (self.mismatched_segment, self.judgement.missing().next()) {
             (Some(base), None) => {
                 format!("{} is not the file that this broker has written", names::segment(base))
             }
-            _ => format!("the offsets {} are missing", list(self.judgement.missing())),
+            _ => format!("the offsets {} are missing", format_ranges(self.judgement.missing())),
         }
     }
 }
 
 /// Returns a text such as `10 to 19, 40 to 49`.
-pub(crate) fn list<'a>(offsets: impl IntoIterator<Item = &'a Range<Offset>>) -> String {
+pub(crate) fn format_ranges<'a>(offsets: impl IntoIterator<Item = &'a Range<Offset>>) -> String {
     let ranges: Vec<_> = offsets.into_iter().map(|one| format!("{} to {}", one.start, one.end - 1)).collect();
     ranges.join(", ")
 }
@@ -105,17 +106,17 @@ pub(crate) fn list<'a>(offsets: impl IntoIterator<Item = &'a Range<Offset>>) -> 
 /// that call.
 pub(crate) fn examine(
     shared: &SharedDir,
-    place: &Place,
+    place: &LogLocation,
     mut topic_id: TopicId,
     config: &LogConfig,
-) -> Result<(State, Examined), Fault> {
+) -> Result<(LogState, ExaminedLog), StorageError> {
     let partition = &place.partition;
     let dir = place.path(shared);
-    let mut listing = leftovers::list(&dir)?;
+    let mut listing = partition_files::list(&dir)?;
     let stored = stored_checkpoint(shared, partition)?;
     let parsed = stored.as_deref().and_then(Checkpoint::from_bytes);
     if parsed.as_ref().is_some_and(|known| known.topic_id != topic_id) && !topic_id.is_zero() {
-        topic_id = mend_topic_id(&dir, &text::partition_metadata_text(topic_id), parsed.as_ref())?
+        topic_id = repair_topic_id(&dir, &text::partition_metadata_text(topic_id), parsed.as_ref())?
             .unwrap_or(topic_id);
     }
     // A log that has lost its topic id cannot use the checkpoint, but it must still contain the records that
@@ -128,8 +129,8 @@ pub(crate) fn examine(
     if let Some(known) = &mut checkpoint {
         let first = known.segments[0].base;
         let deleted = entry.as_ref().map(|entry| entry.offset);
-        restored_segments::sort_out(
-            (partition, &dir, shared.start),
+        restored_segments::adopt_or_discard(
+            (partition, &dir, shared.last_shutdown),
             deleted,
             known,
             &mut listing,
@@ -140,13 +141,13 @@ pub(crate) fn examine(
     let start = stored_log_start(shared, partition, entry.as_ref(), checkpoint.as_ref());
     let expected = match &checkpoint {
         Some(checkpoint) => expected_by(checkpoint, partition, &listing, start),
-        None => expected_by_texts(shared, partition, &dir, &listing, start, nameless.as_ref())?,
+        None => expected_by_kafka_checkpoints(shared, partition, &dir, &listing, start, nameless.as_ref())?,
     };
     let mut rebuild = Rebuild::new(shared, partition, &dir, config, checkpoint.as_ref());
     let judgement = rebuild.run(&mut listing, &expected, &mut cleanup)?;
-    let Rebuild { report, foreign, .. } = rebuild;
+    let Rebuild { report, mismatched_segment: foreign, .. } = rebuild;
     let findings = std::mem::take(&mut rebuild.findings);
-    let last_of = std::mem::take(&mut rebuild.last_of);
+    let last_of = std::mem::take(&mut rebuild.last_batch_of_epoch);
     let is_stale = rebuild.stale || judgement.loss.is_some() || foreign.is_some() || put_back_end > 0;
     let mut state = rebuild.into_state(&listing);
     let is_stale = checkpoint.as_ref().is_some_and(|known| is_stale || state.log_end < known.log_end);
@@ -154,8 +155,8 @@ pub(crate) fn examine(
     let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
     restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
     state.epochs_changed |= put_back_end > 0;
-    state.snapshots = Snapshots::default();
-    let found = Examined {
+    state.snapshots = ProducerSnapshots::default();
+    let found = ExaminedLog {
         new_start: restore_remote(shared, place, entry, checkpoint.is_some(), &mut state)?,
         has_invalid_checkpoint: stored.is_some() && checkpoint.is_none(),
         has_kafka_files: listing.has_kafka_files,
@@ -163,8 +164,8 @@ pub(crate) fn examine(
         checkpoint,
         is_stale,
         judgement,
-        foreign,
-        put_back_end,
+        mismatched_segment: foreign,
+        restored_end: put_back_end,
         findings,
         cleanup,
         report,
@@ -174,11 +175,11 @@ pub(crate) fn examine(
 
 /// Repairs `partition.metadata` if its content `text` is a truncated or slightly corrupt version of the file
 /// for the checkpoint's topic. Returns that topic's id if it did.
-pub(crate) fn mend_topic_id(
+pub(crate) fn repair_topic_id(
     dir: &Path,
     text: &str,
     checkpoint: Option<&Checkpoint>,
-) -> Result<Option<TopicId>, Fault> {
+) -> Result<Option<TopicId>, StorageError> {
     let Some(id) = checkpoint.map(|known| known.topic_id).filter(|id| !id.is_zero()) else { return Ok(None) };
     let path = dir.join(names::PARTITION_METADATA);
     let expected = text::partition_metadata_text(id);
@@ -191,7 +192,7 @@ pub(crate) fn mend_topic_id(
         "{} is corrupt and is being rewritten with the topic id {id}. Check the disk",
         path.display()
     );
-    text::replace(&path, expected.as_bytes(), true).or_else(Fault::unless_temporary)?;
+    text::replace(&path, expected.as_bytes(), true).or_else(StorageError::unless_temporary)?;
     Ok(Some(id))
 }
 
@@ -200,8 +201,8 @@ pub(crate) fn mend_topic_id(
 pub(crate) fn stored_checkpoint(
     shared: &SharedDir,
     partition: &TopicPartition,
-) -> Result<Option<Vec<u8>>, Fault> {
-    if shared.start.ours() {
+) -> Result<Option<Vec<u8>>, StorageError> {
+    if shared.last_shutdown.ours() {
         shared.store.get(Family::Index, &names::checkpoint_key(partition))
     } else {
         Ok(None)
@@ -221,30 +222,34 @@ fn expected_by(
     partition: &TopicPartition,
     listing: &Listing,
     start: Offset,
-) -> Expected {
+) -> ExpectedLog {
     // Raft detects gaps in the metadata log itself, and a snapshot may replace its oldest segments.
     let first = match &*partition.topic == METADATA_TOPIC {
         true => listing.segments.first().map_or(0, |&(base, _)| base),
         false => checkpoint.next_needed(0),
     };
-    Expected { start: start.max(first), synced: checkpoint.recovery_point, gaps: Gaps::Known }
+    ExpectedLog { start: start.max(first), synced: checkpoint.recovery_point, gaps: GapPolicy::Known }
 }
 
 /// Returns the records that a log without a valid checkpoint must have, according to Kafka's checkpoint
 /// files. `nameless` is the checkpoint of a log that has lost its topic id.
-fn expected_by_texts(
+fn expected_by_kafka_checkpoints(
     shared: &SharedDir,
     partition: &TopicPartition,
     dir: &Path,
     listing: &Listing,
     start: Offset,
     nameless: Option<&Checkpoint>,
-) -> Result<Expected, Fault> {
-    let texts = &shared.texts;
+) -> Result<ExpectedLog, StorageError> {
+    let texts = &shared.kafka_checkpoints;
     let [flushed, cleaned] = [&texts.recovery_points, &texts.cleaned].map(|of| of.get(partition).copied());
     // A log that an earlier startup could not open has not been checkpointed since, so it is treated as after
     // a crash of Kafka.
-    let last_run = if shared.losses.contains_key(partition) { Start::ForeignUnclean } else { shared.start };
+    let last_run = if shared.losses.contains_key(partition) {
+        LastShutdown::KafkaUncleanOrUnknown
+    } else {
+        shared.last_shutdown
+    };
     // If Ottla used the directory last, the recovery point in Kafka's file may describe an earlier log with
     // the same name.
     let by_others = if last_run.ours() { None } else { flushed };
@@ -253,8 +258,10 @@ fn expected_by_texts(
     let (first, normal) = match (listing.newest_kafka_index, last_run) {
         _ if &*partition.topic == METADATA_TOPIC => (first, Some(Offset::MAX)),
         // Any gap may be normal, because Kafka's followers also copy the gaps of their leaders.
-        (Some(_), Start::Clean | Start::ForeignClean) => (first, Some(Offset::MAX)),
-        (Some(_), Start::Killed | Start::ForeignUnclean) => (first, flushed.max(cleaned)),
+        (Some(_), LastShutdown::Clean | LastShutdown::KafkaClean) => (first, Some(Offset::MAX)),
+        (Some(_), LastShutdown::Unclean | LastShutdown::KafkaUncleanOrUnknown) => {
+            (first, flushed.max(cleaned))
+        }
         (None, _) => match nameless {
             Some(known) => (known.next_needed(0).max(known.log_start), cleaned),
             None => (start_of_epochs(dir, listing)?.unwrap_or(first), cleaned),
@@ -265,17 +272,17 @@ fn expected_by_texts(
     // lost its topic id, or it is too new to have a checkpoint, so that no records count as synced. A missing
     // `leader-epoch-checkpoint` shows the latter, because the first checkpoint is synced before that file is
     // created.
-    let is_young = last_run == Start::Killed && !listing.has_epochs && !listing.has_kafka_files;
+    let is_young = last_run == LastShutdown::Unclean && !listing.has_epochs && !listing.has_kafka_files;
     let gaps = match normal {
-        None if is_young || nameless.is_some() => Gaps::Known,
-        _ => Gaps::NormalUpTo(normal.unwrap_or(0)),
+        None if is_young || nameless.is_some() => GapPolicy::Known,
+        _ => GapPolicy::NormalUpTo(normal.unwrap_or(0)),
     };
-    Ok(Expected { start: start.max(first), synced: synced.unwrap_or(0), gaps })
+    Ok(ExpectedLog { start: start.max(first), synced: synced.unwrap_or(0), gaps })
 }
 
 /// Returns the log start according to `leader-epoch-checkpoint`, whose first entry advances with the log
 /// start. A log without this file has not had its first checkpoint yet, and begins at 0.
-fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, Fault> {
+fn start_of_epochs(dir: &Path, listing: &Listing) -> Result<Option<Offset>, StorageError> {
     // The epochs of a tiered log begin before its first segment, so a producer snapshot at that segment takes
     // precedence.
     let first = listing.segments.first().map(|&(base, _)| base);
@@ -297,49 +304,52 @@ fn stored_log_start(
     checkpoint: Option<&Checkpoint>,
 ) -> Offset {
     let stored = entry.map(|entry| entry.offset).or(checkpoint.map(|checkpoint| checkpoint.log_start));
-    let stored = if shared.start.ours() { stored } else { None };
-    stored.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0)
+    let stored = if shared.last_shutdown.ours() { stored } else { None };
+    stored.or_else(|| shared.kafka_checkpoints.log_starts.get(partition).copied()).unwrap_or(0)
 }
 
 /// Restores the remote prefix of a log. Returns the log start entry that must replace the one in the store,
 /// if any.
 fn restore_remote(
     shared: &SharedDir,
-    place: &Place,
+    place: &LogLocation,
     entry: Option<LogStart>,
     has_checkpoint: bool,
-    state: &mut State,
-) -> Result<Option<LogStart>, Fault> {
+    state: &mut LogState,
+) -> Result<Option<LogStart>, StorageError> {
     let offset = state.log_start;
     let is_same = entry.as_ref().is_some_and(|entry| entry.offset == offset);
-    if has_checkpoint || is_same && shared.start.ours() {
+    if has_checkpoint || is_same && shared.last_shutdown.ours() {
         entry.unwrap_or_default().apply_remote(state);
         return Ok(None);
     }
     // Kafka may have moved the local and the remote start in either direction since we stored them.
     let remote_before = entry.as_ref().and_then(|entry| entry.remote.as_ref());
-    let ours = if shared.start.ours() { entry.as_ref() } else { None };
-    let start = ours.map(|entry| remote_before.map_or(entry.offset, Remote::start));
-    let start = start.or_else(|| shared.texts.log_starts.get(&place.partition).copied());
-    let mut new =
-        LogStart { offset, remote: Remote::of_texts(&place.partition, start, state), ..Default::default() };
+    let ours = if shared.last_shutdown.ours() { entry.as_ref() } else { None };
+    let start = ours.map(|entry| remote_before.map_or(entry.offset, RemoteStart::start));
+    let start = start.or_else(|| shared.kafka_checkpoints.log_starts.get(&place.partition).copied());
+    let mut new = LogStart {
+        offset,
+        remote: RemoteStart::from_kafka_checkpoints(&place.partition, start, state),
+        ..Default::default()
+    };
     new.apply_remote(state);
     if new.remote.is_some() {
         new.producers = read_kafka_snapshot(&place.path(shared), offset)?;
     }
-    let is_outdated = entry.is_some() && !is_same && !shared.start.ours();
+    let is_outdated = entry.is_some() && !is_same && !shared.last_shutdown.ours();
     Ok((is_outdated || new.remote.is_some() || remote_before.is_some()).then_some(new))
 }
 
 /// Sets the log start, and empties a log that ends before it.
-fn restore_log_start(shared: &SharedDir, stored: Offset, state: &mut State, cleanup: &mut Cleanup) {
+fn restore_log_start(shared: &SharedDir, stored: Offset, state: &mut LogState, cleanup: &mut Cleanup) {
     state.log_start = stored.max(state.segments[0].base);
     if state.log_start > state.log_end {
         let files = state.segments.iter().filter(|segment| segment.size > 0);
         cleanup.removed.extend(files.map(|segment| (segment.base, "the log ends before its start offset")));
-        cleanup.cut.retain(|(_, torn)| torn.start == 0);
-        cleanup.starts_anew = true;
-        *state = State::empty(state.log_start, shared.clock.wall().0);
+        cleanup.truncations.retain(|(_, torn)| torn.start == 0);
+        cleanup.needs_empty_segment = true;
+        *state = LogState::empty(state.log_start, shared.clock.wall().0);
     }
 }
 
@@ -349,11 +359,11 @@ fn restore_epochs(
     file: Option<&Path>,
     checkpoint: Option<&Checkpoint>,
     last_of: &[(LeaderEpoch, Offset)],
-    state: &mut State,
-) -> Result<(), Fault> {
+    state: &mut LogState,
+) -> Result<(), StorageError> {
     let found = std::mem::take(&mut state.epochs);
     let as_it_was = checkpoint.is_none_or(|known| state.log_end >= known.log_end);
-    let clean = shared.start == Start::Clean && as_it_was;
+    let clean = shared.last_shutdown == LastShutdown::Clean && as_it_was;
     let known = match checkpoint {
         Some(checkpoint) => checkpoint.epochs.clone(),
         None => {

@@ -11,8 +11,8 @@ use ottla_records::{Batch, BatchHeader, Codec};
 use ottla_types::{LeaderEpoch, Offset};
 
 use crate::{
-    error::Fault,
-    segment::scan::{At, Scanner},
+    error::StorageError,
+    segment::scan::{ScanResult, Scanner},
 };
 
 /// Position of the magic byte in a header. The fields before it are offset, length and leader epoch.
@@ -26,31 +26,31 @@ const MAX_LENGTH: i32 = 16 << 20;
 
 /// The end offset and leader epoch of the log before a batch.
 #[derive(Clone, Copy)]
-pub(crate) struct Before {
+pub(crate) struct PrecedingBatch {
     pub(crate) end: Offset,
     pub(crate) epoch: Option<LeaderEpoch>,
 }
 
-impl Before {
+impl PrecedingBatch {
     /// True for a batch with the next offset and the same leader epoch.
-    pub(crate) fn is_continued_by(self, at: At) -> bool {
-        matches!(at, At::Batch(next) if (next.base_offset, Some(next.partition_leader_epoch)) == (self.end, self.epoch))
+    pub(crate) fn is_continued_by(self, at: ScanResult) -> bool {
+        matches!(at, ScanResult::Batch(next) if (next.base_offset, Some(next.partition_leader_epoch)) == (self.end, self.epoch))
     }
 }
 
 /// Writes a restored header to its segment.
-pub(crate) fn write(path: &Path, position: u64, header: &BatchHeader) -> Result<(), Fault> {
+pub(crate) fn write(path: &Path, position: u64, header: &BatchHeader) -> Result<(), StorageError> {
     tracing::warn!(path = %path.display(), position, "repaired a corrupt batch header: check the disk");
-    let file = File::options().write(true).open(path).map_err(Fault::io("open", path))?;
-    file.write_all_at(&header.to_bytes(), position).map_err(Fault::io("repair", path))?;
-    file.sync_data().map_err(Fault::io("sync", path))
+    let file = File::options().write(true).open(path).map_err(StorageError::io("open", path))?;
+    file.write_all_at(&header.to_bytes(), position).map_err(StorageError::io("repair", path))?;
+    file.sync_data().map_err(StorageError::io("sync", path))
 }
 
 /// Returns the correct header of the batch at `position`, if it differs from the stored one.
 pub(crate) fn restore(
     scanner: &mut Scanner<'_>,
     position: u64,
-    before: Before,
+    before: PrecedingBatch,
 ) -> io::Result<Option<BatchHeader>> {
     let Some(&stored) = scanner.bytes(position, BatchHeader::LEN)?.first_chunk() else { return Ok(None) };
     if stored == [0; BatchHeader::LEN] || scanner.may_be_unwritten(position, BatchHeader::CRC_FROM as u64)? {
@@ -70,7 +70,7 @@ pub(crate) fn restore(
     }
     if !scanner.is_checksum_valid(position, &header)? {
         // If a valid batch follows, the length is correct and the corruption is elsewhere in this batch.
-        if scanner.after_rotten(position, &header)?.is_some() {
+        if scanner.next_after_bit_rot(position, &header)?.is_some() {
             return Ok(None);
         }
         let Some(batch_length) = true_length(scanner, position, header, next_offset)? else {
@@ -79,10 +79,10 @@ pub(crate) fn restore(
         header.batch_length = batch_length;
     }
     let end = position + header.size_in_bytes() as u64;
-    if let At::Batch(next) = scanner.at(end)? {
+    if let ScanResult::Batch(next) = scanner.at(end)? {
         // If the batch after the next one disagrees with it, the next batch is the corrupt one.
         let (agrees_on_offset, agrees_on_epoch) = match scanner.at(end + next.size_in_bytes() as u64)? {
-            At::Batch(third) => (
+            ScanResult::Batch(third) => (
                 third.base_offset == next.next_offset(),
                 third.partition_leader_epoch == next.partition_leader_epoch,
             ),
@@ -130,7 +130,7 @@ fn true_length(
                 return Ok(None);
             }
             let header = BatchHeader { batch_length, ..header };
-            let batch = Batch { header, bytes: scanner.whole(position, &header)? };
+            let batch = Batch { header, bytes: scanner.read_batch(position, &header)? };
             let is_complete = batch.entries().and_then(|entries| entries.for_each(|_, _| ())).is_ok();
             return Ok(is_complete.then_some(batch_length));
         }

@@ -10,27 +10,27 @@ use std::{
     thread,
 };
 
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId};
 use rustix::fs::{Advice, fadvise};
 
 use crate::{
     disk::{parallel::in_parallel, text},
-    error::Fault,
+    error::StorageError,
     log::{
         Log,
         checkpoint::{self, Checkpoint},
         log_start::LogStart,
         reader::SharedDir,
-        state::{Closed, State},
+        state::{ClosedLogInfo, LogState},
     },
     names,
     recovery::{
-        examine::{Examined, Place, examine, mend_topic_id, stored_checkpoint},
+        examine::{ExaminedLog, LogLocation, examine, repair_topic_id, stored_checkpoint},
         loader::{LoadReport, Loader, PartitionLoader},
         producers,
     },
-    segment::{leftovers, write::PAGE},
+    segment::{partition_files, write::PAGE},
 };
 
 /// Startup uses one thread for this many logs, because on a newly attached disk each log waits for several
@@ -40,10 +40,10 @@ const LOGS_PER_THREAD: usize = 4;
 /// Opens all logs on `threads` threads. With 0, the number of threads is derived from the number of logs.
 pub(crate) fn load_all(
     shared: &Arc<SharedDir>,
-    places: &[Place],
+    places: &[LogLocation],
     loader: &dyn Loader,
     threads: usize,
-) -> Result<LoadReport, Fault> {
+) -> Result<LoadReport, StorageError> {
     let threads = match threads {
         0 => {
             let processors = thread::available_parallelism().map_or(1, NonZero::get);
@@ -66,8 +66,12 @@ pub(crate) fn load_all(
 }
 
 /// Opens the log of one directory. If that fails, the loader decides whether loading continues.
-fn load_found(shared: &Arc<SharedDir>, place: &Place, loader: &dyn Loader) -> Result<LoadReport, Fault> {
-    let Place { partition, future } = place;
+fn load_found(
+    shared: &Arc<SharedDir>,
+    place: &LogLocation,
+    loader: &dyn Loader,
+) -> Result<LoadReport, StorageError> {
+    let LogLocation { partition, future } = place;
     let loaded = read_topic_id(shared, place).and_then(|id| match id {
         Some(id) => {
             let one = match future {
@@ -79,28 +83,30 @@ fn load_found(shared: &Arc<SharedDir>, place: &Place, loader: &dyn Loader) -> Re
         None => {
             let dir = place.path(shared);
             tracing::warn!(path = %dir.display(), "removing an empty log whose creation was interrupted");
-            leftovers::clear(&dir)?;
+            partition_files::clear(&dir)?;
             // A directory that contains other files is kept, and later startups skip it too.
             let _ = fs::remove_dir(&dir);
             Ok(LoadReport::default())
         }
     });
-    loaded.or_else(|fault| {
+    loaded.or_else(|error| {
         if future.is_none() {
             // Keep the checkpoint after an overlap, because only the checkpoint can tell a restored file from
             // the remains of a truncation, at which the log would end.
-            let needs_checkpoint = matches!(fault, Fault::Overlap { .. }) && shared.start.ours();
-            loader.failed(partition, fault)?;
+            let needs_checkpoint =
+                matches!(error, StorageError::Overlap { .. }) && shared.last_shutdown.ours();
+            loader.failed(partition, error)?;
             if needs_checkpoint {
                 return Ok(LoadReport::default());
             }
-        } else if fault.is_damage() {
-            tracing::warn!("The future log of {partition} is corrupt and is renamed to -stray: {fault}");
-            let stray = names::aside(partition, shared.unique(TopicId::ZERO), names::Aside::Stray);
+        } else if error.is_corruption() {
+            tracing::warn!("The future log of {partition} is corrupt and is renamed to -stray: {error}");
+            let stray =
+                names::retired_dir(partition, shared.unique(TopicId::ZERO), names::RetiredDirKind::Stray);
             let from = place.path(shared);
-            fs::rename(&from, shared.path.join(stray)).map_err(Fault::io("rename", &from))?;
+            fs::rename(&from, shared.path.join(stray)).map_err(StorageError::io("rename", &from))?;
         } else {
-            return Err(fault);
+            return Err(error);
         }
         // After a clean shutdown of this run, the old checkpoint would count as valid. Delete it, so that the
         // next startup verifies the whole log.
@@ -111,7 +117,10 @@ fn load_found(shared: &Arc<SharedDir>, place: &Place, loader: &dyn Loader) -> Re
 
 /// Returns the topic id of a log. It is [`TopicId::ZERO`] if the log exists but its topic is unknown. `None`
 /// means that the process died while it created the log.
-pub(crate) fn read_topic_id(shared: &SharedDir, place: &Place) -> Result<Option<TopicId>, Fault> {
+pub(crate) fn read_topic_id(
+    shared: &SharedDir,
+    place: &LogLocation,
+) -> Result<Option<TopicId>, StorageError> {
     let partition = &place.partition;
     let dir = place.path(shared);
     let path = dir.join(names::PARTITION_METADATA);
@@ -119,7 +128,7 @@ pub(crate) fn read_topic_id(shared: &SharedDir, place: &Place) -> Result<Option<
     let written = text::parse_partition_metadata(&text).filter(|id| *id != TopicId::ZERO);
     if written.is_none_or(|id| text.trim_end() != text::partition_metadata_text(id)) {
         let known = stored_checkpoint(shared, partition)?.as_deref().and_then(Checkpoint::from_bytes);
-        if let Some(id) = mend_topic_id(&dir, &text, known.as_ref())? {
+        if let Some(id) = repair_topic_id(&dir, &text, known.as_ref())? {
             return Ok(Some(id));
         }
     }
@@ -127,8 +136,8 @@ pub(crate) fn read_topic_id(shared: &SharedDir, place: &Place) -> Result<Option<
         return Ok(written);
     }
     let start = LogStart::read(&shared.store, partition, TopicId::ZERO)?.map(|start| start.offset);
-    let start = start.or_else(|| shared.texts.log_starts.get(partition).copied()).unwrap_or(0);
-    if start == 0 && leftovers::list(&dir)?.segments.iter().all(|&segment| segment == (0, 0)) {
+    let start = start.or_else(|| shared.kafka_checkpoints.log_starts.get(partition).copied()).unwrap_or(0);
+    if start == 0 && partition_files::list(&dir)?.segments.iter().all(|&segment| segment == (0, 0)) {
         return Ok(None);
     }
     // A power failure can leave zeros in a file that was not synced.
@@ -137,33 +146,31 @@ pub(crate) fn read_topic_id(shared: &SharedDir, place: &Place) -> Result<Option<
     }
     let what = "it has no topic id, so the partition stays offline. Stop the broker and remove this file to assign the \
                 log to the topic of that name, or move the directory away to start with an empty log";
-    Err(Fault::Damaged { path, what: what.into() })
+    Err(StorageError::Corrupt { path, what: what.into() })
 }
 
 /// Opens one log and passes it to `loader`.
 pub(crate) fn load_one(
     shared: &Arc<SharedDir>,
-    place: &Place,
+    place: &LogLocation,
     loader: Box<dyn PartitionLoader>,
     topic_id: TopicId,
-) -> Result<LoadReport, Fault> {
+) -> Result<LoadReport, StorageError> {
     let config = loader.config();
     let partition = &place.partition;
     let (mut state, found) = examine(shared, place, topic_id, &config)?;
     let stored = shared.stored_loss(partition, found.topic_id);
     // The metadata log is never closed, because Raft repairs it.
     let new = if &*partition.topic == METADATA_TOPIC { None } else { found.loss(state.log_end) };
-    let loss = Loss::merge(stored, new, state.log_start);
+    let loss = LogLoss::merge(stored, new, state.log_start);
     if let Some(loss) = loss {
-        let problem = if new.is_some() {
-            found.problem()
-        } else {
-            "an earlier startup found them missing".to_owned()
-        };
+        let problem =
+            if new.is_some() { found.problem() } else { "an earlier startup found them missing".to_owned() };
         report_loss(shared, place, loss, &problem);
         if loss.is_closed() {
-            let closed = Some(Box::new(Closed { end: state.end_of_files(), size: state.size(), problem }));
-            state = State { closed, ..State::empty(0, shared.clock.wall().0) };
+            let closed =
+                Some(Box::new(ClosedLogInfo { end: state.end_of_files(), size: state.size(), problem }));
+            state = LogState { closed, ..LogState::empty(0, shared.clock.wall().0) };
         }
     }
     let mut log = Log::new(shared, partition, found.topic_id, state, place.future.clone(), config);
@@ -176,7 +183,7 @@ pub(crate) fn load_one(
         // stored.
         let is_needed = new.is_some() && !log.is_closed();
         let result = shared.store_loss(partition, found.topic_id, loss);
-        result.or_else(|fault| if is_needed { Err(fault) } else { fault.unless_temporary() })?;
+        result.or_else(|error| if is_needed { Err(error) } else { error.unless_temporary() })?;
     }
     log.loss = loss.map(Box::new);
     if log.is_closed() {
@@ -188,14 +195,14 @@ pub(crate) fn load_one(
     Ok(LoadReport { logs: 1, ..found.report })
 }
 
-fn report_loss(shared: &SharedDir, place: &Place, loss: Loss, problem: &str) {
+fn report_loss(shared: &SharedDir, place: &LogLocation, loss: LogLoss, problem: &str) {
     let consequence = match loss {
-        Loss::Start { .. } => {
+        LogLoss::Start { .. } => {
             "The log now starts at a later offset. If the leader has the missing records, this replica \
              replicates the whole log again"
         }
-        Loss::End | Loss::Salvaged { .. } => "They are fetched from another replica if possible",
-        Loss::Closed { .. } => {
+        LogLoss::End | LogLoss::Salvaged { .. } => "They are fetched from another replica if possible",
+        LogLoss::Closed { .. } => {
             "The log stays closed and unchanged until another replica leads. If there is none, stop the \
              broker and restore the files, or discard the missing records with an unclean election or \
              `ottla storage salvage`"
@@ -206,7 +213,11 @@ fn report_loss(shared: &SharedDir, place: &Place, loss: Loss, problem: &str) {
 }
 
 /// Restores the producer state of a log whose files need no more changes, and passes the log to `loader`.
-pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLoader>) -> Result<(), Fault> {
+pub(crate) fn finish(
+    log: Log,
+    found: &ExaminedLog,
+    mut loader: Box<dyn PartitionLoader>,
+) -> Result<(), StorageError> {
     let reader = log.reader();
     let shared = &reader.shared;
     let checkpoint = found.checkpoint.as_ref();
@@ -216,14 +227,18 @@ pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLo
         shared.forget_checkpoint(log.partition())?;
     }
     if found.has_kafka_files && (checkpoint.is_none() || found.report.truncated_bytes > 0) {
-        leftovers::remove_all(leftovers::of_kafka(&reader.path(), None, log.log_end())?)?;
+        partition_files::remove_all(partition_files::stale_kafka_files(
+            &reader.path(),
+            None,
+            log.log_end(),
+        )?)?;
     }
     if let Some(entry) = &found.new_start {
         entry.write(&reader)?;
         shared.sync_store()?;
     }
-    if found.put_back_end > 0 {
-        keep_put_back(&log, found.put_back_end).or_else(Fault::unless_temporary)?;
+    if found.restored_end > 0 {
+        preserve_restored_segments(&log, found.restored_end).or_else(StorageError::unless_temporary)?;
     }
     producers::restore(&log, checkpoint, &found.findings, &mut *loader)?;
     let was_closed = reader.state.write().closed.take().is_some();
@@ -252,7 +267,7 @@ pub(crate) fn finish(log: Log, found: &Examined, mut loader: Box<dyn PartitionLo
 
 /// Preserves the segments that an operator has restored by hard-linking them into a `-stray` directory.
 /// Retention may be about to delete them, and so does a follower whose leader no longer has them.
-fn keep_put_back(log: &Log, end: Offset) -> Result<(), Fault> {
+fn preserve_restored_segments(log: &Log, end: Offset) -> Result<(), StorageError> {
     let path = log.keep_segments(Offset::MIN..end)?;
     tracing::warn!(
         "{} has its records before offset {end} again. Because retention or its leader may delete them, the \

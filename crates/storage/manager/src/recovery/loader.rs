@@ -6,7 +6,7 @@ use ottla_records::{Batch, BatchHeader};
 use ottla_types::{Offset, TopicId, TopicPartition};
 use parking_lot::Mutex;
 
-use crate::{config::LogConfig, error::Fault, log::Log, recovery::loss::MissingLog};
+use crate::{config::LogConfig, error::StorageError, log::Log, recovery::loss::MissingLog};
 
 /// Receives the logs of a log directory while [`crate::LogDir::load`] opens them on several threads.
 pub trait Loader: Sync {
@@ -39,9 +39,9 @@ pub trait Loader: Sync {
     ///
     /// # Errors
     /// Return the error to stop loading, as the default implementation does.
-    fn failed(&self, partition: &TopicPartition, fault: Fault) -> Result<(), Fault> {
+    fn failed(&self, partition: &TopicPartition, error: StorageError) -> Result<(), StorageError> {
         let _ = partition;
-        Err(fault)
+        Err(error)
     }
 }
 
@@ -65,12 +65,12 @@ pub trait PartitionLoader: Send {
 
 /// A loader that only collects the logs.
 #[derive(Debug, Default)]
-pub struct Collect {
+pub struct CollectingLoader {
     config: Arc<LogConfig>,
     logs: Arc<Mutex<Vec<Log>>>,
 }
 
-impl Collect {
+impl CollectingLoader {
     /// Creates a loader that opens every log with `config`.
     #[must_use]
     pub fn new(config: LogConfig) -> Self {
@@ -86,13 +86,13 @@ impl Collect {
     }
 }
 
-impl Loader for Collect {
+impl Loader for CollectingLoader {
     fn begin(&self, _: &TopicPartition, _: TopicId) -> Box<dyn PartitionLoader> {
         Box::new(Self { config: Arc::clone(&self.config), logs: Arc::clone(&self.logs) })
     }
 }
 
-impl PartitionLoader for Collect {
+impl PartitionLoader for CollectingLoader {
     fn config(&self) -> Arc<LogConfig> {
         Arc::clone(&self.config)
     }

@@ -5,11 +5,11 @@
 
 use std::{collections::HashSet, ops::ControlFlow};
 
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{METADATA_TOPIC, Offset, TopicId, TopicPartition};
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{
         Log,
         checkpoint::Checkpoint,
@@ -17,7 +17,7 @@ use crate::{
         reader::{LogReader, SharedDir},
     },
     names,
-    store::{Family, Store, clean_shutdown::Start},
+    store::{Family, Store, clean_shutdown::LastShutdown},
 };
 
 /// A log that had records, and whose directory is gone.
@@ -32,7 +32,7 @@ pub struct MissingLog {
 }
 
 /// Reads all losses.
-pub(crate) fn read_all(store: &Store) -> Result<Losses, Fault> {
+pub(crate) fn read_all(store: &Store) -> Result<Losses, StorageError> {
     let mut losses = Losses::new();
     store.scan(Family::Index, names::LOSSES.start, names::LOSSES.end, |key, value| {
         losses.extend(names::parse_key(key).zip(decode(value)));
@@ -41,16 +41,16 @@ pub(crate) fn read_all(store: &Store) -> Result<Losses, Fault> {
     Ok(losses)
 }
 
-fn decode(value: &[u8]) -> Option<(TopicId, Loss)> {
+fn decode(value: &[u8]) -> Option<(TopicId, LogLoss)> {
     let (id, mut rest) = value.split_first_chunk()?;
     // Even an entry that this version cannot decode shows that the log is incomplete.
-    let loss = Loss::read(&mut rest).flatten().unwrap_or(Loss::Salvaged { former_start: None, gap: 0 });
+    let loss = LogLoss::read(&mut rest).flatten().unwrap_or(LogLoss::Salvaged { former_start: None, gap: 0 });
     Some((TopicId(uuid::Uuid::from_bytes(*id)), loss))
 }
 
 impl SharedDir {
     /// Returns the loss that an earlier run has stored for this log.
-    pub(crate) fn stored_loss(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Loss> {
+    pub(crate) fn stored_loss(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<LogLoss> {
         let is_meant = |id: TopicId| id == topic_id || id.is_zero() || topic_id.is_zero();
         self.losses.get(partition).filter(|(id, _)| is_meant(*id)).map(|(_, loss)| *loss)
     }
@@ -61,8 +61,8 @@ impl SharedDir {
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
-        loss: Option<Loss>,
-    ) -> Result<(), Fault> {
+        loss: Option<LogLoss>,
+    ) -> Result<(), StorageError> {
         let key = names::loss_key(partition);
         let mut changes = self.store.changes();
         if loss.is_none() {
@@ -70,7 +70,7 @@ impl SharedDir {
             return self.commit_to_sync(changes);
         }
         let mut value = topic_id.0.as_bytes().to_vec();
-        Loss::write(loss, &mut value);
+        LogLoss::write(loss, &mut value);
         changes.put(Family::Index, &key, &value);
         changes.commit_synced()
     }
@@ -79,7 +79,7 @@ impl SharedDir {
 impl Log {
     /// Returns the loss of records that was detected for this log, at this startup or an earlier one.
     #[must_use]
-    pub fn loss(&self) -> Option<Loss> {
+    pub fn loss(&self) -> Option<LogLoss> {
         self.loss.as_deref().copied()
     }
 
@@ -94,8 +94,8 @@ impl Log {
     /// [`LogDir::sync_store`](crate::LogDir::sync_store).
     ///
     /// # Errors
-    /// [`Fault`] if the store fails.
-    pub fn set_loss(&mut self, loss: Option<Loss>) -> Result<(), Fault> {
+    /// [`StorageError`] if the store fails.
+    pub fn set_loss(&mut self, loss: Option<LogLoss>) -> Result<(), StorageError> {
         if loss != self.loss() {
             self.reader.shared.store_loss(self.partition(), self.topic_id(), loss)?;
             self.loss = loss.map(Box::new);
@@ -107,7 +107,7 @@ impl Log {
 impl LogReader {
     /// Describes the records that are missing from a closed log. `None` if the log is open.
     #[must_use]
-    pub fn problem(&self) -> Option<String> {
+    pub fn loss_description(&self) -> Option<String> {
         self.state.read().closed.as_ref().map(|closed| closed.problem.clone())
     }
 }
@@ -116,11 +116,11 @@ impl LogReader {
 pub(crate) fn missing(
     shared: &SharedDir,
     present: &HashSet<&TopicPartition>,
-) -> Result<Vec<MissingLog>, Fault> {
+) -> Result<Vec<MissingLog>, StorageError> {
     let is_gone = |name: &TopicPartition| !present.contains(name) && &*name.topic != METADATA_TOPIC;
     let mut missing = Vec::new();
-    if shared.start == Start::ForeignClean {
-        let gone = shared.texts.recovery_points.iter().filter(|(name, _)| is_gone(name));
+    if shared.last_shutdown == LastShutdown::KafkaClean {
+        let gone = shared.kafka_checkpoints.recovery_points.iter().filter(|(name, _)| is_gone(name));
         missing.extend(gone.map(|(name, synced)| (name.clone(), TopicId::ZERO, *synced)));
     }
     shared.store.scan(Family::Index, names::CHECKPOINTS.start, names::CHECKPOINTS.end, |key, value| {

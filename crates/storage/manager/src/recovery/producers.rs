@@ -7,15 +7,15 @@ use ottla_records::{Batch, BatchHeader};
 use ottla_types::Offset;
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{
         Log,
         checkpoint::{self, Checkpoint},
-        reader::{LogReader, verify::SKIP_ALL, view::View},
-        state::Snapshots,
+        reader::{LogReader, verify::SKIP_ALL, view::SegmentView},
+        state::ProducerSnapshots,
     },
     recovery::loader::PartitionLoader,
-    segment::scan::{HEADERS, Scanner},
+    segment::scan::{HEADER_WINDOW, Scanner},
 };
 
 /// Slots in the store: the latest snapshot, and the latest one whose batches were synced.
@@ -27,40 +27,40 @@ type Visit<'a> = dyn FnMut(&BatchHeader, Option<&Batch>) + 'a;
 
 /// What the verification during recovery found out that matters for the producer state.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct ProducerScanResult {
     /// Batches from this offset on do not affect the producer state, and need not be read again.
-    pub(crate) quiet_from: Offset,
+    pub(crate) replay_end: Offset,
     /// True if a corrupt batch was kept in the log.
-    pub(crate) has_damage: bool,
+    pub(crate) has_corruption: bool,
 }
 
 /// Passes the snapshot to the owner, and the batches that came after it.
 pub(crate) fn restore(
     log: &Log,
     known: Option<&Checkpoint>,
-    findings: &Findings,
+    findings: &ProducerScanResult,
     loader: &mut dyn PartitionLoader,
-) -> Result<(), Fault> {
-    let Findings { quiet_from, has_damage } = *findings;
+) -> Result<(), StorageError> {
+    let ProducerScanResult { replay_end: quiet_from, has_corruption } = *findings;
     let reader = &log.reader();
     let log_start = reader.log_start();
     let log_end = reader.log_end();
     let mut snapshots = match known {
         Some(checkpoint) => valid_snapshots(reader, checkpoint, checkpoint.recovery_point.min(log_end))?,
-        None => Snapshots::default(),
+        None => ProducerSnapshots::default(),
     };
     if log_start > 0 && snapshots.latest.as_ref().is_none_or(|(offset, _)| *offset <= log_start) {
         // A snapshot before the log start is useless, because the batches between the two may be deleted. A
         // snapshot at the log start can have open transactions. As in Kafka, they are dropped at startup,
         // unless their records are in remote storage.
         let latest = reader.producers_at_start()?.map(|producers| (log_start, producers));
-        snapshots = Snapshots { latest, version: 1, ..Snapshots::default() };
+        snapshots = ProducerSnapshots { latest, version: 1, ..ProducerSnapshots::default() };
     }
     let restored = snapshots.latest.as_ref().filter(|(offset, bytes)| loader.restore(*offset, bytes));
     let from = restored.map_or(log_start, |(offset, _)| *offset);
     let whole = restored.is_none();
     let visit: &mut Visit<'_> = &mut |header, control| loader.batch(header, control);
-    let seen = match known.is_some() || has_damage {
+    let seen = match known.is_some() || has_corruption {
         true => replay_verified(reader, from..quiet_from, visit)?,
         // Verification would find nothing, because the index was just built from these same headers.
         false => replay(reader, from..quiet_from, visit)?,
@@ -70,7 +70,7 @@ pub(crate) fn restore(
         snapshots.synced = None;
         snapshots.version = 1;
     }
-    snapshots.quiet = !seen;
+    snapshots.covers_log_end = !seen;
     reader.state.write().snapshots = snapshots;
     Ok(())
 }
@@ -81,15 +81,15 @@ pub(crate) fn valid_snapshots(
     reader: &LogReader,
     checkpoint: &Checkpoint,
     valid_to: Offset,
-) -> Result<Snapshots, Fault> {
-    let mut snapshots = Snapshots::default();
+) -> Result<ProducerSnapshots, StorageError> {
+    let mut snapshots = ProducerSnapshots::default();
     let mut newest = None;
     for (slot, offset) in [(SYNCED, checkpoint.synced_snapshot), (LATEST, checkpoint.latest_snapshot)] {
         let Some(offset) = offset else { continue };
         let Some(bytes) = checkpoint::read_snapshot(&reader.shared.store, reader.partition(), slot)? else {
             continue;
         };
-        let quiet = slot == LATEST && checkpoint.quiet;
+        let quiet = slot == LATEST && checkpoint.covers_log_end;
         let offset = match offset <= valid_to {
             true if quiet => offset.max(checkpoint.log_end.min(valid_to)),
             true => offset,
@@ -109,12 +109,12 @@ pub(crate) fn valid_snapshots(
     Ok(snapshots)
 }
 
-/// Same as [`replay`], but skips corrupt batches, which [`LogReader::damage`] then reports.
+/// Same as [`replay`], but skips corrupt batches, which [`LogReader::corruption`] then reports.
 pub(crate) fn replay_verified(
     reader: &LogReader,
     offsets: Range<Offset>,
     visit: &mut Visit<'_>,
-) -> Result<bool, Fault> {
+) -> Result<bool, StorageError> {
     let mut seen = false;
     for view in reader.views().iter().filter(|view| overlaps(view, &offsets)) {
         let start = reader.start_for(view, offsets.start)?.map_or(0, |(position, _)| position);
@@ -126,10 +126,10 @@ pub(crate) fn replay_verified(
         })?;
     }
     // The corrupt batches may have come from producers with ids.
-    Ok(seen || !reader.damage().is_empty())
+    Ok(seen || !reader.corruption().is_empty())
 }
 
-fn overlaps(view: &View, offsets: &Range<Offset>) -> bool {
+fn overlaps(view: &SegmentView, offsets: &Range<Offset>) -> bool {
     view.size > 0 && view.handle.base.max(offsets.start) < view.end.min(offsets.end)
 }
 
@@ -137,11 +137,11 @@ fn overlaps(view: &View, offsets: &Range<Offset>) -> bool {
 fn pass(
     reader: &LogReader,
     scanner: &mut Scanner<'_>,
-    view: &View,
+    view: &SegmentView,
     at: u64,
     header: BatchHeader,
     visit: &mut Visit<'_>,
-) -> Result<bool, Fault> {
+) -> Result<bool, StorageError> {
     let control = header.is_control().then(|| reader.batch(scanner, view, at, header)).transpose()?;
     visit(&header, control.as_ref());
     Ok(header.has_producer_id())
@@ -149,18 +149,18 @@ fn pass(
 
 /// Passes every batch in `offsets` to `visit`. Returns true if one of them came from a producer with an
 /// id.
-fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> Result<bool, Fault> {
+fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> Result<bool, StorageError> {
     let from = offsets.start;
     let mut seen = false;
     for view in reader.views().into_iter().filter(|view| overlaps(view, &offsets)) {
         let file = reader.open_segment(&view.handle)?;
         let mut window = Vec::new();
-        let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
+        let mut scanner = Scanner::new(&file, view.size, HEADER_WINDOW, &mut window);
         let mut at = reader.start_for(&view, from)?.map_or(0, |(position, _)| position);
         while let Some(header) = reader.header(&mut scanner, &view, at)?
             && header.base_offset < offsets.end
         {
-            let read = |e| Fault::io("read", reader.segment_path(view.handle.base))(e);
+            let read = |e| StorageError::io("read", reader.segment_path(view.handle.base))(e);
             if header.is_control() && !scanner.is_checksum_valid(at, &header).map_err(read)? {
                 return Ok(replay_verified(reader, header.base_offset.max(from)..offsets.end, visit)? || seen);
             }

@@ -11,35 +11,35 @@ use std::{
     sync::Arc,
 };
 
-use ottla_storage_core::recovery::{self, Expected, Judgement, judge};
+use ottla_storage_core::recovery::{self, ExpectedLog, RecoveryPlan, plan_recovery};
 use ottla_types::{METADATA_TOPIC, Offset, TopicPartition};
 use rustix::fs::{Advice, fadvise};
 
 use crate::{
     config::LogConfig,
     disk::sync_failure,
-    error::Fault,
+    error::StorageError,
     log::{
         checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
         epochs,
         reader::SharedDir,
-        state::{NONE, Segment, State, Stored},
+        state::{LogState, NO_TIMESTAMP, Segment, StoredIndexPrefix},
     },
     names,
     recovery::{
         cleanup::Cleanup,
-        header_repair::{self, Before},
+        header_repair::{self, PrecedingBatch},
         loader::LoadReport,
-        producers::Findings,
+        producers::ProducerScanResult,
     },
     segment::{
         file_cache::SealedIndex,
         index::{self, Index},
-        leftovers::Listing,
-        recently_verified::Recent,
-        scan::{At, HEADERS, Scanner, WHOLE},
+        partition_files::Listing,
+        recently_verified::RecentRanges,
+        scan::{CHECKSUM_WINDOW, HEADER_WINDOW, ScanResult, Scanner},
     },
-    store::{Family, clean_shutdown::Start},
+    store::{Family, clean_shutdown::LastShutdown},
 };
 
 /// A log that is being rebuilt.
@@ -54,14 +54,14 @@ pub(crate) struct Rebuild<'a> {
     /// Index of the last segment.
     index: Index,
     /// Part of `index` that is already in the store.
-    stored: Option<Stored>,
+    stored: Option<StoredIndexPrefix>,
     log_end: Offset,
     epochs: Vec<(i32, Offset)>,
     /// Base offset of the last verified batch of each epoch.
-    pub(crate) last_of: Vec<(i32, Offset)>,
-    pub(crate) findings: Findings,
+    pub(crate) last_batch_of_epoch: Vec<(i32, Offset)>,
+    pub(crate) findings: ProducerScanResult,
     /// Base offset of the first file whose synced batches differ from those that the checkpoint describes.
-    pub(crate) foreign: Option<Offset>,
+    pub(crate) mismatched_segment: Option<Offset>,
     /// True while the checkpoint has matched every segment.
     trusts_checkpoint: bool,
     /// True if the files contradict the checkpoint.
@@ -99,9 +99,9 @@ impl<'a> Rebuild<'a> {
             stored: None,
             log_end: 0,
             epochs: Vec::new(),
-            last_of: Vec::new(),
-            findings: Findings::default(),
-            foreign: None,
+            last_batch_of_epoch: Vec::new(),
+            findings: ProducerScanResult::default(),
+            mismatched_segment: None,
             trusts_checkpoint: checkpoint.is_some(),
             stale: false,
             window: Vec::new(),
@@ -113,17 +113,17 @@ impl<'a> Rebuild<'a> {
     pub(crate) fn run(
         &mut self,
         listing: &mut Listing,
-        expected: &Expected,
+        expected: &ExpectedLog,
         cleanup: &mut Cleanup,
-    ) -> Result<Judgement, Fault> {
+    ) -> Result<RecoveryPlan, StorageError> {
         let found = self.verify(listing, cleanup)?;
-        let judgement = judge(expected, &found);
+        let judgement = plan_recovery(expected, &found);
         // Keep the files as strays if a crash is an unlikely cause: a crash rarely loses the oldest file but
         // keeps later ones, and a clean shutdown loses none.
         let is_first_gone =
             judgement.keep == 0 && found.first().is_some_and(|first| first.base > expected.start);
-        let keeps_files =
-            (is_first_gone || self.shared.start == Start::Clean) && &*self.partition.topic != METADATA_TOPIC;
+        let keeps_files = (is_first_gone || self.shared.last_shutdown == LastShutdown::Clean)
+            && &*self.partition.topic != METADATA_TOPIC;
         // Newest first, so that if a crash interrupts the removal, the remaining files still show the same
         // corruption.
         for (base, size) in listing.segments.drain(judgement.keep..).rev() {
@@ -135,7 +135,7 @@ impl<'a> Rebuild<'a> {
         }
         for (segment, (base, size)) in self.segments.iter().zip(&mut listing.segments) {
             if segment.size < *size {
-                cleanup.cut.push((*base, segment.size..*size));
+                cleanup.truncations.push((*base, segment.size..*size));
                 self.report.truncated_bytes += *size - segment.size;
                 *size = segment.size;
             }
@@ -156,7 +156,7 @@ impl<'a> Rebuild<'a> {
         &mut self,
         listing: &mut Listing,
         cleanup: &mut Cleanup,
-    ) -> Result<Vec<recovery::Segment>, Fault> {
+    ) -> Result<Vec<recovery::VerifiedSegment>, StorageError> {
         let files = std::mem::take(&mut listing.segments);
         let mut found = Vec::new();
         for (place, &(base, size)) in files.iter().enumerate() {
@@ -179,9 +179,9 @@ impl<'a> Rebuild<'a> {
     /// later ones would be removed.
     fn refuse_overlap(
         &self,
-        earlier: &[recovery::Segment],
-        segment: &recovery::Segment,
-    ) -> Result<(), Fault> {
+        earlier: &[recovery::VerifiedSegment],
+        segment: &recovery::VerifiedSegment,
+    ) -> Result<(), StorageError> {
         if segment.torn
             && segment.empty
             && let Some(other) = earlier.iter().find(|other| segment.base < other.end)
@@ -192,7 +192,7 @@ impl<'a> Rebuild<'a> {
                  the partition loses the records of the moved files",
                 self.path(other.base).display()
             );
-            return Err(Fault::Overlap { path: self.path(segment.base), what });
+            return Err(StorageError::Overlap { path: self.path(segment.base), what });
         }
         Ok(())
     }
@@ -208,7 +208,7 @@ impl<'a> Rebuild<'a> {
 
     /// True if the synced batches of a segment differ from those that the checkpoint describes, which can
     /// happen with a file from a backup.
-    fn is_foreign(&self, segment: &Segment) -> bool {
+    fn differs_from_checkpoint(&self, segment: &Segment) -> bool {
         let Some(checkpoint) = self.checkpoint else { return false };
         let differs = |(place, end): (usize, Offset)| {
             let size = checkpoint.segments[place].size;
@@ -226,7 +226,7 @@ impl<'a> Rebuild<'a> {
         base: Offset,
         size: u64,
         next_base: Option<Offset>,
-    ) -> Result<recovery::Segment, Fault> {
+    ) -> Result<recovery::VerifiedSegment, StorageError> {
         let from = self.start_of_check(base, size, next_base)?;
         let mut segment = Segment::new(base, self.created(base));
         segment.size = from.position;
@@ -234,7 +234,7 @@ impl<'a> Rebuild<'a> {
         segment.first_timestamp = from.first_timestamp;
         self.log_end = self.log_end.max(from.expected).max(base);
         if from.position > 0 {
-            self.findings.quiet_from = self.log_end;
+            self.findings.replay_end = self.log_end;
         }
         if let Some(mut index) = from.index {
             if from.position < size {
@@ -242,16 +242,17 @@ impl<'a> Rebuild<'a> {
                 self.report.recovered = 1;
             }
             match next_base {
-                Some(_) => *segment.handle.index.lock() = SealedIndex::Held(Arc::new(index)),
+                Some(_) => *segment.handle.index.lock() = SealedIndex::Unstored(Arc::new(index)),
                 None => self.index = index,
             }
         }
-        self.foreign = self.foreign.or(self.is_foreign(&segment).then_some(base));
+        self.mismatched_segment =
+            self.mismatched_segment.or(self.differs_from_checkpoint(&segment).then_some(base));
         let empty = segment.size == 0;
         let torn = segment.size < size;
         self.segments.push(segment);
         let known_end = if torn { None } else { self.known_end(base, size) };
-        Ok(recovery::Segment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
+        Ok(recovery::VerifiedSegment { base, end: self.log_end.max(known_end.unwrap_or(base)), empty, torn })
     }
 
     /// Returns the offset at which the checkpoint expects the next file, provided that this file matches the
@@ -279,12 +280,12 @@ impl<'a> Rebuild<'a> {
         base: Offset,
         size: u64,
         next_base: Option<Offset>,
-    ) -> Result<CheckStart, Fault> {
+    ) -> Result<CheckStart, StorageError> {
         let whole_segment = CheckStart {
             position: 0,
             expected: base,
-            max_timestamp: NONE,
-            first_timestamp: NONE,
+            max_timestamp: NO_TIMESTAMP,
+            first_timestamp: NO_TIMESTAMP,
             index: Some(Index::default()),
         };
         let Some(checkpoint) = self.checkpoint else { return Ok(whole_segment) };
@@ -327,7 +328,7 @@ impl<'a> Rebuild<'a> {
             if active {
                 let entries = index.len();
                 let generation = index.generation();
-                self.stored = Some(Stored { base, entries, generation });
+                self.stored = Some(StoredIndexPrefix { base, entries, generation });
             }
             from.index = Some(index);
             return Ok(from);
@@ -348,7 +349,7 @@ impl<'a> Rebuild<'a> {
         checkpoint: &Checkpoint,
         record: &SegmentRecord,
         active: bool,
-    ) -> Result<Option<Index>, Fault> {
+    ) -> Result<Option<Index>, StorageError> {
         let store = &self.shared.store;
         if !active {
             let bytes = store.get(Family::Index, &names::sealed_key(self.partition, record.base))?;
@@ -378,13 +379,14 @@ impl<'a> Rebuild<'a> {
         index: &mut Index,
         mut size: u64,
         next_base: Option<Offset>,
-    ) -> Result<(), Fault> {
-        let checksums = self.checksums(next_base);
+    ) -> Result<(), StorageError> {
+        let checksums = self.needs_checksum_verification(next_base);
         if checksums {
-            *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), segment.size));
+            *segment.handle.recent.lock() =
+                Some(RecentRanges::new(self.shared.clock.monotonic(), segment.size));
         }
         let path = self.path(segment.base);
-        let file = fs::File::open(&path).map_err(Fault::io("open", &path))?;
+        let file = fs::File::open(&path).map_err(StorageError::io("open", &path))?;
         // Always read the metadata log from the disk instead of the page cache: it can be opened after
         // `LogDir::load` has cleared the flag for failed syncs, and its unverified part is small.
         let is_metadata = &*self.partition.topic == METADATA_TOPIC;
@@ -394,70 +396,71 @@ impl<'a> Rebuild<'a> {
         // One large read is faster than the kernel's growing read-ahead. This is only a hint.
         let _ = fadvise(&file, segment.size, None, Advice::WillNeed);
         let mut window = std::mem::take(&mut self.window);
-        let mut scanner = Scanner::new(&file, size, if checksums { WHOLE } else { HEADERS }, &mut window);
-        let read = |e| Fault::io("read", &path)(e);
+        let mut scanner =
+            Scanner::new(&file, size, if checksums { CHECKSUM_WINDOW } else { HEADER_WINDOW }, &mut window);
+        let read = |e| StorageError::io("read", &path)(e);
         // Headers are not repaired in the metadata log, which Raft repairs, or in a segment that overlaps the
         // previous one, whose offsets cannot serve as evidence.
         let may_restore = checksums && !is_metadata && (segment.size > 0 || segment.base == self.log_end);
         let torn = loop {
             let position = segment.size;
             let mut at = scanner.at(position).map_err(read)?;
-            let mut is_sound = match at {
-                At::Batch(header) => {
+            let mut is_intact = match at {
+                ScanResult::Batch(header) => {
                     !checksums || scanner.is_checksum_valid(position, &header).map_err(read)?
                 }
                 _ => false,
             };
             let before = self.before();
             if may_restore
-                && !(is_sound && before.is_continued_by(at))
+                && !(is_intact && before.is_continued_by(at))
                 && let Some(header) = header_repair::restore(&mut scanner, position, before).map_err(read)?
             {
                 header_repair::write(&path, position, &header)?;
-                at = At::Batch(header);
-                is_sound = true;
+                at = ScanResult::Batch(header);
+                is_intact = true;
             }
             let mut header = match at {
-                At::Batch(header) => header,
-                At::End => break None,
-                At::Torn(what) => break Some(what),
-                At::OldFormat => {
+                ScanResult::Batch(header) => header,
+                ScanResult::End => break None,
+                ScanResult::Torn(what) => break Some(what),
+                ScanResult::OldFormat => {
                     let what = "a message in a format older than 2: convert the topic with Kafka first";
-                    return Err(Fault::Segment { path, position, what });
+                    return Err(StorageError::Segment { path, position, what });
                 }
             };
             if header.base_offset < self.log_end {
                 break Some("an offset is lower than the one before");
             }
-            let is_rotten = !is_sound;
-            if is_rotten {
-                let next = scanner.after_rotten(position, &header).map_err(read)?;
+            let is_corrupt = !is_intact;
+            if is_corrupt {
+                let next = scanner.next_after_bit_rot(position, &header).map_err(read)?;
                 let next = if is_metadata { None } else { next };
                 let Some(next) = next else { break Some("a checksum is wrong") };
                 // Keep the corrupt batch so that it can be repaired. Reads must verify it, and its timestamp
                 // may be wrong.
                 let end = position + header.size_in_bytes() as u64;
-                *segment.handle.recent.lock() = Some(Recent::new(self.shared.clock.monotonic(), end));
+                *segment.handle.recent.lock() = Some(RecentRanges::new(self.shared.clock.monotonic(), end));
                 let now = self.shared.clock.wall().0;
                 header.max_timestamp = header.max_timestamp.min(now).max(next.max_timestamp);
-                self.findings.has_damage = true;
+                self.findings.has_corruption = true;
             }
-            if !segment.note(index, &header, self.config.index_interval_bytes) {
+            if !segment.add_batch(index, &header, self.config.index_interval_bytes) {
                 break Some("an offset is too high for the segment");
             }
             if checksums {
                 self.report.checked_bytes += header.size_in_bytes() as u64;
             }
             self.log_end = header.next_offset();
-            if header.has_producer_id() || header.is_control() || is_rotten {
-                self.findings.quiet_from = self.log_end;
+            if header.has_producer_id() || header.is_control() || is_corrupt {
+                self.findings.replay_end = self.log_end;
             }
             let epoch = header.partition_leader_epoch;
             let base = header.base_offset;
             if self.epochs.last().is_none_or(|&(last, _)| epoch > last) {
                 epochs::assign(&mut self.epochs, epoch, base);
             }
-            epochs::note_last(&mut self.last_of, epoch, base);
+            epochs::note_last(&mut self.last_batch_of_epoch, epoch, base);
         };
         self.window = window;
         if let Some(what) = torn {
@@ -467,21 +470,25 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Returns the end of the verified batches, and the leader epoch there.
-    fn before(&self) -> Before {
+    fn before(&self) -> PrecedingBatch {
         let known = if self.stale { &[][..] } else { self.checkpoint.map_or(&[][..], |known| &known.epochs) };
         let known = || known[..known.partition_point(|(_, start)| *start <= self.log_end)].last();
-        Before { end: self.log_end, epoch: self.epochs.last().or_else(known).map(|(epoch, _)| *epoch) }
+        PrecedingBatch {
+            end: self.log_end,
+            epoch: self.epochs.last().or_else(known).map(|(epoch, _)| *epoch),
+        }
     }
 
     /// True if the batches of a segment need a checksum verification.
-    fn checksums(&self, next_base: Option<Offset>) -> bool {
-        match self.shared.start {
-            Start::ForeignClean => false,
-            Start::ForeignUnclean => {
-                let synced = self.shared.texts.recovery_points.get(self.partition).copied().unwrap_or(0);
+    fn needs_checksum_verification(&self, next_base: Option<Offset>) -> bool {
+        match self.shared.last_shutdown {
+            LastShutdown::KafkaClean => false,
+            LastShutdown::KafkaUncleanOrUnknown => {
+                let synced =
+                    self.shared.kafka_checkpoints.recovery_points.get(self.partition).copied().unwrap_or(0);
                 next_base.is_none_or(|end| end > synced)
             }
-            Start::Clean | Start::Killed => true,
+            LastShutdown::Clean | LastShutdown::Unclean => true,
         }
     }
 
@@ -495,14 +502,14 @@ impl<'a> Rebuild<'a> {
     }
 
     /// Returns the rebuilt state. The caller still has to restore log start and epochs.
-    pub(crate) fn into_state(self, listing: &Listing) -> State {
+    pub(crate) fn into_state(self, listing: &Listing) -> LogState {
         let now = self.shared.clock.wall().0;
         let Some(first) = self.segments.first() else {
             // There is no file yet. The checkpoint may know the log start.
             let base = self.checkpoint.filter(|c| c.segments.len() == 1 && c.segments[0].size == 0);
-            return State::empty(base.map_or(0, |c| c.log_end), now);
+            return LogState::empty(base.map_or(0, |c| c.log_end), now);
         };
-        let mut state = State::empty(first.base, now);
+        let mut state = LogState::empty(first.base, now);
         // If the last file is unchanged, use the checkpoint's log end, because after a truncation the log end
         // can be beyond the last batch.
         let whole = !self.stale && self.report.truncated_bytes == 0 && self.report.recovered == 0;
@@ -516,12 +523,12 @@ impl<'a> Rebuild<'a> {
             Some(checkpoint) => checkpoint.recovery_point,
             // `recovery-point-offset-checkpoint` may describe an earlier log of that name, or truncated
             // batches.
-            None if self.shared.start.ours() => 0,
-            None => self.shared.texts.recovery_points.get(self.partition).copied().unwrap_or(0),
+            None if self.shared.last_shutdown.ours() => 0,
+            None => self.shared.kafka_checkpoints.recovery_points.get(self.partition).copied().unwrap_or(0),
         };
         state.recovery_point = synced.clamp(first.base.min(state.log_end), state.log_end);
         // Removed files can reappear after a power failure unless the directory is synced.
-        state.names_unsynced =
+        state.dir_unsynced =
             state.recovery_point < state.log_end || self.report.truncated_bytes > 0 || self.stale;
         state.unsynced_bytes = self.report.checked_bytes;
         state.aborted_end = self.checkpoint.map_or(0, |known| known.aborted_end.min(state.recovery_point));

@@ -10,26 +10,26 @@ use std::path::Path;
 use ottla_types::{LeaderEpoch, METADATA_TOPIC, Offset, TopicPartition};
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{
         checkpoint::{Checkpoint, SegmentRecord, UNVERIFIED},
-        state::NONE,
+        state::NO_TIMESTAMP,
     },
     names,
     recovery::cleanup::Cleanup,
-    segment::{leftovers::Listing, survey::SegmentFile},
-    store::clean_shutdown::Start,
+    segment::{inspect::SegmentFile, partition_files::Listing},
+    store::clean_shutdown::LastShutdown,
 };
 
 /// Adds the older files that lead up to the log to its checkpoint, and takes all other older files out of
 /// `listing`. `deleted` is the log start that the broker stored before it deleted segments itself.
-pub(crate) fn sort_out(
-    (partition, dir, start): (&TopicPartition, &Path, Start),
+pub(crate) fn adopt_or_discard(
+    (partition, dir, start): (&TopicPartition, &Path, LastShutdown),
     deleted: Option<Offset>,
     checkpoint: &mut Checkpoint,
     listing: &mut Listing,
     cleanup: &mut Cleanup,
-) -> Result<(), Fault> {
+) -> Result<(), StorageError> {
     let first = checkpoint.segments[0].base;
     let mut older = listing.segments.partition_point(|&(base, _)| base < first);
     // A log start inside a segment always comes from a deliberate deletion, and it is the only kind that
@@ -45,7 +45,7 @@ pub(crate) fn sort_out(
         older -= 1;
     }
     // A crash can interrupt a deletion, and a power failure can undo it.
-    let was_deleting = is_metadata || (start == Start::Killed && checkpoint.names_unsynced);
+    let was_deleting = is_metadata || (start == LastShutdown::Unclean && checkpoint.dir_unsynced);
     let older: Vec<_> = listing.segments.drain(..older).collect();
     let ends = older.iter().skip(1).map(|&(next, _)| next).chain([checkpoint.segments[0].base]);
     for (&(base, size), end) in older.iter().zip(ends) {
@@ -60,7 +60,7 @@ pub(crate) fn sort_out(
 
 /// Makes `file` the first segment of the checkpoint. Returns false if it is corrupt, or does not end where
 /// the log begins.
-fn prepend(file: &SegmentFile, checkpoint: &mut Checkpoint) -> Result<bool, Fault> {
+fn prepend(file: &SegmentFile, checkpoint: &mut Checkpoint) -> Result<bool, StorageError> {
     let mut epochs: Vec<(LeaderEpoch, Offset)> = Vec::new();
     let mut end = file.base;
     let is_intact = file.read(&mut |batch| {
@@ -81,8 +81,8 @@ fn prepend(file: &SegmentFile, checkpoint: &mut Checkpoint) -> Result<bool, Faul
     let record = SegmentRecord {
         base: file.base,
         size: UNVERIFIED,
-        max_timestamp: NONE,
-        first_timestamp: NONE,
+        max_timestamp: NO_TIMESTAMP,
+        first_timestamp: NO_TIMESTAMP,
         ..next
     };
     checkpoint.segments.insert(0, record);

@@ -48,7 +48,7 @@ pub(crate) fn batches(mut bytes: &[u8]) -> impl Iterator<Item = (BatchHeader, &[
 }
 
 /// True if the checksum of a batch is valid.
-pub(crate) fn is_sound((header, batch): &(BatchHeader, &[u8])) -> bool {
+pub(crate) fn has_valid_crc((header, batch): &(BatchHeader, &[u8])) -> bool {
     crc32c::crc32c(&batch[BatchHeader::CRC_FROM..]) == header.crc
 }
 
@@ -58,11 +58,11 @@ impl Block {
     }
 
     /// True if all batches are as they were written.
-    pub(crate) fn is_whole(&self, bytes: &[u8]) -> bool {
-        self.leads_to_digest(batches(bytes).take_while(is_sound))
+    pub(crate) fn is_intact(&self, bytes: &[u8]) -> bool {
+        self.leads_to_digest(batches(bytes).take_while(has_valid_crc))
     }
 
-    /// Same as [`is_whole`](Self::is_whole), but reads the file in pieces.
+    /// Same as [`is_intact`](Self::is_intact), but reads the file in pieces.
     pub(crate) fn is_whole_in(&self, scanner: &mut Scanner<'_>) -> io::Result<bool> {
         let mut at = self.bytes.start;
         let mut sum = self.digests[0];
@@ -93,7 +93,7 @@ impl Block {
 
     /// Returns the spans that cannot be proven intact, in order. `epochs` are the log's leader epochs with
     /// their start offsets.
-    pub(crate) fn damage(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Vec<Span> {
+    pub(crate) fn corruption(&self, bytes: &[u8], epochs: &[(LeaderEpoch, Offset)]) -> Vec<Span> {
         if self.has_whole_headers(bytes) {
             return self.wrong_checksums(bytes);
         }
@@ -109,7 +109,7 @@ impl Block {
         let mut batches = batches(bytes).peekable();
         while let Some(batch) = batches.next() {
             let end = batches.peek().map_or(self.offsets.end, |(next, _)| next.base_offset);
-            if !is_sound(&batch) {
+            if !has_valid_crc(&batch) {
                 found.push((at..at + batch.1.len(), batch.0.base_offset..end));
             }
             at += batch.1.len();
@@ -144,7 +144,7 @@ fn follow(bytes: &[u8], mut offset: Offset, epochs: &[(LeaderEpoch, Offset)]) ->
         let epoch = epochs[..epochs.partition_point(|(_, start)| *start <= offset)].last();
         let is_expected = header.base_offset == offset
             && epoch.is_some_and(|(epoch, _)| *epoch == header.partition_leader_epoch);
-        if !is_expected || !is_sound(&batch) {
+        if !is_expected || !has_valid_crc(&batch) {
             break;
         }
         at += header.size_in_bytes();
@@ -198,33 +198,33 @@ mod tests {
 
     fn flips(bytes: &[u8]) -> impl Iterator<Item = (usize, Vec<u8>)> {
         (0..bytes.len() * 8).map(|bit| {
-            let mut damaged = bytes.to_vec();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            (bit / 8, damaged)
+            let mut corrupt = bytes.to_vec();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            (bit / 8, corrupt)
         })
     }
 
     #[test]
     fn blames_only_the_batch_with_a_flipped_bit() {
         let (block, bytes) = block([10, 12, 14]);
-        assert!(block.is_whole(&bytes));
+        assert!(block.is_intact(&bytes));
         let size = bytes.len() / 3;
-        for (at, damaged) in flips(&bytes) {
+        for (at, corrupt) in flips(&bytes) {
             let number = at / size;
             let base = 10 + 2 * (at / size) as Offset;
-            assert!(!block.is_whole(&damaged), "byte {at}");
+            assert!(!block.is_intact(&corrupt), "byte {at}");
             let expected = (number * size..(number + 1) * size, base..base + 2);
-            assert_eq!(block.damage(&damaged, &EPOCHS), [expected], "byte {at}");
+            assert_eq!(block.corruption(&corrupt, &EPOCHS), [expected], "byte {at}");
         }
     }
 
     #[test]
     fn finds_every_flipped_bit_when_offsets_have_gaps() {
         let (block, bytes) = block([10, 13, 40]);
-        for (at, damaged) in flips(&bytes) {
-            assert!(!block.is_whole(&damaged), "byte {at}");
+        for (at, corrupt) in flips(&bytes) {
+            assert!(!block.is_intact(&corrupt), "byte {at}");
             assert!(
-                block.damage(&damaged, &EPOCHS).iter().any(|(bytes, _)| bytes.contains(&at)),
+                block.corruption(&corrupt, &EPOCHS).iter().any(|(bytes, _)| bytes.contains(&at)),
                 "byte {at}"
             );
         }

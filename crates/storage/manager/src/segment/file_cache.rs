@@ -17,26 +17,26 @@ use parking_lot::Mutex;
 use rustix::fs::OFlags;
 
 use crate::{
-    error::Fault,
-    segment::{index::Index, recently_verified::Recent},
+    error::StorageError,
+    segment::{index::Index, recently_verified::RecentRanges},
 };
 
 /// Maximum number of files closed at a time when the system is out of file descriptors.
-const MADE_ROOM: usize = 8;
+const MAX_CLOSED_AT_ONCE: usize = 8;
 
 /// A job may use one disk thread for this many files in the log directory's limit on open files.
 const FILES_PER_THREAD: usize = 12;
 
 /// State of one segment that readers and the writer share: its open file and its index.
 #[derive(Debug)]
-pub(crate) struct Handle {
+pub(crate) struct SegmentHandle {
     pub(crate) base: Offset,
     file: Mutex<Option<Arc<File>>>,
     used: AtomicBool,
     /// The index of a sealed segment. The active segment's index is in the log's state.
     pub(crate) index: Mutex<SealedIndex>,
     /// Bytes that reads need not verify.
-    pub(crate) recent: Mutex<Option<Box<Recent>>>,
+    pub(crate) recent: Mutex<Option<Box<RecentRanges>>>,
     /// Appended bytes whose write-back has not been started.
     pub(crate) unwritten: AtomicI64,
 }
@@ -45,12 +45,12 @@ pub(crate) struct Handle {
 #[derive(Clone, Debug)]
 pub(crate) enum SealedIndex {
     /// In memory, and not yet in the store.
-    Held(Arc<Index>),
+    Unstored(Arc<Index>),
     /// In the store, and in memory while it is in use.
     Stored(Weak<Index>),
 }
 
-impl Handle {
+impl SegmentHandle {
     pub(crate) fn new(base: Offset) -> Arc<Self> {
         Arc::new(Self {
             base,
@@ -77,12 +77,12 @@ impl Handle {
 
 /// A bounded set of open files.
 #[derive(Debug)]
-pub(crate) struct Files {
+pub(crate) struct FileCache {
     max_open: usize,
-    open: Mutex<VecDeque<Weak<Handle>>>,
+    open: Mutex<VecDeque<Weak<SegmentHandle>>>,
 }
 
-impl Files {
+impl FileCache {
     pub(crate) fn new(max_open: usize) -> Self {
         Self { max_open: max_open.max(1), open: Mutex::default() }
     }
@@ -96,10 +96,10 @@ impl Files {
     /// Returns the file of a segment, and opens it if it is closed. `create` creates a missing file.
     pub(crate) fn get(
         &self,
-        handle: &Arc<Handle>,
+        handle: &Arc<SegmentHandle>,
         create: bool,
         path: impl FnOnce() -> std::path::PathBuf,
-    ) -> Result<Arc<File>, Fault> {
+    ) -> Result<Arc<File>, StorageError> {
         let file = {
             let mut slot = handle.file.lock();
             if let Some(file) = &*slot {
@@ -110,7 +110,8 @@ impl Files {
             }
             let path = path();
             let op = if create { "create" } else { "open" };
-            let file = self.with_room(|| open(&path, create).map_err(Fault::io(op, &path)))?;
+            let file =
+                self.with_descriptor_retry(|| open(&path, create).map_err(StorageError::io(op, &path)))?;
             let file = Arc::new(file);
             *slot = Some(Arc::clone(&file));
             file
@@ -121,9 +122,12 @@ impl Files {
 
     /// Runs work that needs a file descriptor. If the system has none left, closes some unused files and
     /// retries the work once.
-    pub(crate) fn with_room<T>(&self, mut work: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
+    pub(crate) fn with_descriptor_retry<T>(
+        &self,
+        mut work: impl FnMut() -> Result<T, StorageError>,
+    ) -> Result<T, StorageError> {
         match work() {
-            Err(fault) if fault.is_out_of_descriptors() && self.close_some() => work(),
+            Err(error) if error.is_out_of_descriptors() && self.close_some() => work(),
             done => done,
         }
     }
@@ -134,7 +138,7 @@ impl Files {
         let mut closed = 0;
         open.retain(|handle| {
             let Some(handle) = handle.upgrade() else { return false };
-            if closed == MADE_ROOM {
+            if closed == MAX_CLOSED_AT_ONCE {
                 return true;
             }
             // A locked file is in use, perhaps by the calling thread.
@@ -152,7 +156,7 @@ impl Files {
 
     /// Registers a newly opened file. Beyond the limit, closes files that were not used recently
     /// (second-chance algorithm).
-    fn remember(&self, handle: &Arc<Handle>) {
+    fn remember(&self, handle: &Arc<SegmentHandle>) {
         let mut open = self.open.lock();
         open.push_back(Arc::downgrade(handle));
         let mut tries = open.len().saturating_mul(2);
@@ -203,9 +207,9 @@ mod tests {
     #[test]
     fn knows_whether_a_reader_holds_a_file() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let files = Files::new(1);
-        let handles = [0, 1, 2].map(Handle::new);
-        let get = |handle: &Arc<Handle>| {
+        let files = FileCache::new(1);
+        let handles = [0, 1, 2].map(SegmentHandle::new);
+        let get = |handle: &Arc<SegmentHandle>| {
             files.get(handle, true, || dir.path().join(handle.base.to_string())).expect("opens")
         };
         let held = get(&handles[0]);
@@ -221,8 +225,8 @@ mod tests {
     #[test]
     fn closes_files_when_too_many_are_open() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let files = Files::new(3);
-        let handles: Vec<_> = (0..10).map(Handle::new).collect();
+        let files = FileCache::new(3);
+        let handles: Vec<_> = (0..10).map(SegmentHandle::new).collect();
         for round in 0..3 {
             for handle in &handles {
                 let path = || dir.path().join(handle.base.to_string());
@@ -231,20 +235,20 @@ mod tests {
             }
         }
         let mut calls = 0;
-        let full = || Err::<(), _>(Fault::os("open", "here")(rustix::io::Errno::MFILE));
-        let once = files.with_room(|| {
+        let full = || Err::<(), _>(StorageError::os("open", "here")(rustix::io::Errno::MFILE));
+        let once = files.with_descriptor_retry(|| {
             calls += 1;
             if calls == 1 { full() } else { Ok(()) }
         });
         assert!(once.is_ok() && files.open_count() == 0);
         // No file is left to close, so the work runs only once.
         calls = 0;
-        let refused = files.with_room(|| {
+        let refused = files.with_descriptor_retry(|| {
             calls += 1;
             full()
         });
         assert!(refused.is_err() && calls == 1);
-        let missing = Handle::new(99);
+        let missing = SegmentHandle::new(99);
         assert!(files.get(&missing, false, || dir.path().join("99")).is_err());
     }
 }

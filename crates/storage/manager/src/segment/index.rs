@@ -87,7 +87,7 @@ impl Default for Index {
 impl Index {
     /// Adds the segment's next batch, with an entry if the last entry is far enough away. `interval` is the
     /// configured distance in bytes.
-    pub(crate) fn note(
+    pub(crate) fn add_batch(
         &mut self,
         header: &BatchHeader,
         (relative, position): (u32, u32),
@@ -272,7 +272,7 @@ mod tests {
         let header = BatchHeader::parse(&batch.build()).expect("a header");
         let header = BatchHeader { batch_length: 4988, last_offset_delta: 1, ..header };
         for i in 0..batches {
-            index.note(&header, (i * 2, i * 5000), i64::from(i) - 1, 4096);
+            index.add_batch(&header, (i * 2, i * 5000), i64::from(i) - 1, 4096);
         }
         index
     }
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn decodes_its_encoding_and_rejects_damage() {
+    fn decodes_its_encoding_and_rejects_corruption() {
         let index = filled(300);
         assert_eq!(Index::from_bytes(&index.to_bytes()), Some(index.clone()));
         let chunks: Vec<u8> = (0..3).flat_map(|chunk| index.chunk_bytes(chunk)).collect();

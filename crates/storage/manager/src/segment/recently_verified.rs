@@ -10,7 +10,7 @@ const RANGES: usize = 32;
 
 /// Bytes of a segment that were written or verified since some time.
 #[derive(Debug)]
-pub(crate) struct Recent {
+pub(crate) struct RecentRanges {
     since: Duration,
     ranges: SmallVec<[Range<u64>; 2]>,
     /// Time and segment size at which the next period begins. Periods overlap by half, so that bytes written
@@ -18,7 +18,7 @@ pub(crate) struct Recent {
     next: Option<(Duration, u64)>,
 }
 
-impl Recent {
+impl RecentRanges {
     /// Begins a period for a segment of `size` bytes. All later bytes count as recent, because they will be
     /// written during the period.
     pub(crate) fn new(since: Duration, size: u64) -> Box<Self> {
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn keeps_written_bytes_for_half_to_all_of_the_interval() {
-        let mut recent = Recent::new(Duration::ZERO, 0);
+        let mut recent = RecentRanges::new(Duration::ZERO, 0);
         // Each second writes one byte, so a position is also a time.
         for now in 0..200 {
             recent.update(Duration::from_secs(now), now, INTERVAL);
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn forgets_all_bytes_after_a_pause() {
-        let mut recent = Recent::new(Duration::ZERO, 100);
+        let mut recent = RecentRanges::new(Duration::ZERO, 100);
         recent.add(0..100);
         recent.update(Duration::from_secs(20), 200, INTERVAL);
         assert!(recent.contains(&(0..300)));

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use ottla_records::{BatchHeader, compression::MAPPED_CAPACITY};
 
 /// Window for reading headers, in bytes. One read covers several small batches.
-pub(crate) const HEADERS: usize = 8 << 10;
+pub(crate) const HEADER_WINDOW: usize = 8 << 10;
 /// Window for verifying checksums, in bytes.
-pub(crate) const WHOLE: usize = 256 << 10;
+pub(crate) const CHECKSUM_WINDOW: usize = 256 << 10;
 
 /// Error text for a batch with a corrupt length; see [`Scanner::is_followed`].
 pub(crate) const NOT_FOLLOWED: &str = "no batch follows this one: check the disk for errors";
@@ -27,7 +27,7 @@ const ZEROS: [u8; 16] = [0; 16];
 
 /// Content of a segment at some position.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum At {
+pub(crate) enum ScanResult {
     /// A plausible batch that ends within the file.
     Batch(BatchHeader),
     /// The end of the file.
@@ -73,22 +73,24 @@ impl<'a> Scanner<'a> {
     }
 
     /// Returns the kind of content at `position`.
-    pub(crate) fn at(&mut self, position: u64) -> io::Result<At> {
+    pub(crate) fn at(&mut self, position: u64) -> io::Result<ScanResult> {
         let left = self.end.saturating_sub(position);
         if left == 0 {
-            return Ok(At::End);
+            return Ok(ScanResult::End);
         }
         let format = self.bytes(position, BatchHeader::LEN)?.get(16).copied();
         if matches!(format, Some(0 | 1)) && self.is_old_format(position, left)? {
-            return Ok(At::OldFormat);
+            return Ok(ScanResult::OldFormat);
         }
         let head = self.bytes(position, BatchHeader::LEN)?;
         if head.len() < BatchHeader::LEN {
-            return Ok(At::Torn("the file ends within a batch header"));
+            return Ok(ScanResult::Torn("the file ends within a batch header"));
         }
-        let Ok(header) = BatchHeader::parse(head) else { return Ok(At::Torn("a batch header is invalid")) };
+        let Ok(header) = BatchHeader::parse(head) else {
+            return Ok(ScanResult::Torn("a batch header is invalid"));
+        };
         if header.size_in_bytes() as u64 > left {
-            return Ok(At::Torn("the file ends within a batch"));
+            return Ok(ScanResult::Torn("the file ends within a batch"));
         }
         if header.base_offset < 0
             || header.last_offset_delta < 0
@@ -97,10 +99,10 @@ impl<'a> Scanner<'a> {
                 .checked_add(i64::from(header.last_offset_delta))
                 .is_none_or(|last| last == i64::MAX)
         {
-            return Ok(At::Torn("a batch has impossible offsets"));
+            return Ok(ScanResult::Torn("a batch has impossible offsets"));
         }
-        self.sparse = header.size_in_bytes() > SMALL && self.size <= HEADERS;
-        Ok(At::Batch(header))
+        self.sparse = header.size_in_bytes() > SMALL && self.size <= HEADER_WINDOW;
+        Ok(ScanResult::Batch(header))
     }
 
     /// True for a message of format 0 or 1. Its fields are offset, size, checksum, format, attributes, in
@@ -154,7 +156,7 @@ impl<'a> Scanner<'a> {
     /// length is corrupt.
     pub(crate) fn is_followed(&mut self, position: u64, header: &BatchHeader) -> io::Result<bool> {
         let next = position + header.size_in_bytes() as u64;
-        Ok(next <= self.end && matches!(self.at(next)?, At::Batch(_) | At::End))
+        Ok(next <= self.end && matches!(self.at(next)?, ScanResult::Batch(_) | ScanResult::End))
     }
 
     /// True if the next `len` bytes may be part of a torn write: a sector ends within them, and contains only
@@ -169,7 +171,7 @@ impl<'a> Scanner<'a> {
     ///
     /// A power failure or a failed sync leaves zeros up to the end of a sector. If there are no such zeros,
     /// and a valid batch with the next offset follows, the bytes must have changed after they were written.
-    pub(crate) fn after_rotten(
+    pub(crate) fn next_after_bit_rot(
         &mut self,
         position: u64,
         header: &BatchHeader,
@@ -191,12 +193,12 @@ impl<'a> Scanner<'a> {
                 return Ok(None);
             }
         }
-        let At::Batch(next) = self.at(end)? else { return Ok(None) };
+        let ScanResult::Batch(next) = self.at(end)? else { return Ok(None) };
         Ok((next.base_offset == header.next_offset() && self.is_checksum_valid(end, &next)?).then_some(next))
     }
 
     /// Reads the whole batch at `position`.
-    pub(crate) fn whole(&self, position: u64, header: &BatchHeader) -> io::Result<Bytes> {
+    pub(crate) fn read_batch(&self, position: u64, header: &BatchHeader) -> io::Result<Bytes> {
         let len = header.size_in_bytes();
         let mut bytes = Vec::with_capacity(if len > USUAL_MAX { len.max(MAPPED_CAPACITY) } else { len });
         bytes.resize(len, 0);
@@ -269,36 +271,36 @@ mod tests {
         message
     }
 
-    fn found(bytes: &[u8]) -> At {
+    fn found(bytes: &[u8]) -> ScanResult {
         let file = tempfile::tempfile().expect("a file");
         file.write_all_at(bytes, 0).expect("writes");
         let mut window = Vec::new();
-        let mut scanner = Scanner::new(&file, bytes.len() as u64, HEADERS, &mut window);
+        let mut scanner = Scanner::new(&file, bytes.len() as u64, HEADER_WINDOW, &mut window);
         scanner.at(0).expect("reads")
     }
 
     #[test]
     fn distinguishes_old_messages_from_torn_batches() {
-        let long = vec![9; 3 * HEADERS];
+        let long = vec![9; 3 * HEADER_WINDOW];
         for format in [0, 1] {
             for key in [None, Some(&b""[..]), Some(&b"key"[..]), Some(&long[..])] {
                 for value in [None, Some(&b"value"[..]), Some(&long[..])] {
                     let whole = message(format, key, value);
-                    assert!(matches!(found(&whole), At::OldFormat), "{key:?} {value:?}");
+                    assert!(matches!(found(&whole), ScanResult::OldFormat), "{key:?} {value:?}");
                     let followed = [whole.clone(), vec![0; 100]].concat();
-                    assert!(matches!(found(&followed), At::OldFormat));
+                    assert!(matches!(found(&followed), ScanResult::OldFormat));
                     assert!(
-                        matches!(found(&whole[..whole.len() - 1]), At::Torn(_)),
+                        matches!(found(&whole[..whole.len() - 1]), ScanResult::Torn(_)),
                         "accepts a message without its end"
                     );
                     for (at, byte) in [(11, whole[11] ^ 1), (16, 1 - format), (16, 3)] {
                         let mut other = followed.clone();
                         other[at] = byte;
-                        assert!(matches!(found(&other), At::Torn(_)), "{at}: {byte}");
+                        assert!(matches!(found(&other), ScanResult::Torn(_)), "{at}: {byte}");
                     }
                 }
             }
         }
-        assert!(matches!(found(&[0; 100]), At::Torn(_)));
+        assert!(matches!(found(&[0; 100]), ScanResult::Torn(_)));
     }
 }

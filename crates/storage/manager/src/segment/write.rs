@@ -5,7 +5,7 @@ use std::{
     io::{self, IoSlice},
 };
 
-use ottla_records::Stamped;
+use ottla_records::StampedBatch;
 use rustix::io::{Errno, pwritev};
 use smallvec::SmallVec;
 
@@ -15,11 +15,11 @@ const IOV_MAX: usize = 1024;
 pub(crate) const PAGE: u64 = 4096;
 
 /// Writes the batches one after the other, beginning at `position`.
-pub(crate) fn write_batches(file: &File, mut position: u64, batches: &[Stamped]) -> io::Result<()> {
+pub(crate) fn write_batches(file: &File, mut position: u64, batches: &[StampedBatch]) -> io::Result<()> {
     let mut slices: SmallVec<[IoSlice<'_>; 16]> = SmallVec::new();
     for batch in batches {
         slices.push(IoSlice::new(&batch.head));
-        slices.push(IoSlice::new(&batch.rest));
+        slices.push(IoSlice::new(&batch.payload));
     }
     let mut left = &mut slices[..];
     while !left.is_empty() {
@@ -45,7 +45,7 @@ mod tests {
 
     use super::*;
 
-    fn batch(bytes: usize) -> Stamped {
+    fn batch(bytes: usize) -> StampedBatch {
         let mut builder = BatchBuilder::new(0);
         builder.append(0, None, Some(&vec![7; bytes]), &[]);
         let built: Bytes = builder.build();
@@ -57,9 +57,9 @@ mod tests {
         for (position, sizes) in
             [(0, vec![10]), (5, vec![300_000]), (4096, vec![70_000, 1, 200_000]), (4095, vec![1; IOV_MAX])]
         {
-            let batches: Vec<Stamped> = sizes.iter().map(|size| batch(*size)).collect();
+            let batches: Vec<StampedBatch> = sizes.iter().map(|size| batch(*size)).collect();
             let expected: Vec<u8> =
-                batches.iter().flat_map(|b| b.head.iter().chain(b.rest.iter())).copied().collect();
+                batches.iter().flat_map(|b| b.head.iter().chain(b.payload.iter())).copied().collect();
             let file = tempfile::tempfile().expect("a file");
             write_batches(&file, position, &batches).expect("written");
             let mut found = vec![0; expected.len()];

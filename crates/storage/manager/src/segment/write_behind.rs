@@ -18,7 +18,7 @@ use std::{
 use ottla_service::Alarm;
 use parking_lot::Mutex;
 
-use crate::segment::file_cache::Handle;
+use crate::segment::file_cache::SegmentHandle;
 
 /// Number of unwritten bytes at which the write-back of a segment starts. Larger bursts would delay syncs.
 const FULL: i64 = 2 << 20;
@@ -43,9 +43,9 @@ struct Writer {
 #[derive(Default)]
 struct Queue {
     /// Segments that have reached [`FULL`].
-    full: VecDeque<Weak<Handle>>,
+    full: VecDeque<Weak<SegmentHandle>>,
     /// All segments, in the order of their first unwritten byte.
-    oldest: VecDeque<Weak<Handle>>,
+    oldest: VecDeque<Weak<SegmentHandle>>,
 }
 
 impl Queue {
@@ -67,7 +67,7 @@ impl WriteBehind {
     }
 
     /// Counts an append. Most calls take no lock.
-    pub(crate) fn appended(&self, handle: &Arc<Handle>, bytes: usize) {
+    pub(crate) fn appended(&self, handle: &Arc<SegmentHandle>, bytes: usize) {
         let Some(writer) = self.writer.get() else { return };
         let bytes = bytes as i64;
         let reaches = |before: i64, limit: i64| before < limit && before + bytes >= limit;
@@ -116,7 +116,7 @@ impl WriteBehind {
         }
     }
 
-    fn next(&self, keep: i64) -> Option<Weak<Handle>> {
+    fn next(&self, keep: i64) -> Option<Weak<SegmentHandle>> {
         let mut queue = self.queue.lock();
         if queue.is_empty() {
             self.total.store(0, Ordering::Relaxed);
@@ -153,14 +153,14 @@ mod tests {
         behind
     }
 
-    fn unwritten(handles: &[Arc<Handle>; 3]) -> [usize; 3] {
+    fn unwritten(handles: &[Arc<SegmentHandle>; 3]) -> [usize; 3] {
         handles.each_ref().map(|handle| handle.unwritten.load(Ordering::Relaxed) as usize / KIB)
     }
 
     #[test]
     fn starts_a_segment_when_it_is_full() {
         let behind = with_limit(64 << 20);
-        let handles = [0, 1, 2].map(Handle::new);
+        let handles = [0, 1, 2].map(SegmentHandle::new);
         for (handle, kib) in handles.iter().zip([1, 1024, 1023]) {
             behind.appended(handle, kib * KIB);
             behind.appended(handle, kib * KIB);
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn starts_the_oldest_segments_when_the_limit_is_reached() {
         let behind = with_limit(100 * KIB);
-        let handles = [0, 1, 2].map(Handle::new);
+        let handles = [0, 1, 2].map(SegmentHandle::new);
         handles.iter().for_each(|handle| behind.appended(handle, 40 * KIB));
         behind.start_due();
         assert_eq!(unwritten(&handles), [0, 40, 40]);
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn forgets_the_bytes_of_deleted_segments() {
         let behind = with_limit(100 * KIB);
-        behind.appended(&Handle::new(0), 200 * KIB);
+        behind.appended(&SegmentHandle::new(0), 200 * KIB);
         behind.start_due();
         assert_eq!(behind.total.load(Ordering::Relaxed), 0);
     }

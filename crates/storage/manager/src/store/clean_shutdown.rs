@@ -19,41 +19,41 @@ use rustix::{
 
 use crate::{
     disk::text,
-    error::Fault,
+    error::StorageError,
     names,
     store::{Family, Store, codec::Reader},
 };
 
 /// How the last run ended, which decides whether the store's checkpoints are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Start {
+pub(crate) enum LastShutdown {
     /// Ottla ran last and shut down cleanly. Checkpoints are valid up to their recovery points, which are the
     /// log ends for closed logs.
     Clean,
     /// Ottla ran last and has crashed. Checkpoints are valid up to their recovery points.
-    Killed,
+    Unclean,
     /// Kafka ran last and shut down cleanly. Checkpoints are invalid, but segments are intact.
-    ForeignClean,
+    KafkaClean,
     /// Kafka ran last and was killed, or the store is new. Checkpoints are invalid, and segments must be
     /// verified.
-    ForeignUnclean,
+    KafkaUncleanOrUnknown,
 }
 
-impl Start {
+impl LastShutdown {
     /// True if Ottla ran last, not Kafka.
     pub(crate) fn ours(self) -> bool {
-        matches!(self, Self::Clean | Self::Killed)
+        matches!(self, Self::Clean | Self::Unclean)
     }
 }
 
 /// The store entry that records whether the broker is running or has shut down cleanly.
 #[derive(Debug, PartialEq, Eq)]
-struct Run {
+struct ShutdownRecord {
     /// Inode and modification time of the clean-shutdown marker; `None` while the broker runs.
     marker: Option<(u64, i64)>,
 }
 
-impl Run {
+impl ShutdownRecord {
     fn to_bytes(&self) -> Vec<u8> {
         let mut out = vec![1, u8::from(self.marker.is_some())];
         let (inode, time) = self.marker.unwrap_or_default();
@@ -72,7 +72,7 @@ impl Run {
 }
 
 /// Locks the directory: `flock` excludes other Ottla processes, a POSIX lock excludes Kafka.
-pub(crate) fn lock(dir: &Path) -> Result<File, Fault> {
+pub(crate) fn lock(dir: &Path) -> Result<File, StorageError> {
     let path = dir.join(names::LOCK);
     let file = File::options()
         .create(true)
@@ -80,40 +80,40 @@ pub(crate) fn lock(dir: &Path) -> Result<File, Fault> {
         .read(true)
         .write(true)
         .open(&path)
-        .map_err(Fault::io("open", &path))?;
+        .map_err(StorageError::io("open", &path))?;
     let locked = flock(&file, FlockOperation::NonBlockingLockExclusive)
         .and_then(|()| fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive));
     match locked {
         Ok(()) => Ok(file),
-        Err(Errno::AGAIN | Errno::ACCESS) => Err(Fault::Locked { path: dir.to_path_buf() }),
-        Err(errno) => Err(Fault::os("lock", &path)(errno)),
+        Err(Errno::AGAIN | Errno::ACCESS) => Err(StorageError::Locked { path: dir.to_path_buf() }),
+        Err(errno) => Err(StorageError::os("lock", &path)(errno)),
     }
 }
 
 /// State at the beginning of a run.
-pub(crate) struct Beginning {
-    pub(crate) start: Start,
+pub(crate) struct StartupState {
+    pub(crate) start: LastShutdown,
     /// Broker epoch from the clean-shutdown marker.
     pub(crate) broker_epoch: Option<i64>,
 }
 
 /// Detects how the last run ended, records the new run, and removes the clean-shutdown marker.
-pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
+pub(crate) fn begin(dir: &Path, store: &Store) -> Result<StartupState, StorageError> {
     let path = dir.join(names::CLEAN_SHUTDOWN);
     let marker = marker_of(&path)?;
     let broker_epoch = match text::read_optional(&path)? {
         Some(text) => parse_marker(&text),
         None => None,
     };
-    let last = store.get(Family::Index, names::DIR_KEY)?.and_then(|bytes| Run::from_bytes(&bytes));
+    let last = store.get(Family::Index, names::DIR_KEY)?.and_then(|bytes| ShutdownRecord::from_bytes(&bytes));
     let start = match (last, marker) {
-        (Some(Run { marker: Some(ours) }), Some(found)) if ours == found => Start::Clean,
-        (_, Some(_)) => Start::ForeignClean,
-        (Some(Run { marker: None }), None) => Start::Killed,
-        (_, None) => Start::ForeignUnclean,
+        (Some(ShutdownRecord { marker: Some(ours) }), Some(found)) if ours == found => LastShutdown::Clean,
+        (_, Some(_)) => LastShutdown::KafkaClean,
+        (Some(ShutdownRecord { marker: None }), None) => LastShutdown::Unclean,
+        (_, None) => LastShutdown::KafkaUncleanOrUnknown,
     };
     let mut changes = store.changes();
-    changes.put(Family::Index, names::DIR_KEY, &Run { marker: None }.to_bytes());
+    changes.put(Family::Index, names::DIR_KEY, &ShutdownRecord { marker: None }.to_bytes());
     if !start.ours() {
         // Kafka has changed the files since. Delete the checkpoints, because recovery after a crash would
         // otherwise use them.
@@ -123,41 +123,41 @@ pub(crate) fn begin(dir: &Path, store: &Store) -> Result<Beginning, Fault> {
     if marker.is_some() {
         // Synced, because a power failure could otherwise bring back the record of the clean shutdown.
         changes.commit_synced()?;
-        fs::remove_file(&path).map_err(Fault::io("remove", &path))?;
+        fs::remove_file(&path).map_err(StorageError::io("remove", &path))?;
         text::sync_path(dir)?;
     } else {
         changes.commit()?;
     }
     // Every clean shutdown writes the recovery points. Without that file, missing logs cannot be detected, so
     // the shutdown must not be reported as clean through its broker epoch.
-    let is_proven = start == Start::Clean || dir.join(names::RECOVERY_POINTS).exists();
-    Ok(Beginning { start, broker_epoch: if is_proven { broker_epoch } else { None } })
+    let is_proven = start == LastShutdown::Clean || dir.join(names::RECOVERY_POINTS).exists();
+    Ok(StartupState { start, broker_epoch: if is_proven { broker_epoch } else { None } })
 }
 
 /// Writes the clean-shutdown marker, and records that Ottla wrote it.
-pub(crate) fn end(dir: &Path, store: &Store, broker_epoch: i64) -> Result<(), Fault> {
+pub(crate) fn end(dir: &Path, store: &Store, broker_epoch: i64) -> Result<(), StorageError> {
     let marker = mark(dir, broker_epoch)?;
     let mut changes = store.changes();
-    changes.put(Family::Index, names::DIR_KEY, &Run { marker }.to_bytes());
+    changes.put(Family::Index, names::DIR_KEY, &ShutdownRecord { marker }.to_bytes());
     changes.commit_synced()
 }
 
 /// Writes the clean-shutdown marker. Without a record in the store, it counts as Kafka's.
-pub(crate) fn mark(dir: &Path, broker_epoch: i64) -> Result<Option<(u64, i64)>, Fault> {
+pub(crate) fn mark(dir: &Path, broker_epoch: i64) -> Result<Option<(u64, i64)>, StorageError> {
     let path = dir.join(names::CLEAN_SHUTDOWN);
     let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
     text::replace(&path, text.as_bytes(), true)?;
     marker_of(&path)
 }
 
-fn marker_of(path: &Path) -> Result<Option<(u64, i64)>, Fault> {
+fn marker_of(path: &Path) -> Result<Option<(u64, i64)>, StorageError> {
     match fs::metadata(path) {
         Ok(found) => Ok(Some((
             found.ino(),
             found.mtime().wrapping_mul(1_000_000_000).wrapping_add(found.mtime_nsec()),
         ))),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(Fault::io("read the time of", path)(e)),
+        Err(e) => Err(StorageError::io("read the time of", path)(e)),
     }
 }
 
@@ -174,10 +174,10 @@ mod tests {
 
     #[test]
     fn decodes_run_record_and_marker() {
-        for run in [Run { marker: None }, Run { marker: Some((7, -5)) }] {
-            assert_eq!(Run::from_bytes(&run.to_bytes()), Some(run));
+        for run in [ShutdownRecord { marker: None }, ShutdownRecord { marker: Some((7, -5)) }] {
+            assert_eq!(ShutdownRecord::from_bytes(&run.to_bytes()), Some(run));
         }
-        assert_eq!(Run::from_bytes(&[1, 0]), None);
+        assert_eq!(ShutdownRecord::from_bytes(&[1, 0]), None);
         assert_eq!(parse_marker("{\"version\":0,\"brokerEpoch\":17}"), Some(17));
         assert_eq!(parse_marker(""), None);
     }
@@ -186,7 +186,7 @@ mod tests {
     fn refuses_a_second_lock() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let first = lock(dir.path()).expect("locks");
-        assert!(matches!(lock(dir.path()), Err(Fault::Locked { .. })));
+        assert!(matches!(lock(dir.path()), Err(StorageError::Locked { .. })));
         drop(first);
         lock(dir.path()).expect("locks again");
     }

@@ -11,28 +11,28 @@ use std::{
 };
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     names,
     store::{MARK, Store, failure::StoreFailure},
 };
 
 /// Opens the store of the log directory `dir`, and replaces it if it is corrupt. The timestamp `wall` makes
 /// the old store's new name unique.
-pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
+pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, StorageError> {
     let path = dir.join(names::STORE);
-    let why = match find_damage(&path)? {
+    let why = match find_corruption(&path)? {
         Some(why) => why,
         None => match open_intact(&path) {
-            Err(Fault::Store { source, .. }) if StoreFailure::of(&source) == StoreFailure::Corrupt => {
+            Err(StorageError::Store { source, .. }) if StoreFailure::of(&source) == StoreFailure::Corrupt => {
                 source.to_string()
             }
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
             Ok(Ok(store)) => return Ok(store),
             Ok(Err(table)) => format!("{} is missing or truncated", table.display()),
         },
     };
-    let to = dir.join(names::damaged_store(wall));
-    fs::rename(&path, &to).map_err(Fault::io("rename", &path))?;
+    let to = dir.join(names::corrupt_store(wall));
+    fs::rename(&path, &to).map_err(StorageError::io("rename", &path))?;
     tracing::warn!(
         "The index store {} is corrupt ({why}). It was renamed to {} and may be deleted. A new store is \
          built from the segments, which makes this startup slow. Log start offsets come from the last {}",
@@ -45,7 +45,7 @@ pub(crate) fn open_or_replace(dir: &Path, wall: i64) -> Result<Store, Fault> {
 
 /// Opens a store and checks its tables, which RocksDB does not do. The inner error is the path of a table
 /// that is missing or truncated.
-fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, Fault> {
+fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, StorageError> {
     let store = Store::open(path)?;
     match store.lost_table()? {
         Some(table) => Ok(Err(table)),
@@ -55,7 +55,7 @@ fn open_intact(path: &Path) -> Result<Result<Store, PathBuf>, Fault> {
 
 /// Describes corruption that RocksDB would not report. For example, if the file `CURRENT` is missing, RocksDB
 /// would create a new store and delete the old files.
-fn find_damage(store: &Path) -> Result<Option<String>, Fault> {
+fn find_corruption(store: &Path) -> Result<Option<String>, StorageError> {
     if is_file(&store.join(MARK)) {
         return Ok(Some("an earlier run could not read it".into()));
     }
@@ -65,10 +65,10 @@ fn find_damage(store: &Path) -> Result<Option<String>, Fault> {
     let entries = match fs::read_dir(store) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(Fault::io("list", store)(e)),
+        Err(e) => return Err(StorageError::io("list", store)(e)),
     };
     for entry in entries {
-        let name = entry.map_err(Fault::io("list", store))?.file_name();
+        let name = entry.map_err(StorageError::io("list", store))?.file_name();
         // A new store gets `CURRENT` before its first table, so a table without `CURRENT` indicates
         // corruption.
         if Path::new(&name).extension().is_some_and(|kind| kind == "sst" || kind == "log") {

@@ -6,7 +6,7 @@
 
 use std::{fs, io::Read as _, path::Path};
 
-use crate::{error::Fault, names, store};
+use crate::{error::StorageError, names, store};
 
 /// The only format that this version reads and writes. A store whose format file is lost is assumed to have
 /// it.
@@ -20,13 +20,13 @@ const MAX_LINE_BYTES: u64 = 64;
 /// lock. A store that is missing or corrupt passes.
 ///
 /// # Errors
-/// [`Fault::OtherFormat`] or [`Fault::UnknownFamily`].
-pub fn check_format(dir: &Path) -> Result<(), Fault> {
+/// [`StorageError::OtherFormat`] or [`StorageError::UnknownFamily`].
+pub fn check_format(dir: &Path) -> Result<(), StorageError> {
     if let Some(found) = read(dir).filter(|found| *found != FORMAT) {
-        return Err(Fault::OtherFormat { path: dir.to_path_buf(), found, known: FORMAT });
+        return Err(StorageError::OtherFormat { path: dir.to_path_buf(), found, known: FORMAT });
     }
     match store::unknown_family(&dir.join(names::STORE)) {
-        Some(family) => Err(Fault::UnknownFamily { path: dir.to_path_buf(), family }),
+        Some(family) => Err(StorageError::UnknownFamily { path: dir.to_path_buf(), family }),
         None => Ok(()),
     }
 }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use crate::{DirOptions, Family, LogDir, MetaProperties};
 
-    fn open(dir: &TempDir) -> Result<LogDir, Fault> {
+    fn open(dir: &TempDir) -> Result<LogDir, StorageError> {
         LogDir::open(dir.path(), DirOptions::default(), Arc::new(SystemClock::new()))
     }
 
@@ -128,8 +128,8 @@ mod tests {
             // Only the other version can tell whether its store is corrupt.
             fs::write(store.join(store::MARK), b"").expect("writes");
             let before = contents(dir.path());
-            let fault = open(&dir).expect_err("is refused");
-            assert!(matches!(fault, Fault::OtherFormat { found, .. } if found == other), "{fault}");
+            let error = open(&dir).expect_err("is refused");
+            assert!(matches!(error, StorageError::OtherFormat { found, .. } if found == other), "{error}");
             assert_eq!(contents(dir.path()), before);
         }
     }
@@ -141,13 +141,13 @@ mod tests {
         options.create_missing_column_families(true);
         drop(rocksdb::DB::open_cf(&options, &store, ["default", "raft", "later"]).expect("opens"));
         let before = contents(dir.path());
-        let fault = open(&dir).expect_err("is refused");
-        assert!(matches!(&fault, Fault::UnknownFamily { family, .. } if family == "later"), "{fault}");
+        let error = open(&dir).expect_err("is refused");
+        assert!(matches!(&error, StorageError::UnknownFamily { family, .. } if family == "later"), "{error}");
         assert_eq!(contents(dir.path()), before);
     }
 
     #[test]
-    fn keeps_the_store_when_its_number_is_lost_or_damaged() {
+    fn keeps_the_store_when_its_number_is_lost_or_corrupt() {
         for text in [None, Some(&b""[..]), Some(b"3 90f599e3\n"), Some(&[0xff; 500])] {
             let (dir, store) = used();
             let file = store.join(FILE);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn replaces_the_store_when_all_its_files_are_damaged() {
+    fn replaces_the_store_when_all_its_files_are_corrupt() {
         let (dir, store) = used();
         contents(&store).keys().for_each(|file| fs::write(file, b"7 garbage\n").expect("writes"));
         let opened = open(&dir).expect("opens");

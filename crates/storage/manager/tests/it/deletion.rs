@@ -3,7 +3,7 @@
 use std::{fs, sync::Arc};
 
 use ottla_records::{Codec, Producer};
-use ottla_storage::{DetachedHead, DirOptions, Log, LogConfig, LogDir};
+use ottla_storage::{DetachedSegments, DirOptions, Log, LogConfig, LogDir};
 use ottla_types::{Millis, Offset};
 
 use crate::support::{self, TestDir, batch, partition, read_all, simple, topic_id};
@@ -122,7 +122,7 @@ fn completes_a_head_deletion_after_a_crash() {
 fn keeps_deleted_files_until_the_caller_removes_them() {
     let files = TestDir::new();
     let (_dir, log) = long_log(&files);
-    let mut head = DetachedHead::default();
+    let mut head = DetachedSegments::default();
     log.reader().detach_below_start(&mut head).expect("deletes");
     assert_eq!(head.deletion.segments, 3);
     let deleted = (0..3).map(|base| format!("{base:020}.log.deleted"));
@@ -140,7 +140,7 @@ fn frees_disk_space_of_segments_when_a_rename_fails() {
     let index = files.path().join("topic-0/00000000000000000001.index");
     fs::write(&index, b"Kafka's").expect("writes");
     fs::create_dir(index.with_extension("index.deleted")).expect("creates");
-    let mut head = DetachedHead::default();
+    let mut head = DetachedSegments::default();
     log.reader().detach_below_start(&mut head).expect_err("cannot rename the index");
     assert_eq!(head.deletion.segments, 3);
     head.remove_files(&|| true).expect("removes");
@@ -151,7 +151,7 @@ fn frees_disk_space_of_segments_when_a_rename_fails() {
 fn delete_all(log: &mut Log) {
     log.roll().expect("rolls");
     log.advance_log_start(5, b"").expect("moves");
-    log.reader().detach_below_start(&mut DetachedHead::default()).expect("deletes");
+    log.reader().detach_below_start(&mut DetachedSegments::default()).expect("deletes");
 }
 
 #[test]
@@ -241,9 +241,9 @@ fn reads_no_records_of_new_log_with_the_same_name() {
 fn accepts_syncs_after_a_log_was_put_aside() {
     let files = TestDir::new();
     let (dir, log) = long_log(&files);
-    let aside = dir.put_aside(&log).expect("renames");
+    let aside = dir.rename_for_replacement(&log).expect("renames");
     assert_eq!(log.reader().sync_up_to(5).expect("has nothing to sync"), 5);
-    dir.put_back(&log, &aside).expect("renames");
+    dir.revert_replacement(&log, &aside).expect("renames");
 }
 
 /// Retention does not hold the partition's lock, so a new log may have the same path by then.
@@ -252,7 +252,7 @@ fn detaches_nothing_when_the_log_was_removed() {
     let files = TestDir::new();
     let (dir, log) = long_log(&files);
     let reader = log.reader();
-    let mut head = DetachedHead::default();
+    let mut head = DetachedSegments::default();
     dir.remove_log(log).expect("removes");
     reader.detach_below_start(&mut head).expect("does nothing");
     assert_eq!(head.deletion.segments, 0);

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::symlink, sync::Arc};
 
-use ottla_storage::{Collect, DirOptions, Fault, LogConfig};
+use ottla_storage::{CollectingLoader, DirOptions, LogConfig, StorageError};
 use ottla_types::TopicPartition;
 
 use crate::support::{TestDir, partition, simple, topic_id};
@@ -30,12 +30,12 @@ fn starts_beside_files_and_directories_of_others() {
     fs::write(files.path().join("notes-1"), b"a file").expect("writes");
 
     let dir = files.open(options());
-    let collect = Collect::new(LogConfig::default());
+    let collect = CollectingLoader::new(LogConfig::default());
     dir.load(&collect).expect("loads");
     let logs = collect.into_logs();
     assert_eq!(logs.iter().map(|log| log.log_end()).collect::<Vec<_>>(), [1]);
     let created = dir.create_log(&TopicPartition::new("notes", 1), topic_id(), Arc::default());
-    assert!(matches!(created, Err(Fault::Exists { .. })));
+    assert!(matches!(created, Err(StorageError::Exists { .. })));
     drop(logs);
     dir.close(-1).expect("closes, and waits for the deletion");
     assert!(!files.path().join(removed).exists());

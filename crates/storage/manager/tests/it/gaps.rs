@@ -3,8 +3,8 @@
 
 use std::{fs, sync::Arc};
 
-use ottla_records::Stamped;
-use ottla_storage::{DirOptions, Fault, Log, LogConfig, LogDir};
+use ottla_records::StampedBatch;
+use ottla_storage::{DirOptions, Log, LogConfig, LogDir, StorageError};
 use ottla_types::Offset;
 
 use crate::support::{TestDir, partition, read_all, simple, topic_id};
@@ -22,12 +22,12 @@ fn create(files: &TestDir) -> (LogDir, Log) {
     (dir, log)
 }
 
-fn bytes(batches: &[Stamped]) -> Vec<u8> {
-    batches.iter().flat_map(|batch| batch.head.iter().chain(batch.rest.iter())).copied().collect()
+fn bytes(batches: &[StampedBatch]) -> Vec<u8> {
+    batches.iter().flat_map(|batch| batch.head.iter().chain(batch.payload.iter())).copied().collect()
 }
 
 /// Builds three batches close together, three after a gap, and one after another gap.
-fn batches() -> Vec<Stamped> {
+fn batches() -> Vec<StampedBatch> {
     [0, 1, 2, FAR, FAR + 1, FAR + 7, 3 * FAR].map(|base| simple(base, 50)).to_vec()
 }
 
@@ -92,7 +92,7 @@ fn truncates_within_a_gap() {
         log.append(&batches).expect("appends");
         dir.checkpoint().expect("checkpoints");
         log.truncate_to(to).expect("truncates");
-        let mut left: Vec<Stamped> =
+        let mut left: Vec<StampedBatch> =
             batches.into_iter().take_while(|batch| batch.header.base_offset < to).collect();
         log.flush().expect("syncs");
         dir.checkpoint().expect("checkpoints");
@@ -116,7 +116,7 @@ fn replaces_an_empty_segment_when_offsets_are_lower() {
         log.append(&batches()[..3]).expect("appends");
         fs::create_dir(file(&files, FAR)).expect("creates");
         let refused = log.append(&batches()[3..4]).expect_err("there is a directory in the way");
-        assert!(matches!(refused, Fault::Io { .. }), "{refused}");
+        assert!(matches!(refused, StorageError::Io { .. }), "{refused}");
         // A full disk leaves an empty file.
         fs::remove_dir(file(&files, FAR)).expect("removes");
         fs::write(file(&files, FAR), b"").expect("writes");

@@ -2,7 +2,7 @@
 
 use std::{fs, sync::Arc};
 
-use ottla_storage::{Collect, DirOptions, Log, LogDir};
+use ottla_storage::{CollectingLoader, DirOptions, Log, LogDir};
 use ottla_types::Offset;
 
 use crate::support::{TestDir, partition, simple, topic_id};
@@ -15,7 +15,7 @@ fn create(dir: &LogDir) -> Log {
 
 fn start(files: &TestDir) -> (LogDir, Log) {
     let dir = files.open(DirOptions::default());
-    let collect = Collect::default();
+    let collect = CollectingLoader::default();
     dir.load(&collect).expect("loads");
     let log = collect.into_logs().pop().unwrap_or_else(|| create(&dir));
     (dir, log)

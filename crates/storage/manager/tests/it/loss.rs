@@ -3,8 +3,10 @@
 use std::{fs, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
-use ottla_storage::{Collect, DirOptions, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader};
-use ottla_storage_core::{EpochEnd, recovery::Loss};
+use ottla_storage::{
+    CollectingLoader, DirOptions, Loader, Log, LogConfig, LogDir, MissingLog, PartitionLoader,
+};
+use ottla_storage_core::{EpochEnd, recovery::LogLoss};
 use ottla_types::{Offset, TopicId, TopicPartition, TopicPartitionId};
 use parking_lot::Mutex;
 
@@ -13,10 +15,10 @@ use crate::support::{
 };
 
 /// The loss after the removal of a segment, by its base offset.
-const REMOVALS: [(Offset, Loss); 3] = [
-    (0, Loss::Start { former_start: 0 }),
-    (3, Loss::Closed { end: 10, missing: 3 }),
-    (9, Loss::Closed { end: 9, missing: 0 }),
+const REMOVALS: [(Offset, LogLoss); 3] = [
+    (0, LogLoss::Start { former_start: 0 }),
+    (3, LogLoss::Closed { end: 10, missing: 3 }),
+    (9, LogLoss::Closed { end: 9, missing: 0 }),
 ];
 
 fn config() -> LogConfig {
@@ -51,7 +53,7 @@ fn segment(files: &TestDir, base: Offset) -> PathBuf {
 }
 
 /// Shortens a segment to `size` bytes, or removes it.
-fn damage(files: &TestDir, base: Offset, size: Option<u64>) {
+fn corrupt(files: &TestDir, base: Offset, size: Option<u64>) {
     let path = segment(files, base);
     let cut = |size| fs::File::options().write(true).open(&path)?.set_len(size);
     size.map_or_else(|| fs::remove_file(&path), cut).expect("damages");
@@ -77,7 +79,7 @@ fn check_whole(log: &Log) {
 }
 
 /// Checks that the log stays closed and unchanged through crashes, checkpoints and a clean shutdown.
-fn check_closed(files: &TestDir, loss: Loss) {
+fn check_closed(files: &TestDir, loss: LogLoss) {
     let before = files.log_files();
     for start in 0..4 {
         let (dir, log) = reopen(files);
@@ -93,7 +95,7 @@ fn check_closed(files: &TestDir, loss: Loss) {
 }
 
 #[test]
-fn stays_closed_until_a_damaged_file_is_put_back() {
+fn stays_closed_until_a_corrupt_file_is_put_back() {
     for (base, size, end, missing) in [
         (0, Some(0), 10, 3),
         (3, None, 10, 3),
@@ -103,8 +105,8 @@ fn stays_closed_until_a_damaged_file_is_put_back() {
         (9, Some(100), 9, 0),
     ] {
         let files = closed();
-        damage(&files, base, size);
-        check_closed(&files, Loss::Closed { end, missing });
+        corrupt(&files, base, size);
+        check_closed(&files, LogLoss::Closed { end, missing });
         put_back(&files, base);
         check_whole(&reopen(&files).1);
     }
@@ -113,10 +115,10 @@ fn stays_closed_until_a_damaged_file_is_put_back() {
 #[test]
 fn starts_later_when_the_oldest_file_is_gone() {
     let files = closed();
-    damage(&files, 0, None);
+    corrupt(&files, 0, None);
     for start in 0..3 {
         let (dir, log) = reopen(&files);
-        assert_eq!((log.log_start(), log.loss()), (3, Some(Loss::Start { former_start: 0 })));
+        assert_eq!((log.log_start(), log.loss()), (3, Some(LogLoss::Start { former_start: 0 })));
         assert!(read_all(&log.reader(), 3, 1 << 20) == written(3..10));
         if start == 1 {
             stop((dir, log));
@@ -130,7 +132,7 @@ fn starts_later_when_the_oldest_file_is_gone() {
 fn reports_loss_when_the_topic_id_is_gone_too() {
     for (base, loss) in REMOVALS {
         let files = closed();
-        damage(&files, base, None);
+        corrupt(&files, base, None);
         fs::remove_file(files.path().join("topic-0/partition.metadata")).expect("removes");
         assert_eq!(reopen(&files).1.loss(), Some(loss));
     }
@@ -140,7 +142,7 @@ fn reports_loss_when_the_topic_id_is_gone_too() {
 fn reports_loss_when_the_store_is_gone_too() {
     for (base, loss) in REMOVALS {
         let files = closed();
-        damage(&files, base, None);
+        corrupt(&files, base, None);
         fs::remove_dir_all(files.path().join(STORE)).expect("removes");
         assert_eq!(reopen(&files).1.loss(), Some(loss));
     }
@@ -150,7 +152,7 @@ fn reports_loss_when_the_store_is_gone_too() {
 fn stays_closed_when_it_has_no_checkpoint() {
     for (base, loss) in REMOVALS.into_iter().filter(|(_, loss)| loss.is_closed()) {
         let files = closed();
-        damage(&files, base, None);
+        corrupt(&files, base, None);
         fs::remove_dir_all(files.path().join(STORE)).expect("removes");
         check_closed(&files, loss);
         put_back(&files, base);
@@ -164,8 +166,8 @@ fn stays_closed_when_a_file_is_another_version() {
     let files = closed();
     let other: Vec<u8> = (3..6).flat_map(|at| simple(at, 1100).to_bytes()).collect();
     fs::write(segment(&files, 3), other).expect("writes");
-    check_closed(&files, Loss::Closed { end: 10, missing: 0 });
-    let problem = reopen(&files).1.reader().problem().expect("is closed");
+    check_closed(&files, LogLoss::Closed { end: 10, missing: 0 });
+    let problem = reopen(&files).1.reader().loss_description().expect("is closed");
     assert!(problem.starts_with("00000000000000000003.log is not the file"), "{problem}");
     put_back(&files, 3);
     check_whole(&reopen(&files).1);
@@ -174,10 +176,10 @@ fn stays_closed_when_a_file_is_another_version() {
 #[test]
 fn changes_nothing_when_a_salvage_is_declined() {
     let files = closed();
-    damage(&files, 3, Some(1500));
+    corrupt(&files, 3, Some(1500));
     let before = files.log_files();
     let (dir, log) = reopen(&files);
-    let collect = Collect::default();
+    let collect = CollectingLoader::default();
     let mut shown = String::new();
     let salvaged = log.salvage(collect.begin(&partition(), topic_id()), &mut |price| {
         shown = price.to_string();
@@ -188,7 +190,7 @@ fn changes_nothing_when_a_salvage_is_declined() {
     assert!(log.is_closed() && collect.into_logs().is_empty());
     stop((dir, log));
     assert!(files.log_files() == before);
-    check_closed(&files, Loss::Closed { end: 10, missing: 2 });
+    check_closed(&files, LogLoss::Closed { end: 10, missing: 2 });
     put_back(&files, 3);
     check_whole(&reopen(&files).1);
 }
@@ -202,7 +204,7 @@ fn reads_the_producers_again_when_it_is_salvaged() {
         let (dir, mut log) = create(&files);
         log.set_producer_snapshot(10, Bytes::from_static(b"ten"));
         stop((dir, log));
-        damage(&files, base, None);
+        corrupt(&files, base, None);
         {
             let (_dir, log) = reopen(&files);
             let recording = Recording::default();
@@ -212,7 +214,7 @@ fn reads_the_producers_again_when_it_is_salvaged() {
             assert_eq!((loaded.restored, loaded.batches), (None, expected));
         }
         let (_dir, log, loaded) = support::load(&files, DirOptions::default());
-        assert_eq!(log.loss(), Some(Loss::Salvaged { former_start: None, gap: base }));
+        assert_eq!(log.loss(), Some(LogLoss::Salvaged { former_start: None, gap: base }));
         assert!(loaded.restored.is_none_or(|(_, snapshot)| snapshot.is_empty()));
     }
 }
@@ -220,11 +222,11 @@ fn reads_the_producers_again_when_it_is_salvaged() {
 #[test]
 fn lowers_the_stored_high_watermark_in_a_restamp() {
     let files = closed();
-    damage(&files, 3, None);
+    corrupt(&files, 3, None);
     let (dir, mut log) = reopen(&files);
     salvage(&mut log);
     log.set_high_watermark(10);
-    log.restamp(3, 5).expect("restamps");
+    log.rewrite_leader_epoch(3, 5).expect("restamps");
     drop((log, dir));
     assert_eq!(reopen(&files).1.checkpointed_high_watermark(), Some(3));
 }
@@ -235,7 +237,7 @@ fn lowers_the_stored_high_watermark_when_the_end_is_given_up() {
     let (dir, log) = create(&files);
     log.set_high_watermark(10);
     stop((dir, log));
-    damage(&files, 9, None);
+    corrupt(&files, 9, None);
     let (dir, mut log) = reopen(&files);
     salvage(&mut log);
     log.append(&[simple(9, 1000)]).expect("appends");
@@ -249,7 +251,7 @@ fn begins_an_epoch_at_the_offset_of_a_restamp() {
     // The gap, the middle of a segment, and the active segment.
     for from in [3, 7, 9] {
         let files = closed();
-        damage(&files, 3, None);
+        corrupt(&files, 3, None);
         let check = |log: &Log| {
             assert_eq!((log.log_end(), log.epochs()), (10, vec![(0, 0), (5, from)]));
             let mut offsets = Vec::new();
@@ -264,7 +266,7 @@ fn begins_an_epoch_at_the_offset_of_a_restamp() {
         };
         let (dir, mut log) = reopen(&files);
         salvage(&mut log);
-        log.restamp(from, 5).expect("restamps");
+        log.rewrite_leader_epoch(from, 5).expect("restamps");
         check(&log);
         drop((log, dir));
         let opened = reopen(&files);
@@ -277,30 +279,30 @@ fn begins_an_epoch_at_the_offset_of_a_restamp() {
 
 /// The checkpoint still has the later log start, from which the resync must not begin.
 #[test]
-fn repeats_a_refill_when_a_kill_interrupts_its_beginning() {
+fn repeats_a_resync_when_a_kill_interrupts_its_beginning() {
     let files = closed();
-    damage(&files, 0, None);
+    corrupt(&files, 0, None);
     let (dir, mut log) = reopen(&files);
-    log.set_aside().expect("moves");
+    log.move_segments_to_stray().expect("moves");
     drop((log, dir));
     let loss = reopen(&files).1.loss().expect("a loss");
-    assert_eq!((loss.former_start(), loss.must_withdraw(3)), (Some(0), true));
+    assert_eq!((loss.former_start(), loss.must_be_ineligible(3)), (Some(0), true));
 }
 
 #[test]
 fn lists_an_old_log_until_it_is_deleted_or_kept() {
     for is_deleted in [true, false] {
         let files = closed();
-        damage(&files, 3, None);
+        corrupt(&files, 3, None);
         let (dir, mut log) = reopen(&files);
-        let path = log.set_aside().expect("moves").expect("has files");
+        let path = log.move_segments_to_stray().expect("moves").expect("has files");
         log.truncate_fully_and_start_at(0).expect("empties");
-        log.set_loss(Some(Loss::End)).expect("stores");
+        log.set_loss(Some(LogLoss::End)).expect("stores");
         log.append(&[simple(0, 10)]).expect("appends");
         drop((log, dir));
 
         let (dir, log) = reopen(&files);
-        assert_eq!((log.is_closed(), log.log_end(), log.loss()), (false, 1, Some(Loss::End)));
+        assert_eq!((log.is_closed(), log.log_end(), log.loss()), (false, 1, Some(LogLoss::End)));
         let kept = contents(&path).into_iter().filter(|(name, _)| name.to_string_lossy().ends_with(".log"));
         assert!(kept.flat_map(|(_, bytes)| bytes).eq(written((0..3).chain(6..10))));
         let listed = dir.old_logs().expect("lists");
@@ -319,10 +321,10 @@ fn lists_an_old_log_until_it_is_deleted_or_kept() {
 #[test]
 fn serves_the_oldest_files_when_they_are_put_back() {
     let files = closed();
-    damage(&files, 0, None);
-    damage(&files, 3, None);
+    corrupt(&files, 0, None);
+    corrupt(&files, 3, None);
     assert_eq!(reopen(&files).1.log_start(), 6);
-    for (base, loss) in [(3, Some(Loss::Start { former_start: 0 })), (0, None)] {
+    for (base, loss) in [(3, Some(LogLoss::Start { former_start: 0 })), (0, None)] {
         put_back(&files, base);
         let (_dir, log) = reopen(&files);
         assert_eq!((log.log_start(), log.loss()), (base, loss));
@@ -350,8 +352,8 @@ fn check_stray(files: &TestDir, base: Offset) {
 #[test]
 fn keeps_a_file_as_stray_when_it_does_not_reach_the_log() {
     let files = closed();
-    damage(&files, 0, None);
-    damage(&files, 3, None);
+    corrupt(&files, 0, None);
+    corrupt(&files, 3, None);
     drop(reopen(&files));
     check_stray(&files, 0);
 }
@@ -386,7 +388,7 @@ fn ends_at_a_gap_when_it_is_behind_the_recovery_point() {
         let (dir, log) = create(&files);
         dir.checkpoint().expect("checkpoints");
         drop((log, dir));
-        damage(&files, 3, size);
+        corrupt(&files, 3, size);
         let (_dir, log) = reopen(&files);
         assert_eq!((log.log_end(), log.loss()), (3, None));
         assert!(!segment(&files, 6).exists() && !segment(&files, 9).exists());
@@ -401,7 +403,7 @@ fn ends_at_a_gap_when_a_power_cut_took_the_topic_id() {
     let (dir, log) = create(&files);
     dir.checkpoint().expect("checkpoints");
     drop((log, dir));
-    damage(&files, 3, Some(0));
+    corrupt(&files, 3, Some(0));
     fs::write(files.path().join("topic-0/partition.metadata"), b"").expect("empties");
     let (_dir, log) = reopen(&files);
     assert_eq!((log.log_end(), log.loss()), (3, None));
@@ -412,7 +414,7 @@ fn ends_at_a_gap_when_there_is_no_checkpoint_yet() {
     for size in [None, Some(0)] {
         let files = TestDir::new();
         drop(create(&files));
-        damage(&files, 3, size);
+        corrupt(&files, 3, size);
         let (_dir, log) = reopen(&files);
         assert_eq!((log.log_end(), log.loss()), (3, None));
         assert!(!segment(&files, 6).exists() && !segment(&files, 9).exists());
@@ -432,7 +434,7 @@ struct Missing(Mutex<Vec<MissingLog>>);
 
 impl Loader for Missing {
     fn begin(&self, partition: &TopicPartition, topic_id: TopicId) -> Box<dyn PartitionLoader> {
-        Collect::default().begin(partition, topic_id)
+        CollectingLoader::default().begin(partition, topic_id)
     }
 
     fn missing(&self, log: MissingLog) {
@@ -480,18 +482,18 @@ fn serves_kept_batches_when_the_topic_is_the_same() {
 fn prepends_again_when_a_crash_has_come_before_the_head() {
     let files = closed();
     for base in [0, 3] {
-        damage(&files, base, None);
+        corrupt(&files, base, None);
     }
     for _ in 0..2 {
         let (_dir, mut log) = reopen(&files);
-        assert_eq!(log.loss(), Some(Loss::Start { former_start: 0 }));
+        assert_eq!(log.loss(), Some(LogLoss::Start { former_start: 0 }));
         log.prepend(&[simple(4, 10), simple(5, 10)]).expect("prepends");
         assert_eq!(log.reader().batches_from(4).map_while(Result::ok).count(), 6);
     }
 }
 
 #[test]
-fn reports_no_loss_when_a_new_log_has_started_over() {
+fn reports_no_loss_when_a_new_log_was_fully_truncated() {
     let files = TestDir::new();
     let dir = files.open(DirOptions::default());
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");

@@ -2,14 +2,13 @@
 
 mod aborted;
 mod backlog;
-mod beside;
-mod cut_short;
-mod damage;
+mod concurrent_reads;
+mod corruption;
 mod deletion;
+mod failed_truncation;
 mod foreign_files;
 mod gaps;
 mod high_watermarks;
-mod holes;
 mod loss;
 mod markers;
 mod model;
@@ -21,3 +20,4 @@ mod rewrite;
 #[path = "../../../../dev/xtask/tests/size/mod.rs"]
 mod size;
 mod support;
+mod torn_pages;

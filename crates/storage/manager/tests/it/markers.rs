@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf, sync::Arc};
 
-use ottla_records::{Batch, BatchBuilder, BatchHeader, NO_SEQUENCE, Producer, Stamped};
+use ottla_records::{Batch, BatchBuilder, BatchHeader, NO_SEQUENCE, Producer, StampedBatch};
 use ottla_storage::{
-    Collect, DirOptions, Fault, Loader, Log, LogConfig, LogDir, PartitionLoader, SegmentRewrite, Transfers,
+    CollectingLoader, DirOptions, IoThrottle, Loader, Log, LogConfig, LogDir, PartitionLoader,
+    SegmentRewrite, StorageError,
 };
-use ottla_storage_core::{BatchInfo, Marker, ProducerTable, TransactionEnd};
+use ottla_storage_core::{BatchInfo, ProducerTable, TransactionEnd, TransactionOutcome};
 use ottla_types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition};
 
 use crate::support::{self, STORE, TestDir, partition, simple, topic_id};
@@ -14,7 +15,7 @@ use crate::support::{self, STORE, TestDir, partition, simple, topic_id};
 /// Builds the batch for one step. A step is a letter for the producer, followed by a digit (a record with
 /// that sequence number), `+` (commit) or `-` (abort). The steps `_` and `~` have no producer, and compaction
 /// removes `~`.
-fn build(step: &str, offset: Offset) -> Stamped {
+fn build(step: &str, offset: Offset) -> StampedBatch {
     let &[name, action] = step.as_bytes() else { return simple(offset, 100) };
     let is_marker = !action.is_ascii_digit();
     let base_sequence = if is_marker { NO_SEQUENCE } else { i32::from(action - b'0') };
@@ -27,14 +28,14 @@ fn build(step: &str, offset: Offset) -> Stamped {
 
 struct Unpaced;
 
-impl Transfers for Unpaced {
-    type End = Fault;
+impl IoThrottle for Unpaced {
+    type End = StorageError;
 
     fn next_bytes(&self) -> usize {
         usize::MAX
     }
 
-    fn transferred(&self, _: usize) -> Result<(), Fault> {
+    fn transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }
@@ -84,7 +85,7 @@ fn committed(log: &Log) -> String {
         let id = batch.header.producer_id;
         if batch.header.is_control() {
             let ended = open.remove(&id).unwrap_or_default();
-            if TransactionEnd::of(batch).expect("a marker").marker == Marker::Commit {
+            if TransactionEnd::of(batch).expect("a marker").marker == TransactionOutcome::Commit {
                 found.extend(ended);
             }
         } else {
@@ -242,9 +243,9 @@ fn refuses_a_salvage_when_a_gap_has_no_room_for_markers() {
     fs::remove_dir_all(case.files.path().join(STORE)).expect("removes");
     let before = case.files.log_files();
     let (dir, log) = case.start();
-    let refused = log.salvage(Collect::default().begin(&partition(), topic_id()), &mut |_| true);
-    let fault = refused.expect_err("has no room");
-    assert!(fault.to_string().contains("too few for the markers"), "{fault}");
+    let refused = log.salvage(CollectingLoader::default().begin(&partition(), topic_id()), &mut |_| true);
+    let error = refused.expect_err("has no room");
+    assert!(error.to_string().contains("too few for the markers"), "{error}");
     log.close().expect("closes");
     dir.close(7).expect("closes");
     assert!(case.start().1.is_closed());
@@ -269,9 +270,9 @@ fn flip(case: &Case, marker: usize, field: usize) {
 
 /// Without a snapshot, the commit of `b0` can turn into a guessed abort, of which the broker warns.
 #[test]
-fn keeps_outcomes_when_a_substitute_is_damaged() {
+fn keeps_outcomes_when_a_synthetic_marker_is_corrupt() {
     let flips = FIELDS.into_iter().flat_map(|field| [Some((0, field)), Some((1, field))]);
-    for damage in flips.chain([None]) {
+    for corruption in flips.chain([None]) {
         for has_snapshot in [true, false] {
             let case = Case::new(&CONTRADICTED);
             case.lose(&[1, 2]);
@@ -282,20 +283,20 @@ fn keeps_outcomes_when_a_substitute_is_damaged() {
             } else {
                 drop((log, dir));
             }
-            match damage {
+            match corruption {
                 Some((marker, field)) => flip(&case, marker, field),
                 None => case.lose(&[1]),
             }
             let (_dir, mut log) = case.start();
-            if damage.is_none() {
+            if corruption.is_none() {
                 support::salvage(&mut log);
             }
             let is_refused = log.reader().batches_from(0).any(|batch| batch.is_err());
-            assert_eq!(is_refused, damage.is_some(), "{damage:?}, {has_snapshot}");
-            assert!(log.cut_out(&log.reader().damage(), &mut |_| true).expect("cuts"));
+            assert_eq!(is_refused, corruption.is_some(), "{corruption:?}, {has_snapshot}");
+            assert!(log.discard_corrupt_ranges(&log.reader().corruption(), &mut |_| true).expect("cuts"));
             let found = committed(&log);
             let is_guessed = !has_snapshot && found == "a1";
-            assert!(found == "b0 a1" || is_guessed, "{damage:?}, {has_snapshot}: {found}");
+            assert!(found == "b0 a1" || is_guessed, "{corruption:?}, {has_snapshot}: {found}");
         }
     }
 }
@@ -305,13 +306,13 @@ struct GoesOn(Vec<PathBuf>);
 
 impl Loader for GoesOn {
     fn begin(&self, partition: &TopicPartition, topic_id: TopicId) -> Box<dyn PartitionLoader> {
-        Collect::default().begin(partition, topic_id)
+        CollectingLoader::default().begin(partition, topic_id)
     }
 
-    fn failed(&self, _: &TopicPartition, fault: Fault) -> Result<(), Fault> {
-        let text = fault.to_string();
-        assert!(fault.is_damage() && text.contains("move one of the two files away"), "{fault}");
-        assert!(self.0.iter().all(|path| text.contains(&*path.to_string_lossy())), "{fault}");
+    fn failed(&self, _: &TopicPartition, error: StorageError) -> Result<(), StorageError> {
+        let text = error.to_string();
+        assert!(error.is_corruption() && text.contains("move one of the two files away"), "{error}");
+        assert!(self.0.iter().all(|path| text.contains(&*path.to_string_lossy())), "{error}");
         Ok(())
     }
 }
@@ -373,14 +374,14 @@ fn keeps_all_files_when_an_overlap_is_behind_the_sync() {
 
 /// A power failure can bring back a file that a truncation has removed.
 #[test]
-fn cuts_metadata_log_when_a_file_overlaps_without_store() {
+fn truncates_metadata_log_when_a_file_overlaps_without_store() {
     let case = Case::new(&["_ _", "_ _"]);
     let metadata = TopicPartition::new(METADATA_TOPIC, 0);
     let path = case.files.path().join(metadata.to_string());
     fs::rename(case.files.path().join("topic-0"), &path).expect("renames");
     fs::write(path.join(format!("{:020}.log", 1)), build("_", 1).to_bytes()).expect("writes");
     fs::remove_dir_all(case.files.path().join(STORE)).expect("removes");
-    let collect = Collect::default();
+    let collect = CollectingLoader::default();
     let dir = case.files.open(DirOptions::default());
     dir.open_log(&metadata, topic_id(), collect.begin(&metadata, topic_id())).expect("opens");
     assert_eq!(collect.into_logs()[0].log_end(), 2);

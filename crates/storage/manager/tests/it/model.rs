@@ -4,7 +4,7 @@ mod lost_files;
 
 use std::sync::Arc;
 
-use ottla_records::{Codec, Producer, Stamped};
+use ottla_records::{Codec, Producer, StampedBatch};
 use ottla_storage::{DirOptions, Log, LogConfig, LogDir, ReadError};
 use ottla_types::Offset;
 use proptest::prelude::*;
@@ -112,7 +112,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 #[derive(Default)]
 struct Model {
-    batches: Vec<Stamped>,
+    batches: Vec<StampedBatch>,
     times: Vec<Vec<i64>>,
     /// Number of batches that are synced to disk.
     synced: usize,
@@ -124,7 +124,7 @@ struct Model {
 }
 
 impl Model {
-    fn append(&mut self, new: &[NewBatch]) -> Vec<Stamped> {
+    fn append(&mut self, new: &[NewBatch]) -> Vec<StampedBatch> {
         let before = self.batches.len();
         for one in new {
             self.epoch += i32::from(one.next_epoch);
@@ -364,14 +364,14 @@ impl Run {
             return;
         }
         let first = kept + from.index(self.model.batches.len() - kept);
-        let lost: Vec<Stamped> = self.model.batches[first..].to_vec();
+        let lost: Vec<StampedBatch> = self.model.batches[first..].to_vec();
         let mut files = self.segment_files();
         // The last file that begins at or before the first lost batch contains it.
         let at = files.partition_point(|(base, _)| *base <= lost[0].header.base_offset) - 1;
         let before: usize = self.model.batches[..first]
             .iter()
             .filter(|batch| batch.header.base_offset >= files[at].0)
-            .map(Stamped::size_in_bytes)
+            .map(StampedBatch::size_in_bytes)
             .sum();
         let size = lost[0].size_in_bytes();
         let mut bytes = std::fs::read(&files[at].1).expect("reads");
@@ -413,7 +413,7 @@ impl Run {
         let start = self.model.log_start;
         let end = self.model.log_end;
         let epochs = self.model.epochs();
-        let size: usize = self.model.batches.iter().map(Stamped::size_in_bytes).sum();
+        let size: usize = self.model.batches.iter().map(StampedBatch::size_in_bytes).sum();
         let log = self.log();
         assert_eq!((log.log_start(), log.log_end()), (start, end));
         let reader = log.reader();

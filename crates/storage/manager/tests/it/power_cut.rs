@@ -4,7 +4,7 @@
 use std::{fs, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
-use ottla_records::{Codec, Producer, Stamped};
+use ottla_records::{Codec, Producer, StampedBatch};
 use ottla_storage::{DirOptions, LoadReport, Log, LogConfig, LogDir};
 use ottla_types::Offset;
 
@@ -24,17 +24,18 @@ fn reopen(files: &TestDir, options: DirOptions) -> (LogDir, Log, LoadReport) {
     files.reopen(options, &LogConfig::default())
 }
 
-fn append(log: &mut Log, sizes: impl IntoIterator<Item = usize>) -> Vec<Stamped> {
-    let batches: Vec<Stamped> = (log.log_end()..).zip(sizes).map(|(at, size)| simple(at, size)).collect();
+fn append(log: &mut Log, sizes: impl IntoIterator<Item = usize>) -> Vec<StampedBatch> {
+    let batches: Vec<StampedBatch> =
+        (log.log_end()..).zip(sizes).map(|(at, size)| simple(at, size)).collect();
     log.append(&batches).expect("appends");
     batches
 }
 
-fn size_of(batches: &[Stamped]) -> usize {
-    batches.iter().map(Stamped::size_in_bytes).sum()
+fn size_of(batches: &[StampedBatch]) -> usize {
+    batches.iter().map(StampedBatch::size_in_bytes).sum()
 }
 
-fn bytes_of(batches: &[Stamped]) -> Vec<u8> {
+fn bytes_of(batches: &[StampedBatch]) -> Vec<u8> {
     batches.iter().flat_map(|batch| batch.to_bytes().to_vec()).collect()
 }
 
@@ -47,7 +48,7 @@ fn cut_to(files: &TestDir, size: usize) {
 
 /// Creates a log of 50 checkpointed batches, of which the first ten were synced, and removes the last `lost`
 /// batches from its file.
-fn lost(files: &TestDir, lost: usize) -> Vec<Stamped> {
+fn lost(files: &TestDir, lost: usize) -> Vec<StampedBatch> {
     let (dir, mut log) = create(files);
     let mut batches = append(&mut log, [1000; 10]);
     log.flush().expect("syncs");
@@ -72,14 +73,14 @@ fn reopen_after_loss(files: &TestDir, lost: usize) -> (LogDir, Log) {
 
 /// True if verification began at the last index entry within the ten synced batches, and not at the start of
 /// the log.
-fn verified_from_synced(batches: &[Stamped], report: LoadReport) -> bool {
+fn verified_from_synced(batches: &[StampedBatch], report: LoadReport) -> bool {
     (size_of(&batches[10..])..size_of(batches))
         .contains(&usize::try_from(report.checked_bytes).expect("small"))
 }
 
 /// Checks that the next recovery truncates nothing. `count`, the number of batches lost earlier, is only used
 /// in failure messages.
-fn check_all_batches(files: &TestDir, batches: &[Stamped], count: usize) {
+fn check_all_batches(files: &TestDir, batches: &[StampedBatch], count: usize) {
     let (_dir, log, report) = reopen(files, options());
     assert_eq!((log.log_end(), report.truncated_bytes), (batches.len() as Offset, 0), "{count} were lost");
     assert!(read_all(&log.reader(), 0, 1 << 20) == bytes_of(batches), "{count} were lost");
@@ -105,7 +106,7 @@ fn keeps_batches_written_in_place_of_lost_ones() {
 
 /// If the process dies during startup before it has opened the logs, the next startup must still verify them.
 #[test]
-fn verifies_logs_when_the_first_start_after_a_cut_dies() {
+fn verifies_logs_when_the_first_start_after_a_power_cut_dies() {
     let files = TestDir::new();
     let batches = lost(&files, 0);
     // The whole file is there except one page.
@@ -192,7 +193,7 @@ fn small_segments() -> LogConfig {
 
 /// Creates a log of ten batches, three per segment. The first `synced` batches were synced, and the last
 /// checkpoint covers the first `known` ones.
-fn segments(files: &TestDir, synced: usize, known: usize) -> Vec<Stamped> {
+fn segments(files: &TestDir, synced: usize, known: usize) -> Vec<StampedBatch> {
     let dir = files.open(options());
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(small_segments())).expect("creates");
     let mut batches = Vec::new();
@@ -334,7 +335,7 @@ fn drops_epochs_of_truncated_batches_after_a_power_cut() {
     assert_eq!((log.log_end(), log.epochs()), (48, vec![(0, 0), (2, 15), (4, 18)]));
 }
 
-fn of_producer(base: Offset, sequence: i32) -> Stamped {
+fn of_producer(base: Offset, sequence: i32) -> StampedBatch {
     let producer = Producer { id: 9, epoch: 0, base_sequence: sequence };
     batch(base, 0, &[1], b"v", producer, Codec::None).stamped()
 }
@@ -404,7 +405,7 @@ fn drops_a_snapshot_of_truncated_batches() {
     let old = Old::of(&files);
     let (dir, mut log, _) = load(&files, options());
     log.truncate_to(2).expect("cuts");
-    let others: Vec<Stamped> = (2..9).map(|at| simple(at, 10)).collect();
+    let others: Vec<StampedBatch> = (2..9).map(|at| simple(at, 10)).collect();
     log.append(&others).expect("appends");
     drop((log, dir));
     old.comes_back(&files);

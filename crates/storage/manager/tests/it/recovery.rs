@@ -3,8 +3,8 @@
 use std::{fs, os::unix::fs::FileExt, path::Path, sync::Arc};
 
 use bytes::Bytes;
-use ottla_records::{BatchHeader, Codec, Producer, Stamped};
-use ottla_storage::{Collect, DirOptions, Fault, LoadReport, Log, LogConfig, LogDir};
+use ottla_records::{BatchHeader, Codec, Producer, StampedBatch};
+use ottla_storage::{CollectingLoader, DirOptions, LoadReport, Log, LogConfig, LogDir, StorageError};
 use ottla_types::{Clock, Offset, TopicId, TopicPartition};
 
 use crate::size::sized;
@@ -38,10 +38,11 @@ fn copy(from: &Path, to: &Path) {
 
 /// Creates a log directory as a killed process leaves it: five batches, the first three of them in a
 /// checkpoint.
-fn killed() -> (TestDir, Vec<Stamped>) {
+fn killed() -> (TestDir, Vec<StampedBatch>) {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
-    let batches: Vec<Stamped> = (0..5).map(|i| simple(i, 20 + usize::try_from(i).expect("small"))).collect();
+    let batches: Vec<StampedBatch> =
+        (0..5).map(|i| simple(i, 20 + usize::try_from(i).expect("small"))).collect();
     log.append(&batches[..3]).expect("appends");
     dir.checkpoint().expect("checkpoints");
     log.append(&batches[3..]).expect("appends");
@@ -49,13 +50,16 @@ fn killed() -> (TestDir, Vec<Stamped>) {
     (files, batches)
 }
 
-fn open_copy(original: &TestDir, damage: impl FnOnce(&Path)) -> (tempfile::TempDir, LogDir, Log, LoadReport) {
+fn open_copy(
+    original: &TestDir,
+    corruption: impl FnOnce(&Path),
+) -> (tempfile::TempDir, LogDir, Log, LoadReport) {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     copy(original.path(), temporary.path());
-    damage(&temporary.path().join(SEGMENT));
+    corruption(&temporary.path().join(SEGMENT));
     let clock: Arc<dyn Clock> = Arc::new(StoppedClock::default());
     let dir = LogDir::open(temporary.path(), options(), clock).expect("opens");
-    let collect = Collect::new(LogConfig::default());
+    let collect = CollectingLoader::new(LogConfig::default());
     let report = dir.load(&collect).expect("loads");
     let log = collect.into_logs().remove(0);
     (temporary, dir, log, report)
@@ -111,7 +115,7 @@ fn truncates_a_torn_tail_to_whole_batches() {
 #[test]
 fn truncates_at_a_flipped_bit() {
     let (files, batches) = killed();
-    let before: usize = batches[..4].iter().map(Stamped::size_in_bytes).sum();
+    let before: usize = batches[..4].iter().map(StampedBatch::size_in_bytes).sum();
     for at in 0..batches[4].size_in_bytes() {
         let (_temporary, _dir, log, _) = open_copy(&files, |segment| {
             let mut bytes = fs::read(segment).expect("reads");
@@ -132,7 +136,7 @@ fn truncates_at_a_flipped_bit() {
 #[test]
 fn restores_a_header_when_a_batch_follows() {
     let (files, batches) = killed();
-    let before: usize = batches[..3].iter().map(Stamped::size_in_bytes).sum();
+    let before: usize = batches[..3].iter().map(StampedBatch::size_in_bytes).sum();
     let healthy = fs::read(files.path().join(SEGMENT)).expect("reads");
     for (at, bits) in (0..17).flat_map(|at| [1, 2, 0x80].map(|bits| (at, bits))) {
         let (temporary, _dir, log, _) = open_copy(&files, |segment| {
@@ -147,7 +151,7 @@ fn restores_a_header_when_a_batch_follows() {
 
 /// Returns the log directory of a killed process that has appended these batches, and the bytes of its
 /// segment. No checkpoint covers the batches.
-fn killed_with(batches: &[Stamped]) -> (TestDir, Vec<u8>) {
+fn killed_with(batches: &[StampedBatch]) -> (TestDir, Vec<u8>) {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
     log.append(batches).expect("appends");
@@ -157,7 +161,7 @@ fn killed_with(batches: &[Stamped]) -> (TestDir, Vec<u8>) {
 }
 
 #[test]
-fn keeps_the_start_of_an_epoch_when_the_next_batch_rots() {
+fn keeps_the_start_of_an_epoch_when_the_next_batch_is_corrupt() {
     let of = |(base, epoch)| batch(base, epoch, &[1], b"value", Producer::NONE, Codec::None).stamped();
     let (files, healthy) = killed_with(&[(0, 4), (1, 5), (2, 5), (3, 5)].map(of));
     let mut bytes = healthy.clone();
@@ -169,7 +173,7 @@ fn keeps_the_start_of_an_epoch_when_the_next_batch_rots() {
 /// These bytes cannot be told apart from a torn batch whose producer has embedded another batch after the end
 /// of the compressed stream.
 #[test]
-fn cuts_a_compressed_batch_when_it_may_hide_another() {
+fn truncates_a_compressed_batch_when_it_may_hide_another() {
     let compressed = batch(1, 0, &[1], b"value", Producer::NONE, Codec::Gzip).stamped();
     let (files, mut bytes) = killed_with(&[simple(0, 20), compressed, simple(2, 20)]);
     bytes[simple(0, 20).size_in_bytes() + 10] ^= 1;
@@ -179,7 +183,7 @@ fn cuts_a_compressed_batch_when_it_may_hide_another() {
 
 /// A corrupt batch counts as torn by a power failure only if it has zeros up to the end of a sector.
 #[test]
-fn keeps_a_damaged_batch_when_it_is_not_torn() {
+fn keeps_a_corrupt_batch_when_it_is_not_torn() {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
     let of_ones = |base| batch(base, 0, &[1], &[1; 2000], Producer::NONE, Codec::None).stamped();
@@ -191,8 +195,9 @@ fn keeps_a_damaged_batch_when_it_is_not_torn() {
             bytes[zeros].fill(0);
             fs::write(segment, bytes).expect("writes");
         });
-        let damaged: Vec<_> = log.reader().damage().into_iter().map(|damage| damage.offsets.start).collect();
-        assert_eq!((log.log_end(), damaged), (end, if end == 3 { vec![1] } else { vec![] }));
+        let corrupt: Vec<_> =
+            log.reader().corruption().into_iter().map(|corruption| corruption.offsets.start).collect();
+        assert_eq!((log.log_end(), corrupt), (end, if end == 3 { vec![1] } else { vec![] }));
     }
 }
 
@@ -211,7 +216,7 @@ fn truncates_zeros_and_garbage_behind_the_log() {
 }
 
 #[test]
-fn removes_segments_behind_damage() {
+fn removes_segments_behind_corruption() {
     let files = TestDir::new();
     let dir = files.open(options());
     let config = LogConfig { segment_bytes: 300, ..LogConfig::default() };
@@ -223,16 +228,16 @@ fn removes_segments_behind_damage() {
     assert!(segments.len() > 3);
     drop((log, dir));
     fs::remove_dir_all(files.path().join(support::STORE)).expect("removes");
-    let damaged = files.path().join(format!("topic-0/{:020}.log", segments[1].base_offset));
-    let mut bytes = fs::read(&damaged).expect("reads");
+    let corrupt = files.path().join(format!("topic-0/{:020}.log", segments[1].base_offset));
+    let mut bytes = fs::read(&corrupt).expect("reads");
     *bytes.last_mut().expect("has bytes") ^= 1;
-    fs::write(&damaged, bytes).expect("writes");
+    fs::write(&corrupt, bytes).expect("writes");
     let (_dir, log, _) = files.reopen(options(), &LogConfig::default());
     assert_eq!(log.reader().segments().len(), 2);
     assert!(log.log_end() < segments[2].base_offset);
 }
 
-fn of_producer(base: Offset, sequence: i32) -> Stamped {
+fn of_producer(base: Offset, sequence: i32) -> StampedBatch {
     let producer = Producer { id: 9, epoch: 0, base_sequence: sequence };
     batch(base, 0, &[1], b"v", producer, Codec::None).stamped()
 }
@@ -331,7 +336,7 @@ fn restores_log_start_after_a_kill() {
     let (dir, mut log) = create(&files);
     log.append(&(0..5).map(|i| simple(i, 10)).collect::<Vec<_>>()).expect("appends");
     log.advance_log_start(3, b"").expect("moves");
-    assert!(matches!(log.advance_log_start(9, b""), Err(Fault::OutOfOrder { .. })));
+    assert!(matches!(log.advance_log_start(9, b""), Err(StorageError::OutOfOrder { .. })));
     drop((log, dir));
     let (_dir, log, _) = files.reopen(options(), &LogConfig::default());
     assert_eq!((log.log_start(), log.log_end()), (3, 5));
@@ -398,7 +403,7 @@ fn creates_empty_log_after_removal() {
     let other = "bbbbbbbbbbbbbbbbbbbbbA".parse().expect("an id");
     let log = dir.create_log(&partition(), other, Arc::default()).expect("creates");
     assert_eq!(log.log_end(), 0);
-    assert!(matches!(dir.create_log(&partition(), other, Arc::default()), Err(Fault::Exists { .. })));
+    assert!(matches!(dir.create_log(&partition(), other, Arc::default()), Err(StorageError::Exists { .. })));
     log.close().expect("closes");
     dir.close(-1).expect("closes");
     let names: Vec<_> =
@@ -413,12 +418,12 @@ fn refuses_unformatted_and_locked_directories() {
     let files = TestDir::new();
     let dir = files.open(options());
     let clock = || Arc::clone(&files.clock) as Arc<dyn Clock>;
-    assert!(matches!(LogDir::open(files.path(), options(), clock()), Err(Fault::Locked { .. })));
+    assert!(matches!(LogDir::open(files.path(), options(), clock()), Err(StorageError::Locked { .. })));
     drop(dir);
     let empty = tempfile::tempdir().expect("a temporary directory");
-    let fault = LogDir::open(empty.path(), options(), clock()).expect_err("refused");
-    assert!(matches!(fault, Fault::NotFormatted { .. }));
-    assert!(fault.to_string().contains("format"), "{fault}");
+    let error = LogDir::open(empty.path(), options(), clock()).expect_err("refused");
+    assert!(matches!(error, StorageError::NotFormatted { .. }));
+    assert!(error.to_string().contains("format"), "{error}");
 }
 
 #[test]
@@ -433,7 +438,7 @@ fn verifies_a_segment_that_kafka_wrote_to() {
         fs::write(segment.with_extension("index"), b"").expect("writes");
     });
     assert_eq!(log.log_end(), 6);
-    let all: usize = batches.iter().map(Stamped::size_in_bytes).sum::<usize>() + extra.size_in_bytes();
+    let all: usize = batches.iter().map(StampedBatch::size_in_bytes).sum::<usize>() + extra.size_in_bytes();
     assert_eq!(report.checked_bytes, all as u64);
     assert!(!_temporary.path().join("topic-0/00000000000000000000.index").exists());
 }
@@ -448,8 +453,8 @@ fn reports_old_message_formats_without_truncation() {
     message[16] = 1;
     fs::write(files.path().join(SEGMENT), message).expect("writes");
     let dir = files.open(options());
-    let fault = dir.load(&Collect::default()).expect_err("refused");
-    assert!(matches!(fault, Fault::Segment { .. }), "{fault}");
+    let error = dir.load(&CollectingLoader::default()).expect_err("refused");
+    assert!(matches!(error, StorageError::Segment { .. }), "{error}");
 }
 
 #[test]
@@ -500,7 +505,7 @@ fn loads_many_logs_on_several_threads() {
     dir.write_kafka_checkpoints().expect("writes");
     drop((logs, dir));
     let dir = files.open(DirOptions { recovery_threads: 4, ..DirOptions::default() });
-    let collect = Collect::default();
+    let collect = CollectingLoader::default();
     let report = dir.load(&collect).expect("loads");
     assert_eq!(report, LoadReport { logs: 100, ..LoadReport::default() });
     let logs = collect.into_logs();
@@ -525,8 +530,8 @@ fn retries_only_the_epoch_files_that_failed() {
     for n in refused {
         fs::create_dir(path(n, ".tmp")).expect("creates");
     }
-    let fault = dir.checkpoint().expect_err("there are directories in the way");
-    assert!(fault.to_string().contains("topic-0"), "the first: {fault}");
+    let error = dir.checkpoint().expect_err("there are directories in the way");
+    assert!(error.to_string().contains("topic-0"), "the first: {error}");
     assert_eq!(written(), [false, true, false, true]);
     for n in refused {
         fs::remove_dir(path(n, ".tmp")).expect("removes");
@@ -541,7 +546,7 @@ fn serves_large_batches_without_copying_payloads() {
     let files = TestDir::new();
     let (dir, mut log) = create(&files);
     let big = simple(0, 100_000);
-    let pin = dir.pin(big.rest.len());
+    let pin = dir.pin(big.payload.len());
     log.append_pinned(std::slice::from_ref(&big), &pin).expect("appends");
     let slice = log.reader().read(0, 1, 1, true).expect("reads");
     assert_eq!(slice.parts.len(), 2);
@@ -562,7 +567,7 @@ fn removes_an_interrupted_creation_but_no_offsets() {
     drop((log, dir));
     fs::write(&metadata, "").expect("writes");
     let dir = files.open(options());
-    let collect = Collect::new(LogConfig::default());
+    let collect = CollectingLoader::new(LogConfig::default());
     assert_eq!(dir.load(&collect).expect("loads").logs, 0);
     assert!(collect.into_logs().is_empty() && !files.path().join("topic-0").exists());
 
@@ -603,10 +608,10 @@ fn keeps_a_stray_log_closed() {
 }
 
 /// A description of one kind of corruption, and a function that causes it.
-type Damage = (&'static str, fn(&Path));
+type Corruption = (&'static str, fn(&Path));
 
 /// The kinds of corruption after which RocksDB cannot open a store.
-fn store_damages() -> [Damage; 5] {
+fn store_corruptions() -> [Corruption; 5] {
     fn named(store: &Path, prefix: &str) -> Vec<std::path::PathBuf> {
         let entries = fs::read_dir(store).expect("lists").map(|entry| entry.expect("lists").path());
         entries
@@ -634,10 +639,10 @@ fn set_aside(dir: &Path) -> usize {
 #[test]
 fn replaces_a_store_that_cannot_be_opened() {
     let (original, batches) = killed();
-    for (what, damage) in store_damages() {
+    for (what, corruption) in store_corruptions() {
         let (temporary, dir, mut log, _) = open_copy(&original, |segment| {
             let dir = segment.parent().and_then(Path::parent).expect("in a dir");
-            damage(&dir.join(support::STORE));
+            corruption(&dir.join(support::STORE));
         });
         assert_eq!(set_aside(temporary.path()), 1, "{what}");
         let expected: Vec<u8> = batches.iter().flat_map(|batch| batch.to_bytes().to_vec()).collect();
@@ -648,7 +653,7 @@ fn replaces_a_store_that_cannot_be_opened() {
         // The new store works like any other.
         let clock: Arc<dyn Clock> = Arc::new(StoppedClock::default());
         let dir = LogDir::open(temporary.path(), options(), clock).expect("opens again");
-        let collect = Collect::new(LogConfig::default());
+        let collect = CollectingLoader::new(LogConfig::default());
         dir.load(&collect).expect("loads");
         assert_eq!(collect.into_logs()[0].log_end(), 6, "{what}");
         assert_eq!(set_aside(temporary.path()), 1, "{what}");
@@ -725,20 +730,20 @@ fn keeps_a_store_when_the_system_refuses_to_open_it() {
     fs::create_dir(store.join("LOCK")).expect("creates");
     let clock: Arc<dyn Clock> = Arc::new(StoppedClock::default());
     let refused = LogDir::open(original.path(), options(), clock);
-    assert!(matches!(refused, Err(Fault::Store { .. })));
+    assert!(matches!(refused, Err(StorageError::Store { .. })));
     assert_eq!(set_aside(original.path()), 0);
 }
 
 /// The corrupt length field covers many later batches, and reading them all could exhaust the memory.
 #[test]
-fn finds_damaged_length_when_searching_a_timestamp() {
+fn finds_corrupt_length_when_searching_a_timestamp() {
     let files = TestDir::new();
     let (_dir, mut log) = create(&files);
-    let batches: Vec<Stamped> = (0..400).map(|offset| simple(offset, 1000)).collect();
+    let batches: Vec<StampedBatch> = (0..400).map(|offset| simple(offset, 1000)).collect();
     log.append(&batches).expect("appends");
     let file = fs::File::options().write(true).open(files.path().join(SEGMENT)).expect("opens");
     file.write_all_at(&300_000_u32.to_be_bytes(), 8).expect("writes");
     let found = log.reader().find_by_timestamp(0, &mut |_| true);
-    let Err(Fault::Segment { position: 0, what, .. }) = found else { panic!("found {found:?}") };
+    let Err(StorageError::Segment { position: 0, what, .. }) = found else { panic!("found {found:?}") };
     assert!(what.starts_with("a batch is corrupt"), "{what}");
 }

@@ -4,7 +4,7 @@ use std::{fs, sync::Arc};
 
 use ottla_records::{Codec, Producer};
 use ottla_storage::{DirOptions, Log, LogConfig, LogDir};
-use ottla_storage_core::{AbortedTransaction, LeaderEpochs, ProducerTable, RemoteHead};
+use ottla_storage_core::{AbortedTransaction, LeaderEpochs, ProducerTable, RemotePrefix};
 use ottla_types::Offset;
 
 use crate::support::{TestDir, batch, partition, topic_id};
@@ -91,7 +91,7 @@ fn continues_after_a_remote_head_also_in_a_copy() {
     let other = TestDir::new();
     let (dir, mut log) = offloaded(&files);
     let epochs = LeaderEpochs::new([(0, 0), (6, 20)]);
-    log.start_from(&RemoteHead { log_start: 1, local_start: 50, epochs, producers: producers(50) })
+    log.start_from(&RemotePrefix { log_start: 1, local_start: 50, epochs, producers: producers(50) })
         .expect("starts");
     let mut copy = other
         .open(DirOptions::default())

@@ -11,9 +11,10 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{Codec, Producer, Stamped};
+use ottla_records::{Codec, Producer, StampedBatch};
 use ottla_storage::{
-    DirOptions, Fault, Log, LogConfig, LogDir, LogReader, Part, SealedSegment, SegmentRewrite, Transfers,
+    DirOptions, IoThrottle, Log, LogConfig, LogDir, LogReader, SealedSegment, SegmentRewrite, SliceChunk,
+    StorageError,
 };
 use ottla_types::Offset;
 
@@ -29,7 +30,7 @@ fn options() -> DirOptions {
     DirOptions { recovery_threads: 1, ..DirOptions::default() }
 }
 
-fn nth(offset: Offset) -> Stamped {
+fn nth(offset: Offset) -> StampedBatch {
     simple(offset, 900 + usize::try_from(offset % 7).expect("small"))
 }
 
@@ -53,8 +54,8 @@ fn create(files: &TestDir) -> (LogDir, Log) {
 #[derive(Default)]
 struct Steps(Cell<usize>);
 
-impl Transfers for Steps {
-    type End = Fault;
+impl IoThrottle for Steps {
+    type End = StorageError;
 
     fn next_bytes(&self) -> usize {
         let step = self.0.get();
@@ -62,7 +63,7 @@ impl Transfers for Steps {
         [1500, 32 << 10, 9000, 1 << 20][step % 4]
     }
 
-    fn transferred(&self, _: usize) -> Result<(), Fault> {
+    fn transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }
@@ -73,7 +74,7 @@ fn rewritten(old: &[SealedSegment], keep: impl Fn(Offset) -> bool) -> SegmentRew
 }
 
 fn rewritten_in(
-    steps: &impl Transfers<End = Fault>,
+    steps: &impl IoThrottle<End = StorageError>,
     old: &[SealedSegment],
     keep: impl Fn(Offset) -> bool,
 ) -> SegmentRewrite {
@@ -87,10 +88,10 @@ fn rewritten_in(
                     if stays {
                         out.extend_from_slice(&piece.bytes[at..at + 61 + payload.len()]);
                     }
-                    Ok::<_, Fault>(stays.then_some(header))
+                    Ok::<_, StorageError>(stays.then_some(header))
                 })?;
             }
-            Ok::<_, Fault>(ControlFlow::Continue(()))
+            Ok::<_, StorageError>(ControlFlow::Continue(()))
         });
         assert!(read.expect("reads"));
     }
@@ -185,7 +186,7 @@ fn copies_large_segments_in_several_steps() {
     let config = LogConfig { segment_bytes: 5_000_000, ..LogConfig::default() };
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config.clone())).expect("creates");
     let sizes = [10, 300_000, 4_000, 1_700_000, 1, 524_288, 70_000].into_iter().cycle();
-    let batches: Vec<Stamped> = (0..60).zip(sizes).map(|(offset, size)| simple(offset, size)).collect();
+    let batches: Vec<StampedBatch> = (0..60).zip(sizes).map(|(offset, size)| simple(offset, size)).collect();
     log.append(&batches).expect("appends");
     let old = log.reader().sealed_segments(Offset::MAX);
     assert!(old.len() > 3);
@@ -373,7 +374,7 @@ fn keeps_epochs_when_a_replacement_fails_halfway() {
     rewritten(&old, |offset| offset + 1 == 36)
         .replace(&Steps::default())
         .expect_err("cannot rename the first segment");
-    assert!(matches!(log.append(&[nth(45)]), Err(Fault::Broken { .. })));
+    assert!(matches!(log.append(&[nth(45)]), Err(StorageError::EarlierWriteFailed { .. })));
     drop((log, dir, old));
     fs::remove_dir(&obstacle).expect("removes");
     let (_dir, log, _) = files.reopen(options(), &config());
@@ -422,7 +423,7 @@ fn refuses_to_clean_again_when_a_replacement_failed() {
     assert!(!SealedSegment::are_outdated(&old), "the error counts");
     fs::remove_dir(&obstacle).expect("removes");
     let again = log.reader().sealed_segments(Offset::MAX);
-    assert!(matches!(SegmentRewrite::begin(&again, 4096), Err(Fault::Broken { .. })));
+    assert!(matches!(SegmentRewrite::begin(&again, 4096), Err(StorageError::EarlierWriteFailed { .. })));
     drop((log, dir, old, again));
     let (_dir, log, _) = files.reopen(options(), &config());
     assert!(content(&log.reader()) == expected(45, 0));
@@ -457,7 +458,7 @@ fn keeps_sent_bytes_when_old_segment_is_freed() {
     let reader = log.reader();
     let (sender, mut receiver) = UnixStream::pair().expect("connects");
     let slice = reader.read(0, 1, Offset::MAX, true).expect("reads");
-    let Some(Part::File { file, .. }) = slice.parts.first() else { panic!("it is in a file") };
+    let Some(SliceChunk::File { file, .. }) = slice.parts.first() else { panic!("it is in a file") };
     let sent = rustix::fs::sendfile(&sender, &**file, Some(&mut 40_000), 20_000).expect("sends");
     drop((slice, sender));
     assert!(rewritten(&reader.sealed_segments(1), |_| true).replace(&Steps::default()).expect("replaces"));
@@ -470,14 +471,14 @@ fn keeps_sent_bytes_when_old_segment_is_freed() {
 fn writes_new_segments_in_steps_of_256_kib() {
     /// Asks for larger steps.
     struct Large;
-    impl Transfers for Large {
-        type End = Fault;
+    impl IoThrottle for Large {
+        type End = StorageError;
 
         fn next_bytes(&self) -> usize {
             1 << 20
         }
 
-        fn transferred(&self, _: usize) -> Result<(), Fault> {
+        fn transferred(&self, _: usize) -> Result<(), StorageError> {
             Ok(())
         }
     }
@@ -507,21 +508,22 @@ fn leaves_files_of_new_log_with_the_same_name_alone() {
     let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
     append(&mut log, 45);
     let new = rewritten(&log.reader().sealed_segments(1), |_| true);
-    assert!(matches!(SegmentRewrite::begin(&old, 4096), Err(Fault::Broken { .. })));
+    assert!(matches!(SegmentRewrite::begin(&old, 4096), Err(StorageError::EarlierWriteFailed { .. })));
     drop(unfinished);
     assert!(new.replace(&Steps::default()).expect("its file is still there"));
     assert!(content(&log.reader()) == expected(45, 0));
 }
 
 #[test]
-fn reads_little_when_a_batch_length_is_damaged() {
+fn reads_little_when_a_batch_length_is_corrupt() {
     let files = TestDir::new();
     let (_dir, log) = create(&files);
     let file = fs::File::options().write(true).open(files.path().join(FILE)).expect("opens");
     file.write_all_at(&100_000_000_u32.to_be_bytes(), 8).expect("writes");
     let segment = &log.reader().sealed_segments(1)[0];
     let mut buffer = Vec::new();
-    let read = segment.read(&Steps::default(), &mut buffer, |_| Ok::<_, Fault>(ControlFlow::Continue(())));
-    assert!(matches!(read, Err(Fault::Segment { position: 0, .. })));
+    let read =
+        segment.read(&Steps::default(), &mut buffer, |_| Ok::<_, StorageError>(ControlFlow::Continue(())));
+    assert!(matches!(read, Err(StorageError::Segment { position: 0, .. })));
     assert_eq!(buffer.len(), 1500);
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use ottla_config::{
     Overrides, SchemaRegistryConfig,
-    schema_ids::{self, NOTES, Note, SKIPPED},
-    state::{Unreadable, Write},
+    schema_ids::{self, IdReservation, RESERVATIONS, SKIPPED},
+    state::{StateWrite, UnreadableState},
 };
 
 /// Number of ids that each restore skips.
@@ -35,13 +35,13 @@ impl Ceiling {
 
     /// Returns the ceilings for the ids that are reserved in these cluster-wide broker configs. There are
     /// none without reservations.
-    pub(crate) fn all_of(defaults: &Overrides) -> Result<BTreeSet<Self>, Unreadable> {
+    pub(crate) fn all_of(defaults: &Overrides) -> Result<BTreeSet<Self>, UnreadableState> {
         if !schema_ids::is_used(defaults) {
             return Ok(BTreeSet::new());
         }
         let skipped = SKIPPED.get(defaults)?.unwrap_or(0);
         let common = Self::above(None, skipped.into());
-        let notes = NOTES.all(defaults)?.into_iter().filter(|(context, _)| is_context(context));
+        let notes = RESERVATIONS.all(defaults)?.into_iter().filter(|(context, _)| is_context(context));
         let own = notes.filter_map(|(context, note)| {
             // No schema has the id of a marker record, so it needs no ceiling. As a result, a permanent
             // deletion, which writes such a marker, does not depend on object storage.
@@ -85,7 +85,7 @@ impl Ceiling {
 pub(crate) fn notes_after_restore(
     defaults: &Overrides,
     ceilings: &BTreeSet<Ceiling>,
-) -> Result<Vec<Write>, Unreadable> {
+) -> Result<Vec<StateWrite>, UnreadableState> {
     let mut skipped = SKIPPED.get(defaults)?.unwrap_or(0);
     let mut writes = Vec::new();
     // The order of the set puts the common ceilings first, and each context's highest one last.
@@ -96,9 +96,11 @@ pub(crate) fn notes_after_restore(
             skipped = skipped.max(highest);
             continue;
         };
-        let key = NOTES.at(context);
+        let key = RESERVATIONS.at(context);
         if key.get(defaults)?.is_none_or(|note| note.after_restores(skipped).highest < highest) {
-            writes.push(key.write(defaults, Some(&Note { skipped, highest, ..Note::default() }))?);
+            writes.push(
+                key.write(defaults, Some(&IdReservation { skipped, highest, ..IdReservation::default() }))?,
+            );
         }
     }
     writes.push(SKIPPED.write(defaults, Some(&skipped.saturating_add(SKIPPED_BY_RESTORE)))?);
@@ -119,8 +121,8 @@ mod tests {
     fn notes(contexts: &[(&str, i32, i32)]) -> Overrides {
         let mut defaults = Overrides::new();
         for &(context, highest, mark) in contexts {
-            let note = Note { highest, mark, ..Note::default() };
-            NOTES.at(context).write(&defaults, Some(&note)).expect("not set").apply(&mut defaults);
+            let note = IdReservation { highest, mark, ..IdReservation::default() };
+            RESERVATIONS.at(context).write(&defaults, Some(&note)).expect("not set").apply(&mut defaults);
         }
         defaults
     }
@@ -193,7 +195,7 @@ mod tests {
 
     #[test]
     fn knows_no_ceiling_when_a_note_is_newer() {
-        let defaults = Overrides::from([(NOTES.at(".").name().into(), "2:{}".into())]);
+        let defaults = Overrides::from([(RESERVATIONS.at(".").name().into(), "2:{}".into())]);
         assert!(Ceiling::all_of(&defaults).is_err());
     }
 }

@@ -6,12 +6,12 @@ use std::{
 };
 
 use ottla_metadata::{Image, Topic};
-use ottla_tiered_core::backup::object::Name;
+use ottla_tiered_core::backup::object::BackupObjectName;
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::{
-    OffsetChoice, Positions, Restored, RestoredLogs,
-    ends::{AllEnds, Cover, Offsets},
+    OffsetChoice, Positions, RestoredLog, RestoredLogs,
+    ends::{Coverage, LogEndHistory, Offsets},
     snapshot::{Group, Position, Snapshot},
 };
 
@@ -21,14 +21,14 @@ const REPARTITION_ENDINGS: [&str; 3] =
     ["-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
 
 /// The objects of one partition of `__consumer_offsets`, newest first.
-type History = [(Name, Snapshot)];
+type History = [(BackupObjectName, Snapshot)];
 
 /// The inputs for choosing positions, and the positions that have been chosen so far.
 pub(super) struct Chooser<'a> {
     image: &'a Image,
     logs: &'a RestoredLogs,
-    ends: &'a AllEnds,
-    cover: Cover<'a>,
+    ends: &'a LogEndHistory,
+    cover: Coverage<'a>,
     /// The repartition topics of each group.
     repartitions: BTreeMap<&'a str, Vec<&'a Topic>>,
     /// The operator's choice.
@@ -41,7 +41,7 @@ impl<'a> Chooser<'a> {
     pub(super) fn new(
         image: &'a Image,
         logs: &'a RestoredLogs,
-        ends: &'a AllEnds,
+        ends: &'a LogEndHistory,
         groups: &BTreeSet<Arc<str>>,
         asked: Option<OffsetChoice>,
     ) -> Self {
@@ -51,7 +51,7 @@ impl<'a> Chooser<'a> {
                 repartitions.entry(group).or_default().push(topic);
             }
         }
-        let cover = ends.cover(&logs.iter().map(|(id, log)| (*id, log.whole_until)).collect());
+        let cover = ends.cover(&logs.iter().map(|(id, log)| (*id, log.complete_until)).collect());
         let chosen = Positions { choice: asked.unwrap_or_default(), ..Positions::default() };
         Self { image, logs, ends, cover, repartitions, asked, chosen }
     }
@@ -136,12 +136,12 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    fn log(&self, partition: TopicPartitionId) -> Restored {
+    fn log(&self, partition: TopicPartitionId) -> RestoredLog {
         self.logs.get(&partition).copied().unwrap_or_default()
     }
 
     /// Chooses the ends of the logs with Connect's source offsets, from the objects of all brokers.
-    pub(super) fn add_sources(&mut self, history: &[(Name, Offsets)]) {
+    pub(super) fn add_sources(&mut self, history: &[(BackupObjectName, Offsets)]) {
         let covered: Vec<_> = history.iter().filter(|(name, _)| self.cover.has(*name)).collect();
         for (id, log) in self.logs.iter().filter(|(_, log)| log.has_source_offsets) {
             let end = match self.chosen.choice {
@@ -168,9 +168,9 @@ impl<'a> Chooser<'a> {
         let of_groups = self.chosen.groups.values().flat_map(|group| &group.positions);
         let mut all = of_groups.map(|(id, one)| (id, &one.offset)).chain(&self.chosen.source_ends);
         if all.any(|(id, offset)| *offset > self.log(*id).start) {
-            self.chosen.outside = self.outside();
+            self.chosen.topics_without_backup = self.outside();
         }
-        if self.asked.is_none() && !self.chosen.outside.is_empty() {
+        if self.asked.is_none() && !self.chosen.topics_without_backup.is_empty() {
             return Err(self.chosen.refusal());
         }
         Ok(self.chosen)

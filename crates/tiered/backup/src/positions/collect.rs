@@ -4,37 +4,40 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::future::join_all;
-use ottla_groups::{GroupType, ListGroups, Positions, share::InitializedPartitions};
+use ottla_groups::{FetchBackupOffsets, GroupType, ListGroups, share::InitializedPartitions};
 use ottla_metadata::Image;
 use ottla_net::blocking::{block_in_place, block_in_place_if};
 use ottla_share_state::ShareKey;
-use ottla_tiered_core::backup::object::{Name, Part};
+use ottla_tiered_core::backup::object::{BackupObjectName, BackupSection};
 use ottla_types::{REMOTE_METADATA_TOPIC, TopicPartitionId, is_internal_topic};
 use tokio::time::timeout;
 
 use super::{
-    ends::{Ends, Offsets, encode_offsets},
+    ends::{LogEnds, Offsets, encode_offsets},
     snapshot::{self, Group, Position, Snapshot},
 };
-use crate::BackupParts;
+use crate::BackupDependencies;
 
 /// Timeout for the coordinators and the controller, after which the round skips that part of the backup.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of share partitions whose start offsets are requested concurrently.
 const PARALLEL_SUMMARIES: usize = 256;
 /// Maximum number of positions that are encoded without `block_in_place`.
 const MANY_POSITIONS: usize = 500;
 
-/// Returns the entries of [`Part::Offsets`], or `None` if a coordinator does not respond.
-pub(crate) async fn collect_groups(parts: &BackupParts, shard: i32) -> Result<Option<Vec<Bytes>>, String> {
-    let Ok(Some(groups)) = timeout(PATIENCE, groups(parts, shard)).await else { return Ok(None) };
+/// Returns the entries of [`BackupSection::Offsets`], or `None` if a coordinator does not respond.
+pub(crate) async fn collect_groups(
+    parts: &BackupDependencies,
+    shard: i32,
+) -> Result<Option<Vec<Bytes>>, String> {
+    let Ok(Some(groups)) = timeout(TIMEOUT, groups(parts, shard)).await else { return Ok(None) };
     let count: usize = groups.values().map(|group| group.positions.len()).sum();
     // The topic ids come from an earlier image. Encoding with the current one drops any topic that was
     // recreated during the collection.
     block_in_place_if(count > MANY_POSITIONS, || snapshot::encode(&groups, &parts.replicas.image())).map(Some)
 }
 
-async fn groups(parts: &BackupParts, shard: i32) -> Option<Snapshot> {
+async fn groups(parts: &BackupDependencies, shard: i32) -> Option<Snapshot> {
     let image = parts.replicas.image();
     let mut snapshot = Snapshot::new();
     for listed in parts.groups.submit_to(shard, ListGroups::default()).outcome().await.ok()? {
@@ -48,9 +51,14 @@ async fn groups(parts: &BackupParts, shard: i32) -> Option<Snapshot> {
     Some(snapshot)
 }
 
-async fn committed(parts: &BackupParts, shard: i32, group_id: Arc<str>, image: &Image) -> Option<Group> {
+async fn committed(
+    parts: &BackupDependencies,
+    shard: i32,
+    group_id: Arc<str>,
+    image: &Image,
+) -> Option<Group> {
     let mut group = Group::default();
-    for fetched in parts.groups.submit_to(shard, Positions(group_id)).outcome().await.ok()?.topics {
+    for fetched in parts.groups.submit_to(shard, FetchBackupOffsets(group_id)).outcome().await.ok()?.topics {
         let Some(topic) = image.topic(&fetched.name) else { continue };
         for one in fetched.partitions {
             let position =
@@ -61,7 +69,7 @@ async fn committed(parts: &BackupParts, shard: i32, group_id: Arc<str>, image: &
     Some(group)
 }
 
-async fn share_starts(parts: &BackupParts, shard: i32, id: &Arc<str>) -> Option<Group> {
+async fn share_starts(parts: &BackupDependencies, shard: i32, id: &Arc<str>) -> Option<Group> {
     let mut starting = parts.groups.first_commits().starting(id);
     let image = parts.replicas.image();
     starting.retain(|partition| image.topic_by_id(partition.topic).is_some());
@@ -84,8 +92,8 @@ async fn share_starts(parts: &BackupParts, shard: i32, id: &Arc<str>) -> Option<
     Some(group)
 }
 
-/// Returns the entries of [`Part::Sources`]. `None` if this broker leads no compacted partition.
-pub(crate) fn collect_sources(parts: &BackupParts) -> Option<Vec<Bytes>> {
+/// Returns the entries of [`BackupSection::Sources`]. `None` if this broker leads no compacted partition.
+pub(crate) fn collect_sources(parts: &BackupDependencies) -> Option<Vec<Bytes>> {
     let mut stable = Offsets::new();
     block_in_place(|| {
         parts.replicas.each(|replica| {
@@ -98,16 +106,22 @@ pub(crate) fn collect_sources(parts: &BackupParts) -> Option<Vec<Bytes>> {
     })
 }
 
-/// Returns the entries of [`Part::Ends`]. The objects in `known` must already exist. Returns `None` if no
+/// Returns the entries of [`BackupSection::LogEnds`]. The objects in `known` must already exist. Returns `None` if no
 /// controller confirms that this broker's metadata is current, because a stale leader would record end
 /// offsets that are too low.
-pub(crate) async fn collect_ends(parts: &BackupParts, known: &[Name]) -> Option<Vec<Bytes>> {
-    if !timeout(PATIENCE, parts.controller.catch_up()).await.unwrap_or(false) {
+pub(crate) async fn collect_ends(
+    parts: &BackupDependencies,
+    known: &[BackupObjectName],
+) -> Option<Vec<Bytes>> {
+    if !timeout(TIMEOUT, parts.controller.catch_up()).await.unwrap_or(false) {
         return None;
     }
     Some(block_in_place(|| {
-        let mut ends = Ends::default();
-        for name in known.iter().filter(|name| matches!(name.part, Part::Offsets(_) | Part::Sources(_))) {
+        let mut ends = LogEnds::default();
+        for name in known
+            .iter()
+            .filter(|name| matches!(name.part, BackupSection::Offsets(_) | BackupSection::Sources(_)))
+        {
             let newest = ends.after.entry(name.part).or_insert(*name);
             *newest = (*name).max(*newest);
         }
@@ -116,7 +130,7 @@ pub(crate) async fn collect_ends(parts: &BackupParts, known: &[Name]) -> Option<
         parts.replicas.each(|replica| {
             let view = replica.view();
             if view.is_leader && is_for_clients(&replica.name().topic) {
-                ends.led.insert(replica.id(), view.log_end);
+                ends.end_offsets.insert(replica.id(), view.log_end);
             }
         });
         ends.encode()

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use ottla_tiered_core::backup::object::{Name, Part};
+use ottla_tiered_core::backup::object::{BackupObjectName, BackupSection};
 use ottla_types::{Offset, TopicId, TopicPartitionId};
 use uuid::Uuid;
 
@@ -13,16 +13,16 @@ pub(super) type Offsets = BTreeMap<TopicPartitionId, Offset>;
 
 /// The log end offsets that one broker has recorded in one round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ends {
+pub(super) struct LogEnds {
     /// The newest objects with positions that existed before the broker collected the other fields.
-    pub(super) after: BTreeMap<Part, Name>,
+    pub(super) after: BTreeMap<BackupSection, BackupObjectName>,
     /// Number of partitions of each topic in the cluster.
     pub(super) topics: BTreeMap<TopicId, i32>,
     /// Log ends of the partitions that the broker led.
-    pub(super) led: Offsets,
+    pub(super) end_offsets: Offsets,
 }
 
-impl Ends {
+impl LogEnds {
     /// Returns one entry with the topics, one with the log ends, and one for each name.
     pub(super) fn encode(&self) -> Vec<Bytes> {
         let mut topics: Vec<u8> = Vec::new();
@@ -30,7 +30,7 @@ impl Ends {
             topics.put_u128(id.0.as_u128());
             topics.put_i32(*count);
         }
-        let mut entries = vec![topics.into(), encode_offsets(&self.led)];
+        let mut entries = vec![topics.into(), encode_offsets(&self.end_offsets)];
         entries.extend(self.after.values().map(|name| Bytes::from(name.to_string())));
         entries
     }
@@ -38,14 +38,14 @@ impl Ends {
     /// Returns `None` if an entry is malformed.
     pub(super) fn decode(entries: &[Bytes]) -> Option<Self> {
         let [topics, led, names @ ..] = entries else { return None };
-        let mut ends = Self { led: decode_offsets(led)?, ..Self::default() };
+        let mut ends = Self { end_offsets: decode_offsets(led)?, ..Self::default() };
         let mut topics = &topics[..];
         while !topics.is_empty() {
             let id = TopicId(Uuid::from_u128(topics.try_get_u128().ok()?));
             ends.topics.insert(id, topics.try_get_i32().ok()?);
         }
         for name in names {
-            let name = Name::parse(std::str::from_utf8(name).ok()?)?;
+            let name = BackupObjectName::parse(std::str::from_utf8(name).ok()?)?;
             ends.after.insert(name.part, name);
         }
         Some(ends)
@@ -55,7 +55,7 @@ impl Ends {
     /// broker did not lead it.
     fn of(&self, id: TopicPartitionId) -> Option<Offset> {
         let exists = self.topics.get(&id.topic).is_some_and(|count| id.partition < *count);
-        self.led.get(&id).copied().or((!exists).then_some(0))
+        self.end_offsets.get(&id).copied().or((!exists).then_some(0))
     }
 
     /// Returns a sort key that grows with each new object in `after`. It orders the entries of different
@@ -89,40 +89,40 @@ pub(super) fn decode_offsets(mut entry: &[u8]) -> Option<Offsets> {
 }
 
 /// The ends of all brokers and rounds, oldest first.
-pub(super) struct AllEnds(Vec<Ends>);
+pub(super) struct LogEndHistory(Vec<LogEnds>);
 
 /// The set of objects with positions that were written before any partition grew beyond its limit.
-pub(super) struct Cover<'a> {
-    /// For each partition, the newest [`Ends`] in which it was within its limit, without duplicates. `None`
+pub(super) struct Coverage<'a> {
+    /// For each partition, the newest [`LogEnds`] in which it was within its limit, without duplicates. `None`
     /// represents the partitions that have no such proof.
-    proofs: Vec<Option<&'a Ends>>,
+    proofs: Vec<Option<&'a LogEnds>>,
     /// The partition with the oldest proof.
     pub(super) limited_by: Option<TopicPartitionId>,
 }
 
-impl AllEnds {
-    pub(super) fn new(mut all: Vec<Ends>) -> Self {
-        all.sort_by_cached_key(Ends::progress);
+impl LogEndHistory {
+    pub(super) fn new(mut all: Vec<LogEnds>) -> Self {
+        all.sort_by_cached_key(LogEnds::progress);
         Self(all)
     }
 
     /// Returns the set of objects whose positions can only have produced output below `limits` in these
     /// partitions.
-    pub(super) fn cover(&self, limits: &Offsets) -> Cover<'_> {
+    pub(super) fn cover(&self, limits: &Offsets) -> Coverage<'_> {
         let mut by_proof = BTreeMap::new();
         for (id, limit) in limits {
             let proof = self.0.iter().rposition(|ends| ends.of(*id).is_some_and(|end| end <= *limit));
             by_proof.insert(proof, *id);
         }
         let proofs = by_proof.keys().map(|proof| proof.map(|index| &self.0[index])).collect();
-        Cover { proofs, limited_by: by_proof.into_values().next() }
+        Coverage { proofs, limited_by: by_proof.into_values().next() }
     }
 
     /// Returns the topics that have ever had records.
     pub(super) fn used_topics(&self) -> BTreeSet<TopicId> {
         let mut used = BTreeSet::new();
         for ends in &self.0 {
-            used.extend(ends.led.iter().filter(|(_, end)| **end > 0).map(|(id, _)| id.topic));
+            used.extend(ends.end_offsets.iter().filter(|(_, end)| **end > 0).map(|(id, _)| id.topic));
         }
         used
     }
@@ -133,10 +133,10 @@ impl AllEnds {
     }
 }
 
-impl Cover<'_> {
+impl Coverage<'_> {
     /// True if the positions in this object are covered.
-    pub(super) fn has(&self, name: Name) -> bool {
-        let is_later = |ends: &Ends| ends.after.get(&name.part).is_some_and(|listed| name <= *listed);
+    pub(super) fn has(&self, name: BackupObjectName) -> bool {
+        let is_later = |ends: &LogEnds| ends.after.get(&name.part).is_some_and(|listed| name <= *listed);
         self.proofs.iter().all(|proof| proof.is_some_and(is_later))
     }
 }

@@ -5,12 +5,12 @@
 
 use bytes::Bytes;
 use ottla_metadata::Image;
-use ottla_tiered_core::backup::object::{Name, Part};
+use ottla_tiered_core::backup::object::{BackupObjectName, BackupSection};
 use ottla_types::{Millis, NodeId, OFFSETS_TOPIC, partition_for_key};
 
 use super::{
     Positions, RestoredLogs,
-    ends::{Ends, encode_offsets},
+    ends::{LogEnds, encode_offsets},
     snapshot::{self, Snapshot},
 };
 
@@ -22,23 +22,23 @@ impl Positions {
         logs: &RestoredLogs,
         node: NodeId,
         at: Millis,
-    ) -> Result<Vec<(Name, Vec<Bytes>)>, String> {
-        let name = |part| Name { part, epoch: 0, at };
+    ) -> Result<Vec<(BackupObjectName, Vec<Bytes>)>, String> {
+        let name = |part| BackupObjectName { part, epoch: 0, at };
         let count = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
         let mut shards = vec![Snapshot::new(); count as usize];
         for (id, group) in &self.groups {
             shards[partition_for_key(id, count) as usize].insert(id.clone(), group.clone());
         }
-        let mut objects = vec![(name(Part::Sources(node)), vec![encode_offsets(&self.source_ends)])];
+        let mut objects = vec![(name(BackupSection::Sources(node)), vec![encode_offsets(&self.source_ends)])];
         for (groups, shard) in shards.iter().zip(0..) {
-            objects.push((name(Part::Offsets(shard)), snapshot::encode(groups, image)?));
+            objects.push((name(BackupSection::Offsets(shard)), snapshot::encode(groups, image)?));
         }
-        let ends = Ends {
+        let ends = LogEnds {
             after: objects.iter().map(|(name, _)| (name.part, *name)).collect(),
-            led: logs.iter().map(|(id, log)| (*id, log.whole_until)).collect(),
-            ..Ends::default()
+            end_offsets: logs.iter().map(|(id, log)| (*id, log.complete_until)).collect(),
+            ..LogEnds::default()
         };
-        objects.push((name(Part::Ends(node)), ends.encode()));
+        objects.push((name(BackupSection::Ends(node)), ends.encode()));
         Ok(objects)
     }
 }

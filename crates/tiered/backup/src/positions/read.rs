@@ -6,13 +6,13 @@ use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use ottla_bucket::Bucket;
 use ottla_metadata::Image;
-use ottla_tiered_core::backup::object::{MAX_OBJECT_BYTES, Name, Part};
+use ottla_tiered_core::backup::object::{BackupObjectName, BackupSection, MAX_OBJECT_BYTES};
 use ottla_types::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 
 use super::{
     OffsetChoice, Positions, RestoredLogs,
     choose::Chooser,
-    ends::{AllEnds, Ends, decode_offsets},
+    ends::{LogEndHistory, LogEnds, decode_offsets},
     snapshot::{self, Snapshot},
 };
 
@@ -20,19 +20,19 @@ use super::{
 const PARALLEL_READS: usize = 16;
 
 /// The objects of one backup.
-pub(crate) struct Stored<'a> {
+pub(crate) struct BackupObjects<'a> {
     pub(crate) bucket: &'a Bucket,
     /// The common prefix of the object names.
     pub(crate) dir: String,
-    pub(crate) names: &'a [Name],
+    pub(crate) names: &'a [BackupObjectName],
 }
 
 /// An error message for each corrupt object.
-type Damaged = BTreeMap<Name, String>;
+type CorruptObjects = BTreeMap<BackupObjectName, String>;
 
-impl Stored<'_> {
+impl BackupObjects<'_> {
     /// Returns the positions for these logs. A corrupt object is skipped in favor of other objects in the
-    /// history, and is only added to `damage` if its partition of `__consumer_offsets` has no intact object
+    /// history, and is only added to `corruption` if its partition of `__consumer_offsets` has no intact object
     /// at all.
     ///
     /// Fails if object storage fails, or if the operator must choose with `--offsets`.
@@ -41,13 +41,14 @@ impl Stored<'_> {
         image: &Image,
         logs: &RestoredLogs,
         choice: Option<OffsetChoice>,
-        damage: &mut Vec<String>,
+        corruption: &mut Vec<String>,
     ) -> Result<Positions, String> {
-        let mut damaged = Damaged::new();
-        let ends = self.read(&|part| matches!(part, Part::Ends(_)), Ends::decode, &mut damaged).await?;
-        let ends = AllEnds::new(ends.into_iter().rev().map(|(_, ends)| ends).collect());
+        let mut corrupt = CorruptObjects::new();
+        let ends =
+            self.read(&|part| matches!(part, BackupSection::Ends(_)), LogEnds::decode, &mut corrupt).await?;
+        let ends = LogEndHistory::new(ends.into_iter().rev().map(|(_, ends)| ends).collect());
         let shards = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
-        let shards: Vec<Part> = (0..shards).map(Part::Offsets).collect();
+        let shards: Vec<BackupSection> = (0..shards).map(BackupSection::Offsets).collect();
         let mut groups = BTreeSet::new();
         for some in shards.chunks(PARALLEL_READS) {
             let newest = try_join_all(some.iter().map(|shard| self.newest_groups(*shard))).await?;
@@ -57,18 +58,18 @@ impl Stored<'_> {
         let mut chooser = Chooser::new(image, logs, &ends, &groups, choice);
         let mut missing = 0;
         for shard in shards {
-            let history = self.read(&|part| part == shard, snapshot::decode, &mut damaged).await?;
+            let history = self.read(&|part| part == shard, snapshot::decode, &mut corrupt).await?;
             if history.is_empty() {
                 missing += 1;
                 let names = self.names.iter().filter(|name| name.part == shard);
-                damage.extend(names.filter_map(|name| damaged.remove(name)));
+                corruption.extend(names.filter_map(|name| corrupt.remove(name)));
             }
             chooser.add_groups(&history);
         }
         if logs.values().any(|log| log.has_source_offsets) {
             let decode = |entries: &[Bytes]| decode_offsets(entries.first()?);
             chooser.add_sources(
-                &self.read(&|part| matches!(part, Part::Sources(_)), decode, &mut damaged).await?,
+                &self.read(&|part| matches!(part, BackupSection::Sources(_)), decode, &mut corrupt).await?,
             );
         }
 
@@ -84,12 +85,12 @@ impl Stored<'_> {
         }
         positions
             .losses
-            .extend(damaged.values().map(|why| format!("{why}. The restore uses other generations")));
+            .extend(corrupt.values().map(|why| format!("{why}. The restore uses other generations")));
         Ok(positions)
     }
 
     /// Returns the groups in the newest intact object of a part.
-    async fn newest_groups(&self, shard: Part) -> Result<Snapshot, String> {
+    async fn newest_groups(&self, shard: BackupSection) -> Result<Snapshot, String> {
         for name in self.newest_first(&|part| part == shard) {
             if let Some(groups) = self.get(name).await?.and_then(|entries| snapshot::decode(&entries.ok()?)) {
                 return Ok(groups);
@@ -101,10 +102,10 @@ impl Stored<'_> {
     /// Returns the intact objects of the wanted parts, newest first.
     async fn read<T>(
         &self,
-        is_wanted: &dyn Fn(Part) -> bool,
+        is_wanted: &dyn Fn(BackupSection) -> bool,
         decode: fn(&[Bytes]) -> Option<T>,
-        damaged: &mut Damaged,
-    ) -> Result<Vec<(Name, T)>, String> {
+        corrupt: &mut CorruptObjects,
+    ) -> Result<Vec<(BackupObjectName, T)>, String> {
         let mut intact = Vec::new();
         for some in self.newest_first(is_wanted).chunks(PARALLEL_READS) {
             for (name, object) in some.iter().zip(join_all(some.iter().map(|name| self.get(*name))).await) {
@@ -113,21 +114,22 @@ impl Stored<'_> {
                     .and_then(|entries| decode(&entries).ok_or_else(|| "an entry is malformed".into()))
                 {
                     Ok(contents) => intact.push((*name, contents)),
-                    Err(why) => _ = damaged.insert(*name, format!("{}{name} is corrupt: {why}", self.dir)),
+                    Err(why) => _ = corrupt.insert(*name, format!("{}{name} is corrupt: {why}", self.dir)),
                 }
             }
         }
         Ok(intact)
     }
 
-    fn newest_first(&self, is_wanted: &dyn Fn(Part) -> bool) -> Vec<Name> {
-        let names: BTreeSet<Name> = self.names.iter().copied().filter(|name| is_wanted(name.part)).collect();
+    fn newest_first(&self, is_wanted: &dyn Fn(BackupSection) -> bool) -> Vec<BackupObjectName> {
+        let names: BTreeSet<BackupObjectName> =
+            self.names.iter().copied().filter(|name| is_wanted(name.part)).collect();
         names.into_iter().rev().collect()
     }
 
     /// Returns the entries of an object, or an inner error if it is corrupt. Returns `None` if a running
     /// cluster has pruned it from the history since the listing.
-    async fn get(&self, name: Name) -> Result<Option<Result<Vec<Bytes>, String>>, String> {
+    async fn get(&self, name: BackupObjectName) -> Result<Option<Result<Vec<Bytes>, String>>, String> {
         let path = format!("{}{name}", self.dir);
         match self.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => name.check_format(&path, &object).map(|()| Some(name.decode(object))),

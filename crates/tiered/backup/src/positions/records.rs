@@ -9,7 +9,7 @@ use ottla_groups::{
     share::StatePartitions,
 };
 use ottla_metadata::Image;
-use ottla_share_state::{LogHistory, ShareKey, state};
+use ottla_share_state::{LeaderEpochHistory, ShareKey, state};
 use ottla_types::{Millis, OFFSETS_TOPIC, Offset, SHARE_STATE_TOPIC, TopicPartitionId, partition_for_key};
 
 use super::{Positions, snapshot::Group};
@@ -18,12 +18,12 @@ use super::{Positions, snapshot::Group};
 const SHARE_EPOCH: i32 = 1;
 
 /// Partition, key and value of a record.
-type Placed = (TopicPartitionId, Bytes, Option<Bytes>);
+type PartitionedRecord = (TopicPartitionId, Bytes, Option<Bytes>);
 
 impl Positions {
     /// Returns the records of `__consumer_offsets` and `__share_group_state`. Offset retention restarts at
     /// `now`, so that no offset expires before its group has reconnected.
-    pub(crate) fn records(&self, image: &Image, now: Millis) -> Result<Vec<Placed>, RecordError> {
+    pub(crate) fn records(&self, image: &Image, now: Millis) -> Result<Vec<PartitionedRecord>, RecordError> {
         let mut placed = Vec::new();
         let mut place = |topic: &str, coordinator_key: &str, (key, value)| {
             let Some(topic) = image.topic(topic).filter(|topic| topic.partition_count() > 0) else { return };
@@ -60,7 +60,7 @@ fn share_group(id: &Arc<str>, group: &Group, image: &Image) -> Vec<Record> {
     let epoch = GroupEpoch { epoch: SHARE_EPOCH, topics_hash: 0, metadata: () };
     vec![
         Record::Share(id.clone(), ModernRecord::Epoch(Some(epoch))),
-        Record::Share(id.clone(), ModernRecord::Own(Some(Arc::new(partitions)))),
+        Record::Share(id.clone(), ModernRecord::Specific(Some(Arc::new(partitions)))),
     ]
 }
 
@@ -71,7 +71,7 @@ fn share_state(key: ShareKey, start: Offset, now: Millis) -> state::Record {
         start,
         finished: 0,
         batches: Vec::new(),
-        history: LogHistory::default(),
+        history: LeaderEpochHistory::default(),
     };
     let snapshot =
         state::Snapshot { state_epoch: SHARE_EPOCH, created: now, written: now, is_used: true, content };

@@ -51,7 +51,7 @@ impl Group {
                 commit_timestamp_ms: now.0,
                 expire_timestamp_ms: None,
                 // Without this flag, a restored mirror would never update the offset.
-                is_copied: ottla_config::mirror::is_copy(image.topic_config(&topic.name)),
+                is_mirrored: ottla_config::mirror::is_mirror_topic(image.topic_config(&topic.name)),
                 topic_id: id.topic,
             };
             let topic = topic.name.clone();

@@ -23,7 +23,7 @@ impl Positions {
                 self.limited_by.iter().map(|name| format!("  {name} is furthest behind in the bucket")),
             );
         }
-        if !self.outside.is_empty() {
+        if !self.topics_without_backup.is_empty() {
             lines.push(format!("  applications do not repeat their output in: {}", self.outside_names()));
         }
         lines
@@ -42,6 +42,6 @@ impl Positions {
     }
 
     fn outside_names(&self) -> String {
-        self.outside.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
+        self.topics_without_backup.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
     }
 }

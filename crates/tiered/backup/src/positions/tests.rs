@@ -1,13 +1,13 @@
 //! Tests of how a restore chooses positions. The group `app` reads the first topic.
 
 use ottla_metadata::Image;
-use ottla_tiered_core::backup::object::{Name, Part};
+use ottla_tiered_core::backup::object::{BackupObjectName, BackupSection};
 use ottla_types::{Millis, TopicId};
 use uuid::Uuid;
 
 use super::{
     choose::Chooser,
-    ends::{AllEnds, Ends, Offsets},
+    ends::{LogEndHistory, LogEnds, Offsets},
     snapshot::{Group, Position},
     *,
 };
@@ -25,16 +25,17 @@ fn by_topic(offsets: &[Offset]) -> Offsets {
 struct Cluster {
     image: Image,
     logs: RestoredLogs,
-    groups: Vec<(Name, Snapshot)>,
-    sources: Vec<(Name, Offsets)>,
-    ends: Vec<Ends>,
+    groups: Vec<(BackupObjectName, Snapshot)>,
+    sources: Vec<(BackupObjectName, Offsets)>,
+    ends: Vec<LogEnds>,
 }
 
 impl Cluster {
     /// The first topics are restored from offset 1 up to the offsets `restored`. The others start empty.
     fn new(topics: &[&'static str], restored: &[Offset]) -> Self {
         let image = image(topics.iter().zip(10..).flat_map(|(name, id)| topic(name, id, &[1])));
-        let log = |(id, end)| (id, Restored { start: 1, end, whole_until: end, has_source_offsets: false });
+        let log =
+            |(id, end)| (id, RestoredLog { start: 1, end, complete_until: end, has_source_offsets: false });
         let logs = by_topic(restored).into_iter().map(log).collect();
         Self { image, logs, groups: Vec::new(), sources: Vec::new(), ends: Vec::new() }
     }
@@ -42,18 +43,26 @@ impl Cluster {
     /// Adds a round of the backup. Topics without an end do not exist yet.
     fn round(mut self, committed: &[Offset], ends: &[Offset]) -> Self {
         let at = Millis(self.ends.len() as i64);
-        let names = [Part::Offsets(0), Part::Sources(1)].map(|part| Name { part, epoch: 0, at });
+        let names = [BackupSection::Offsets(0), BackupSection::Sources(1)].map(|part| BackupObjectName {
+            part,
+            epoch: 0,
+            at,
+        });
         let positions = by_topic(committed).into_iter().map(|(id, at)| (id, Position::at(at))).collect();
         self.groups.insert(0, (names[0], [("app".into(), Group { is_share: false, positions })].into()));
         let led = by_topic(ends);
         self.sources.push((names[1], led.clone()));
         let topics = led.keys().map(|id| (id.topic, 1)).collect();
-        self.ends.push(Ends { after: names.map(|name| (name.part, name)).into(), topics, led });
+        self.ends.push(LogEnds {
+            after: names.map(|name| (name.part, name)).into(),
+            topics,
+            end_offsets: led,
+        });
         self
     }
 
     fn restore(&self, choice: Option<OffsetChoice>) -> Result<Positions, String> {
-        let ends = AllEnds::new(self.ends.clone());
+        let ends = LogEndHistory::new(self.ends.clone());
         let groups = ["app".into(), "app-two".into()].into();
         let mut chooser = Chooser::new(&self.image, &self.logs, &ends, &groups, choice);
         chooser.add_groups(&self.groups);
@@ -86,7 +95,7 @@ fn takes_newest_commit_whose_output_is_restored() {
 #[test]
 fn needs_ends_from_the_leader_of_each_partition() {
     let mut cluster = copier(&[50, 30]);
-    cluster.ends[2].led.remove(&id(1));
+    cluster.ends[2].end_offsets.remove(&id(1));
     assert_eq!(cluster.offset(None), 20);
     cluster.ends.clear();
     assert_eq!(cluster.offset(None), 1);
@@ -129,7 +138,7 @@ fn goes_back_once_for_each_repartition_topic() {
 }
 
 #[test]
-fn cuts_source_offsets_when_their_output_is_lost() {
+fn truncates_source_offsets_when_their_output_is_lost() {
     let mut cluster = Cluster::new(&["offsets", "out"], &[4, 15]).round(&[], &[2, 10]).round(&[], &[4, 20]);
     cluster.logs.entry(id(0)).or_default().has_source_offsets = true;
     let ends = |choice: &str| cluster.restore(choice.parse().ok()).expect("has a choice").source_ends;
@@ -144,7 +153,7 @@ fn drops_offsets_when_their_topic_was_replaced() {
 }
 
 #[test]
-fn reads_entries_back_unless_they_are_cut() {
+fn reads_entries_back_unless_they_are_truncated() {
     let cluster = copier(&[]);
     let position = Position { offset: 5, leader_epoch: 2, metadata: "note".into() };
     let group = |is_share| Group { is_share, positions: [(id(1), position.clone())].into() };
@@ -154,10 +163,10 @@ fn reads_entries_back_unless_they_are_cut() {
     assert_eq!(snapshot::decode(&entries[..4]), None);
 
     let entries = cluster.ends[0].encode();
-    assert_eq!(Ends::decode(&entries).as_ref(), cluster.ends.first());
+    assert_eq!(LogEnds::decode(&entries).as_ref(), cluster.ends.first());
     for index in 0..entries.len() {
         let mut cut = entries.clone();
         cut[index] = cut[index].slice(1..);
-        assert_eq!(Ends::decode(&cut), None, "entry {index}");
+        assert_eq!(LogEnds::decode(&cut), None, "entry {index}");
     }
 }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_bucket::Bucket;
-use ottla_config::kept::Values;
+use ottla_config::preserved_topic_configs::Values;
 use ottla_metadata::Image;
 use ottla_tiered_core::{
-    backup::object::{MAX_OBJECT_BYTES, Name, Part, all_backups, one_backup},
-    description::Description,
+    backup::object::{BackupObjectName, BackupSection, MAX_OBJECT_BYTES, all_backups, one_backup},
+    description::TopicDescription,
     owner::History,
 };
 use ottla_tiered_manager::owner::read_claims;
@@ -17,7 +17,7 @@ use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicId};
 use super::{show_time, topics};
 use crate::{
     ceilings::{self, ceiling::Ceiling},
-    contents::{self, Settings, Starts},
+    contents::{self, LogStarts, Settings},
 };
 
 /// The state of one incarnation of a cluster.
@@ -30,11 +30,11 @@ pub(super) struct Backup {
     /// The guards (the settings that protect data, such as the authorizer) of each broker that had data.
     pub(super) guards: Vec<Values>,
     /// All objects of the backup, sorted.
-    pub(super) names: Vec<Name>,
-    pub(super) starts: Starts,
+    pub(super) names: Vec<BackupObjectName>,
+    pub(super) starts: LogStarts,
     /// The object that the metadata came from. `None` if the metadata was rebuilt from the topic
     /// descriptions.
-    pub(super) source: Option<Name>,
+    pub(super) source: Option<BackupObjectName>,
     /// Wall-clock time up to which the metadata is known to contain all changes.
     pub(super) valid_until: Millis,
     /// The owners of the bucket whose segments are restored.
@@ -42,9 +42,9 @@ pub(super) struct Backup {
     /// The ceilings of schema ids, from all incarnations in the bucket.
     pub(super) ceilings: BTreeSet<Ceiling>,
     /// The incarnations whose topics are restored, newest first.
-    pub(super) lives: Vec<TopicId>,
+    pub(super) incarnations: Vec<TopicId>,
     /// A message for each corrupt object whose contents are lost.
-    pub(super) damage: Vec<String>,
+    pub(super) corruption: Vec<String>,
 }
 
 impl Backup {
@@ -54,7 +54,7 @@ impl Backup {
     pub(super) async fn read(
         bucket: &Bucket,
         from: Option<TopicId>,
-        descriptions: &[Description],
+        descriptions: &[TopicDescription],
         catalog_partitions: i32,
     ) -> Result<Self, String> {
         let claims = read_claims(bucket).await?;
@@ -65,13 +65,13 @@ impl Backup {
         }
         let history = claims.history_of(from);
         let mut lives = history.incarnations().to_vec();
-        let mut damage = Vec::new();
+        let mut corruption = Vec::new();
         let mut found = None;
         for life in &lives {
             if found.is_none()
                 && let Some(names) = all.remove(life)
             {
-                found = Self::read_metadata(bucket, *life, names, &mut damage).await?;
+                found = Self::read_metadata(bucket, *life, names, &mut corruption).await?;
             }
         }
         let mut found = found.or_else(|| Self::from_descriptions(descriptions, &lives, catalog_partitions));
@@ -79,31 +79,31 @@ impl Backup {
             let mut others = Vec::new();
             for (incarnation, names) in all {
                 let mut ignored = Vec::new();
-                let damage = if found.is_some() { &mut ignored } else { &mut damage };
-                others.extend(Self::read_metadata(bucket, incarnation, names, damage).await?);
+                let corruption = if found.is_some() { &mut ignored } else { &mut corruption };
+                others.extend(Self::read_metadata(bucket, incarnation, names, corruption).await?);
             }
             found = choose(found, others)?;
         }
-        let found = found.ok_or_else(|| no_backup(bucket, &damage))?;
+        let found = found.ok_or_else(|| no_backup(bucket, &corruption))?;
         let id = found.incarnation;
         if !lives.contains(&id) && claims.of(id).is_some() {
             return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
         }
         lives.push(id);
         let ceilings = ceilings::list(bucket).await?;
-        let mut backup = Self { history, ceilings, lives, damage, ..found };
+        let mut backup = Self { history, ceilings, incarnations: lives, corruption, ..found };
         backup.read_parts_of_brokers(bucket).await?;
         backup.read_guards(bucket).await?;
         Ok(backup)
     }
 
-    /// Returns the newest intact metadata. Adds to `damage` unless one of the two copies of the newest
+    /// Returns the newest intact metadata. Adds to `corruption` unless one of the two copies of the newest
     /// metadata is intact.
     async fn read_metadata(
         bucket: &Bucket,
         incarnation: TopicId,
-        names: Vec<Name>,
-        damage: &mut Vec<String>,
+        names: Vec<BackupObjectName>,
+        corruption: &mut Vec<String>,
     ) -> Result<Option<Self>, String> {
         let mut problems = Vec::new();
         for (name, is_newest) in metadata_candidates(&names) {
@@ -111,15 +111,16 @@ impl Backup {
             match entries.and_then(|entries| Self::decode(incarnation, &entries)) {
                 Ok(backup) => {
                     if !is_newest {
-                        damage.append(&mut problems);
-                        damage.push(format!("topics, configs and ACLs fall back to {}", show_time(name.at)));
+                        corruption.append(&mut problems);
+                        corruption
+                            .push(format!("topics, configs and ACLs fall back to {}", show_time(name.at)));
                     }
                     return Ok(Some(Self { names, source: Some(name), valid_until: name.at, ..backup }));
                 }
                 Err(why) => problems.push(format!("{path} is corrupt: {why}")),
             }
         }
-        damage.append(&mut problems);
+        corruption.append(&mut problems);
         Ok(None)
     }
 
@@ -132,8 +133,12 @@ impl Backup {
         Ok(Self { incarnation, cluster_id, image, settings, ..Self::default() })
     }
 
-    fn from_descriptions(all: &[Description], lives: &[TopicId], catalog_partitions: i32) -> Option<Self> {
-        let at = |one: &&Description| topics::moment(lives, one.incarnation, one.metadata_offset);
+    fn from_descriptions(
+        all: &[TopicDescription],
+        lives: &[TopicId],
+        catalog_partitions: i32,
+    ) -> Option<Self> {
+        let at = |one: &&TopicDescription| topics::moment(lives, one.incarnation, one.metadata_offset);
         let newest = all.iter().filter(|one| at(one).is_some()).max_by_key(at)?;
         Some(Self {
             incarnation: newest.incarnation,
@@ -149,15 +154,19 @@ impl Backup {
     async fn read_parts_of_brokers(&mut self, bucket: &Bucket) -> Result<(), String> {
         let mut done = BTreeSet::new();
         for name in self.names.clone().into_iter().rev() {
-            if !matches!(name.part, Part::Starts(_) | Part::Valid(_)) || done.contains(&name.part) {
+            if !matches!(name.part, BackupSection::Starts(_) | BackupSection::Valid(_))
+                || done.contains(&name.part)
+            {
                 continue;
             }
             let (path, entries) = get(bucket, self.incarnation, name).await?;
             match entries.and_then(|entries| self.add(name, &entries)) {
                 Ok(()) => _ = done.insert(name.part),
                 // This object only affects a timestamp in the summary.
-                Err(_) if matches!(name.part, Part::Valid(_)) => {}
-                Err(why) => self.damage.push(format!("{path} is corrupt: {why}. Deleted records may return")),
+                Err(_) if matches!(name.part, BackupSection::Valid(_)) => {}
+                Err(why) => {
+                    self.corruption.push(format!("{path} is corrupt: {why}. Deleted records may return"))
+                }
             }
         }
         Ok(())
@@ -169,20 +178,21 @@ impl Backup {
         let partitions = self.image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let brokers: BTreeSet<_> = partitions.flat_map(|one| one.replicas.iter().copied()).collect();
         for broker in brokers {
-            let Some(name) = self.names.iter().rfind(|name| name.part == Part::Settings(broker)) else {
+            let Some(name) = self.names.iter().rfind(|name| name.part == BackupSection::Settings(broker))
+            else {
                 continue;
             };
             let (path, entries) = get(bucket, self.incarnation, *name).await?;
             match entries.ok().and_then(|entries| Settings::decode(entries.first()?)) {
                 Some(settings) => self.guards.push(settings.guards),
-                None => self.damage.push(format!("{path} is corrupt, so its settings are not compared")),
+                None => self.corruption.push(format!("{path} is corrupt, so its settings are not compared")),
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, name: Name, entries: &[Bytes]) -> Result<(), String> {
-        if matches!(name.part, Part::Starts(_)) {
+    fn add(&mut self, name: BackupObjectName, entries: &[Bytes]) -> Result<(), String> {
+        if matches!(name.part, BackupSection::Starts(_)) {
             for (id, remote) in contents::decode_starts(entries)? {
                 contents::raise(&mut self.starts, id, remote);
             }
@@ -202,13 +212,16 @@ impl Backup {
 }
 
 /// Returns the sorted objects of each backup that has metadata.
-fn incarnations<'a>(prefix: &str, paths: impl Iterator<Item = &'a str>) -> BTreeMap<TopicId, Vec<Name>> {
+fn incarnations<'a>(
+    prefix: &str,
+    paths: impl Iterator<Item = &'a str>,
+) -> BTreeMap<TopicId, Vec<BackupObjectName>> {
     let dir = all_backups(prefix);
     let parse = |path: &str| {
         let (incarnation, name) = path.strip_prefix(dir.as_str())?.split_once('/')?;
-        Some((incarnation.parse::<TopicId>().ok()?, Name::parse(name)?))
+        Some((incarnation.parse::<TopicId>().ok()?, BackupObjectName::parse(name)?))
     };
-    let mut incarnations: BTreeMap<TopicId, Vec<Name>> = BTreeMap::new();
+    let mut incarnations: BTreeMap<TopicId, Vec<BackupObjectName>> = BTreeMap::new();
     for (incarnation, name) in paths.filter_map(parse) {
         incarnations.entry(incarnation).or_default().push(name);
     }
@@ -219,8 +232,9 @@ fn incarnations<'a>(prefix: &str, paths: impl Iterator<Item = &'a str>) -> BTree
 
 /// Returns the metadata objects in order of preference, each with a flag that tells whether it is the newest
 /// of its part.
-pub(super) fn metadata_candidates(names: &[Name]) -> Vec<(Name, bool)> {
-    let is_newest = |name: &Name| names.iter().all(|other| other.part != name.part || other <= name);
+pub(super) fn metadata_candidates(names: &[BackupObjectName]) -> Vec<(BackupObjectName, bool)> {
+    let is_newest =
+        |name: &BackupObjectName| names.iter().all(|other| other.part != name.part || other <= name);
     let metadata = names.iter().filter(|name| name.part.is_metadata());
     let mut candidates: Vec<_> = metadata.map(|name| (*name, is_newest(name))).collect();
     candidates.sort_by_key(|(name, is_newest)| std::cmp::Reverse((*is_newest, name.epoch, name.at)));
@@ -246,11 +260,11 @@ pub(super) fn choose(of_owner: Option<Backup>, mut others: Vec<Backup>) -> Resul
     Err(lines.join("\n"))
 }
 
-fn no_backup(bucket: &Bucket, damage: &[String]) -> String {
-    if damage.is_empty() {
+fn no_backup(bucket: &Bucket, corruption: &[String]) -> String {
+    if corruption.is_empty() {
         format!("{bucket} has no backup. Check that ottla.remote.storage.url is that of the lost cluster")
     } else {
-        format!("{bucket} has no intact backup:\n  {}\nPut an intact copy back", damage.join("\n  "))
+        format!("{bucket} has no intact backup:\n  {}\nPut an intact copy back", corruption.join("\n  "))
     }
 }
 
@@ -259,7 +273,7 @@ fn no_backup(bucket: &Bucket, damage: &[String]) -> String {
 async fn get(
     bucket: &Bucket,
     incarnation: TopicId,
-    name: Name,
+    name: BackupObjectName,
 ) -> Result<(String, Result<Vec<Bytes>, String>), String> {
     let path = format!("{}{name}", one_backup(bucket.prefix(), incarnation));
     let entries = match bucket.get(&path, MAX_OBJECT_BYTES).await {

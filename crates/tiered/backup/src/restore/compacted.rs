@@ -8,7 +8,7 @@ use ottla_tiered_core::names::{all_compacted_prefix, compacted_prefix};
 use ottla_types::Millis;
 
 use super::Plan;
-use crate::logs::{Logs, is_backed_up};
+use crate::compacted::{CompactedLogs, is_backed_up};
 
 impl Plan {
     /// Verifies the backups of the compacted topics, and reports the backups of any other topics as not
@@ -18,7 +18,7 @@ impl Plan {
         let all = self.backup.image.topics.iter().map(|topic| &**topic);
         let topics: Vec<&Topic> =
             all.filter(|topic| is_backed_up(&topic.name, &self.config_of(topic))).collect();
-        self.logs = Logs::read(bucket, &self.backup.history, &topics, &mut self.damage).await?;
+        self.logs = CompactedLogs::read(bucket, &self.backup.history, &topics, &mut self.corruption).await?;
 
         let listed = bucket.list_directories(&all_compacted_prefix(prefix)).await;
         let mut others = BTreeSet::from_iter(listed.map_err(|error| error.to_string())?);

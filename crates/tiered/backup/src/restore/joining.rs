@@ -4,10 +4,10 @@ use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
 use ottla_config::{BrokerConfig, Overrides};
 use ottla_metadata::Image;
-use ottla_tiered_core::owner::{Claims, is_drill};
+use ottla_tiered_core::owner::{Claims, is_restore_test};
 use ottla_tiered_manager::guards;
 
-use super::{backup::Backup, notes::noted_guards, topics::Described};
+use super::{backup::Backup, state::stored_guards, topics::TopicDescriptions};
 
 /// Returns a message for each way in which a new node of this cluster protects the data less than the brokers
 /// in the newest backup did. Returns `None` without accessing the bucket if the cluster was not restored.
@@ -23,13 +23,13 @@ pub fn risks_of_joining<'a>(
     Box::pin(async move {
         let Some(owner) = claims.owner().map(|claim| &claim.identity) else { return Ok(None) };
         let is_restored = owner.cluster_id == cluster_id && claims.restore_of_owner().is_some();
-        if !is_restored && !is_drill(cluster_id) {
+        if !is_restored && !is_restore_test(cluster_id) {
             return Ok(None);
         }
-        let described = Described::read(bucket).await?;
+        let described = TopicDescriptions::read(bucket).await?;
         let partitions = config.remote.metadata_partitions;
         let backup = Backup::read(bucket, Some(owner.incarnation), &described.intact, partitions).await?;
-        let config = config.start_with(backup.image.configs.broker_default(), &Overrides::new());
+        let config = config.with_dynamic_configs(backup.image.configs.broker_default(), &Overrides::new());
         Ok(Some(guards::weakened(&backup.guards, &config)))
     })
 }
@@ -39,8 +39,9 @@ pub fn risks_of_joining<'a>(
 /// truststore files.
 #[must_use]
 pub fn risks_of_starting(image: &Image, config: &BrokerConfig) -> Vec<String> {
-    let config = config.start_with(image.configs.broker_default(), image.configs.broker(config.node_id));
-    match noted_guards(image.configs.broker_default()) {
+    let config =
+        config.with_dynamic_configs(image.configs.broker_default(), image.configs.broker(config.node_id));
+    match stored_guards(image.configs.broker_default()) {
         Ok(noted) => guards::weakened(noted.as_slice(), &config),
         Err(unreadable) => vec![unreadable.into()],
     }

@@ -10,18 +10,18 @@ use ottla_codec::{
     persisted::metadata::{MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord},
 };
 use ottla_config::mirror;
-use ottla_metadata::{Fact, ResourceType, Topic, directory, feature};
+use ottla_metadata::{MetadataEntry, ResourceType, Topic, directory, feature};
 use ottla_records::{Batch, BatchBuilder};
-use ottla_storage::{Fault, Log, LogDir};
-use ottla_storage_core::{Marker, RemoteHead, TransactionEnd, marker};
-use ottla_tiered_core::{Record, SegmentState, metadata_partition};
+use ottla_storage::{Log, LogDir, StorageError};
+use ottla_storage_core::{RemotePrefix, TransactionEnd, TransactionOutcome, marker};
+use ottla_tiered_core::{SegmentRecord, SegmentState, metadata_partition};
 use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NodeId, REMOTE_METADATA_TOPIC, TopicId, TopicPartition, TopicPartitionId,
 };
 use uuid::Uuid;
 
 use super::{Plan, Progress, is_left_out};
-use crate::contents::{lasting_records, producer_ids};
+use crate::contents::{backed_up_records, producer_ids};
 
 /// Broker epoch of the node in the restored metadata. The log directories must be closed with this epoch, so
 /// that the controller sees a clean shutdown and knows that they have all records.
@@ -53,7 +53,7 @@ pub struct Target {
 }
 
 /// A partition of the new cluster.
-struct Placed<'a> {
+struct PlacedPartition<'a> {
     topic: &'a Topic,
     /// The id in the backup.
     old: TopicPartitionId,
@@ -65,11 +65,11 @@ struct Placed<'a> {
 }
 
 impl Target {
-    fn dir_of(&self, partition: &Placed<'_>) -> Uuid {
+    fn dir_of(&self, partition: &PlacedPartition<'_>) -> Uuid {
         self.dirs[partition.number % self.dirs.len()]
     }
 
-    fn create_log(&self, dirs: &[LogDir], partition: &Placed<'_>) -> Result<Log, Fault> {
+    fn create_log(&self, dirs: &[LogDir], partition: &PlacedPartition<'_>) -> Result<Log, StorageError> {
         let dir = dirs.iter().find(|dir| dir.meta().directory_id == Some(self.dir_of(partition)));
         let name = TopicPartition::new(Arc::clone(&partition.topic.name), partition.old.partition);
         dir.expect("the target's log dirs are open").create_log(&name, partition.topic_id, Arc::default())
@@ -77,7 +77,7 @@ impl Target {
 
     /// Returns as many replicas as the partition had, if there are enough brokers. The first node is always
     /// among them. The preferred leader rotates, so that leadership spreads over the brokers later.
-    fn replicas_of(&self, partition: &Placed<'_>) -> Vec<NodeId> {
+    fn replicas_of(&self, partition: &PlacedPartition<'_>) -> Vec<NodeId> {
         let old = partition.topic.partition(partition.old.partition).or(partition.topic.partition(0));
         let more = old.map_or(0, |old| old.replicas.len().saturating_sub(1)).min(self.others.len());
         let others = (0..more).map(|step| self.others[(partition.number + step) % self.others.len()]);
@@ -91,9 +91,9 @@ impl Target {
 impl Plan {
     /// Returns the first records of the new cluster's metadata, for the bootstrap snapshot.
     #[must_use]
-    pub fn metadata(&self, target: &Target) -> Vec<Fact> {
+    pub fn metadata(&self, target: &Target) -> Vec<MetadataEntry> {
         let level = self.image().feature_level(feature::METADATA_VERSION);
-        let (configs, mut records): (Vec<_>, Vec<_>) = lasting_records(self.image())
+        let (configs, mut records): (Vec<_>, Vec<_>) = backed_up_records(self.image())
             .filter(|record| match record {
                 MetadataRecord::Topic(_) | MetadataRecord::Partition(_) | MetadataRecord::ProducerIds(_) => {
                     false
@@ -124,7 +124,7 @@ impl Plan {
             .into_iter()
             .chain(configs)
             .chain(self.notes(target.now))
-            .map(|record| Fact::at_level(record, level))
+            .map(|record| MetadataEntry::at_level(record, level))
             .collect()
     }
 
@@ -137,7 +137,12 @@ impl Plan {
     }
 
     /// Returns a partition as it is after its last in-sync replica has shut down cleanly.
-    fn partition_record(&self, target: &Target, partition: &Placed<'_>, level: i16) -> PartitionRecord {
+    fn partition_record(
+        &self,
+        target: &Target,
+        partition: &PlacedPartition<'_>,
+        level: i16,
+    ) -> PartitionRecord {
         let replicas = target.replicas_of(partition);
         let dir =
             |id: &NodeId| if *id == target.node { target.dir_of(partition) } else { directory::UNASSIGNED };
@@ -174,7 +179,9 @@ impl Plan {
             let batches = match head {
                 // A mirror topic gets the real markers from its source, or aborts its open transactions at
                 // cutover.
-                Some(_) if mirror::is_copy(self.image().topic_config(&partition.topic.name)) => Vec::new(),
+                Some(_) if mirror::is_mirror_topic(self.image().topic_config(&partition.topic.name)) => {
+                    Vec::new()
+                }
                 Some(head) => abort_markers(head, target.now),
                 None if &*partition.topic.name == REMOTE_METADATA_TOPIC => {
                     self.catalog_batches(partition, target.now)
@@ -185,7 +192,7 @@ impl Plan {
                 target
                     .create_log(dirs, partition)
                     .and_then(|log| write_log(log, partition, head, &batches))
-                    .map_err(|fault| fault.to_string())?;
+                    .map_err(|error| error.to_string())?;
             }
             progress(partition.number + 1, partitions.len());
         }
@@ -210,7 +217,7 @@ impl Plan {
             let mut partitions = self.placed(target);
             partitions.retain(|partition| self.logs.needs_log(partition.old));
             for (done, partition) in partitions.iter().enumerate() {
-                let log = target.create_log(dirs, partition).map_err(|fault| fault.to_string())?;
+                let log = target.create_log(dirs, partition).map_err(|error| error.to_string())?;
                 self.logs.write(bucket, partition.old, log).await?;
                 progress(done + 1, partitions.len());
             }
@@ -218,7 +225,7 @@ impl Plan {
         })
     }
 
-    fn placed(&self, target: &Target) -> Vec<Placed<'_>> {
+    fn placed(&self, target: &Target) -> Vec<PlacedPartition<'_>> {
         let mut placed = Vec::new();
         for topic in self.topics() {
             let topic_id = if &*topic.name == REMOTE_METADATA_TOPIC { target.incarnation } else { topic.id };
@@ -226,23 +233,27 @@ impl Plan {
                 let old = TopicPartitionId { topic: topic.id, partition };
                 // Clients can commit any leader epoch, so it is capped to keep it far from overflowing.
                 let leader_epoch = self.newest_epoch(old).min(LeaderEpoch::MAX / 2) + SKIPPED_EPOCHS;
-                placed.push(Placed { topic, old, topic_id, number: placed.len(), leader_epoch });
+                placed.push(PlacedPartition { topic, old, topic_id, number: placed.len(), leader_epoch });
             }
         }
         placed
     }
 
     /// Returns the batches of one partition of `__remote_log_metadata`.
-    fn catalog_batches(&self, catalog: &Placed<'_>, now: Millis) -> Vec<Bytes> {
+    fn catalog_batches(&self, catalog: &PlacedPartition<'_>, now: Millis) -> Vec<Bytes> {
         let is_here = |id: &TopicPartitionId| {
             metadata_partition(*id, catalog.topic.partition_count()) == catalog.old.partition
         };
         let live = self.chains.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, chain)| chain.records());
         let deleted = self.deleted.iter().filter(|(id, _)| is_here(id)).flat_map(|(_, segments)| segments);
         let deleted = deleted.flat_map(|one| {
-            [Record::Added(one.clone()), Record::change(one, SegmentState::DeleteStarted, one.broker, now)]
+            [
+                SegmentRecord::Added(one.clone()),
+                SegmentRecord::change(one, SegmentState::DeleteStarted, one.broker, now),
+            ]
         });
-        let given_up = self.given_up.iter().filter(|one| is_here(&one.partition)).cloned().map(Record::Added);
+        let given_up =
+            self.discarded.iter().filter(|one| is_here(&one.partition)).cloned().map(SegmentRecord::Added);
         let entries: Vec<Entry> =
             live.chain(deleted).chain(given_up).map(|record| (None, Some(record.encode()))).collect();
         batches(&entries, now)
@@ -260,8 +271,8 @@ impl Plan {
 
 /// Returns abort markers for the transactions that are open at the end of the restored records. No
 /// coordinator knows these transactions anymore, so they would block `read_committed` consumers forever.
-fn abort_markers(head: &RemoteHead, now: Millis) -> Vec<Bytes> {
-    let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+fn abort_markers(head: &RemotePrefix, now: Millis) -> Vec<Bytes> {
+    let end = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
     let open = head.producers.iter().filter(|(_, producer)| producer.transaction_start().is_some());
     open.map(|(id, producer)| marker(BatchBuilder::new(0), (id, producer.epoch().max(0)), end, now.0))
         .collect()
@@ -281,10 +292,10 @@ fn batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
 
 fn write_log(
     mut log: Log,
-    placed: &Placed<'_>,
-    head: Option<&RemoteHead>,
+    placed: &PlacedPartition<'_>,
+    head: Option<&RemotePrefix>,
     batches: &[Bytes],
-) -> Result<(), Fault> {
+) -> Result<(), StorageError> {
     if let Some(head) = head {
         log.start_from(head)?;
     }

@@ -6,7 +6,7 @@ use ottla_tiered_core::backup::object::one_backup;
 use ottla_types::{Millis, Offset};
 
 use super::{Options, Plan, Target, partitions_of};
-use crate::positions::{Restored, RestoredLogs, Stored};
+use crate::positions::{BackupObjects, RestoredLog, RestoredLogs};
 
 impl Plan {
     /// Chooses the positions. The tiered and compacted logs must already have been read into the plan.
@@ -17,13 +17,13 @@ impl Plan {
     ) -> Result<(), String> {
         let logs = self.restored_logs(options.now);
         let dir = one_backup(bucket.prefix(), self.backup.incarnation);
-        let stored = Stored { bucket, dir, names: &self.backup.names };
+        let stored = BackupObjects { bucket, dir, names: &self.backup.names };
         self.positions =
-            stored.positions(&self.backup.image, &logs, options.offsets, &mut self.damage).await?;
+            stored.positions(&self.backup.image, &logs, options.offsets, &mut self.corruption).await?;
         self.unknown_groups = options.unknown_groups;
         self.left_out.append(&mut self.positions.losses);
         for (id, end) in &self.positions.source_ends {
-            self.logs.cut(*id, *end);
+            self.logs.truncate_at(*id, *end);
         }
         Ok(())
     }
@@ -61,13 +61,19 @@ impl Plan {
                 let aborted = chain.head.producers.iter().filter_map(|(_, one)| one.transaction_start());
                 let whole_until =
                     aborted.chain(chain.gaps.iter().map(|gap| gap.start)).fold(end, Offset::min);
-                logs.insert(*id, Restored { start, end, whole_until, has_source_offsets: false });
+                logs.insert(
+                    *id,
+                    RestoredLog { start, end, complete_until: whole_until, has_source_offsets: false },
+                );
             }
         }
         for (id, offsets) in self.logs.ranges() {
             let has_source_offsets = self.logs.has_source_offsets(id.topic);
             let end = offsets.end;
-            logs.insert(id, Restored { start: offsets.start, end, whole_until: end, has_source_offsets });
+            logs.insert(
+                id,
+                RestoredLog { start: offsets.start, end, complete_until: end, has_source_offsets },
+            );
         }
         logs
     }

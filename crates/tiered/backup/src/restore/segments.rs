@@ -6,12 +6,12 @@ use futures::{StreamExt as _, stream};
 use ottla_bucket::{Bucket, BucketError};
 use ottla_metadata::Topic;
 use ottla_tiered_core::{RemoteSegment, names::topic_prefix, owner::History};
-use ottla_tiered_manager::scan::{self, Chain};
+use ottla_tiered_manager::scan::{self, RecoveredLog};
 use ottla_types::{Millis, Offset, TopicId, TopicPartitionId};
 
 use super::{
     PARALLEL_READS, Plan, Progress, partitions_of,
-    topics::{Described, set_config},
+    topics::{TopicDescriptions, set_config},
 };
 
 /// Maximum number of partitions that a topic may have gained since the backup. A directory with a higher
@@ -23,7 +23,7 @@ const PARALLEL_PARTITIONS: usize = 8;
 const ID_LENGTH: usize = 22;
 
 /// A partition that may have segments.
-struct Wanted {
+struct PartitionToScan {
     topic: Arc<Topic>,
     id: TopicPartitionId,
     /// The log start and the local start in the backup.
@@ -33,13 +33,13 @@ struct Wanted {
 }
 
 /// The segments of a partition.
-struct Found {
-    chain: Chain,
+struct ScannedPartition {
+    chain: RecoveredLog,
     deleted: Vec<RemoteSegment>,
     given_up: Vec<RemoteSegment>,
     foreign: usize,
     last_unowned_copy: Option<Millis>,
-    damage: Vec<String>,
+    corruption: Vec<String>,
 }
 
 impl Plan {
@@ -47,7 +47,7 @@ impl Plan {
     pub(super) async fn read_segments(
         &mut self,
         bucket: &Bucket,
-        described: &Described,
+        described: &TopicDescriptions,
         with_deleted: bool,
         progress: Progress<'_>,
     ) -> Result<(), BucketError> {
@@ -60,7 +60,7 @@ impl Plan {
         let others = directories.iter().filter_map(|name| name.strip_prefix(prefix)?.strip_suffix('/'));
         self.left_out.extend(others.filter_map(|directory| left_out_topic(directory, &described.deleted)));
 
-        let wanted = self.wanted(bucket, &topics).await?;
+        let wanted = self.partitions_to_scan(bucket, &topics).await?;
         let history = self.backup.history.clone();
         let reads = wanted.iter().map(|one| one.read(bucket, &history, with_deleted));
         let mut reads = stream::iter(reads).buffered(PARALLEL_PARTITIONS).enumerate();
@@ -84,7 +84,11 @@ impl Plan {
     }
 
     /// Returns the partitions of the topics, also those that were added after the backup.
-    async fn wanted(&mut self, bucket: &Bucket, topics: &[Arc<Topic>]) -> Result<Vec<Wanted>, BucketError> {
+    async fn partitions_to_scan(
+        &mut self,
+        bucket: &Bucket,
+        topics: &[Arc<Topic>],
+    ) -> Result<Vec<PartitionToScan>, BucketError> {
         let listings = topics.iter().map(|topic| scan::partitions(bucket, &topic.name, topic.id));
         let mut listings = stream::iter(listings).buffered(PARALLEL_READS).enumerate();
         let mut wanted = Vec::new();
@@ -95,22 +99,22 @@ impl Plan {
                 if partition - topic.partition_count() < MAX_NEW_PARTITIONS {
                     count = count.max(partition + 1);
                 } else {
-                    self.damage
+                    self.corruption
                         .push(format!("{} has objects of the unknown partition {partition}", topic.name));
                 }
             }
-            let is_dropped = self.config_of(topic).drops_remote;
+            let is_dropped = self.config_of(topic).deletes_remote_on_disable;
             for partition in 0..count {
                 let id = TopicPartitionId { topic: topic.id, partition };
                 let remote = self.backup.starts.get(&id).cloned().unwrap_or_default();
-                wanted.push(Wanted { topic: Arc::clone(topic), id, remote, is_dropped });
+                wanted.push(PartitionToScan { topic: Arc::clone(topic), id, remote, is_dropped });
             }
         }
         Ok(wanted)
     }
 
-    fn add_partition(&mut self, wanted: &Wanted, found: Found) {
-        let Found { chain, deleted, given_up, foreign, last_unowned_copy, damage } = found;
+    fn add_partition(&mut self, wanted: &PartitionToScan, found: ScannedPartition) {
+        let ScannedPartition { chain, deleted, given_up, foreign, last_unowned_copy, corruption } = found;
         self.last_unowned_copy = self.last_unowned_copy.max(last_unowned_copy);
         let name = format!("{}-{}", wanted.topic.name, wanted.id.partition);
         let replaced = chain.replaced();
@@ -123,10 +127,10 @@ impl Plan {
                 self.left_out.push(format!("{count} segments of {name} {why}"));
             }
         }
-        self.damage.extend(damage);
+        self.corruption.extend(corruption);
         self.chains.insert(wanted.id, chain);
         self.deleted.insert(wanted.id, deleted);
-        self.given_up.extend(given_up);
+        self.discarded.extend(given_up);
     }
 
     /// Enables tiering for a topic that has remote records although its restored config does not enable it. A
@@ -144,20 +148,20 @@ impl Plan {
     }
 }
 
-impl Wanted {
+impl PartitionToScan {
     async fn read(
         &self,
         bucket: &Bucket,
         history: &History,
         with_deleted: bool,
-    ) -> Result<Found, BucketError> {
+    ) -> Result<ScannedPartition, BucketError> {
         let listed = scan::list(bucket, &self.topic.name, self.id).await?;
         let mut found = scan::read(bucket, &listed, history).await?;
         if with_deleted {
             found.intact.append(&mut found.marked);
         } else if self.is_dropped {
             found.marked.append(&mut found.intact);
-            found.damaged.clear();
+            found.corrupt.clear();
         }
         let remote = found.start_after_marked(self.remote.start)..self.remote.end;
         let remote = if with_deleted && !found.intact.is_empty() { 0..0 } else { remote };
@@ -168,16 +172,18 @@ impl Wanted {
         }
         // A corrupt segment before the restored end can still be replaced with an intact copy. Later ones are
         // discarded, because new records will reuse their offsets.
-        let damaged = found.damaged.iter().map(|(objects, _)| objects);
-        lost.extend(damaged.filter(|one| one.base >= chain.head.local_start).map(|one| one.id));
+        let corrupt = found.corrupt.iter().map(|(objects, _)| objects);
+        lost.extend(corrupt.filter(|one| one.base >= chain.head.local_start).map(|one| one.id));
         let lost = listed.iter().filter(|one| lost.contains(&one.id));
-        Ok(Found {
-            given_up: lost.map(|one| one.given_up(Arc::clone(&self.topic.name), self.id)).collect(),
+        Ok(ScannedPartition {
+            given_up: lost
+                .map(|one| one.discarded_placeholder(Arc::clone(&self.topic.name), self.id))
+                .collect(),
             chain: if with_deleted && chain.bytes > 0 { chain.with_deleted_records() } else { chain },
             deleted: found.marked,
             foreign: found.foreign.len(),
             last_unowned_copy: found.last_unowned_copy,
-            damage: found.damaged.into_iter().map(|(_, why)| why).chain(problems).collect(),
+            corruption: found.corrupt.into_iter().map(|(_, why)| why).chain(problems).collect(),
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_metadata::Topic;
-use ottla_tiered_core::scan::Chain;
+use ottla_tiered_core::scan::RecoveredLog;
 use ottla_types::{Millis, TopicPartitionId, is_protected_topic};
 
 use super::{Plan, Target, UnknownGroups, partitions_of, show_time};
@@ -140,12 +140,12 @@ impl Plan {
         losses.push(
             "open transactions, delivery counts, delegation tokens, passwords, per-broker configs".into(),
         );
-        losses.extend(self.damage.iter().map(|damage| format!("CORRUPT OR MISSING: {damage}")));
+        losses.extend(self.corruption.iter().map(|corruption| format!("CORRUPT OR MISSING: {corruption}")));
         losses
     }
 }
 
-fn partition_line(topic: &Topic, id: TopicPartitionId, chain: &Chain) -> String {
+fn partition_line(topic: &Topic, id: TopicPartitionId, chain: &RecoveredLog) -> String {
     let name = format!("{}-{}", topic.name, id.partition);
     let head = &chain.head;
     match chain.newest_record.map(show_time) {

@@ -6,8 +6,8 @@ use ottla_metadata::ResourceType;
 use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_tiered_core::{
     RemoteSegment, SegmentId,
-    backup::object::{Name, Part},
-    description::Description,
+    backup::object::{BackupObjectName, BackupSection},
+    description::TopicDescription,
 };
 use ottla_types::{NO_LEADER, Offset, REMOTE_METADATA_TOPIC};
 use uuid::Uuid;
@@ -33,19 +33,28 @@ fn segment(offsets: Range<Offset>, epoch: LeaderEpoch) -> RemoteSegment {
     }
 }
 
-fn chain(mut segments: Vec<RemoteSegment>, epochs: &[(LeaderEpoch, Offset)], log_start: Offset) -> Chain {
-    Chain::sort(&mut segments);
-    Chain::new(segments, epochs, Default::default(), log_start..log_start)
+fn chain(
+    mut segments: Vec<RemoteSegment>,
+    epochs: &[(LeaderEpoch, Offset)],
+    log_start: Offset,
+) -> RecoveredLog {
+    RecoveredLog::sort(&mut segments);
+    RecoveredLog::new(segments, epochs, Default::default(), log_start..log_start)
 }
 
 #[test]
 fn tries_both_newest_copies_before_older_metadata() {
     let names = ["metadata.9.500", "metadata.10.20", "metadata-copy.9.400", "valid-1.0.9"];
-    let found = backup::metadata_candidates(&names.map(|name| Name::parse(name).expect("parses")));
+    let found =
+        backup::metadata_candidates(&names.map(|name| BackupObjectName::parse(name).expect("parses")));
     let found: Vec<_> = found.iter().map(|(name, is_newest)| (name.part, name.at.0, *is_newest)).collect();
     assert_eq!(
         found,
-        [(Part::Metadata, 20, true), (Part::MetadataCopy, 400, true), (Part::Metadata, 500, false)]
+        [
+            (BackupSection::Metadata, 20, true),
+            (BackupSection::MetadataCopy, 400, true),
+            (BackupSection::Metadata, 500, false)
+        ]
     );
 }
 
@@ -69,7 +78,7 @@ fn plan() -> Plan {
     let records = topics.into_iter().flat_map(|(name, id)| topic(name, id, &[2]));
     let configs = ["t", TRANSACTIONS_TOPIC].map(|name| config(ResourceType::TOPIC, name, "preallocate"));
     let mut backup = Backup { image: image(records.chain(configs)), ..Backup::default() };
-    backup.lives.push(backup.incarnation);
+    backup.incarnations.push(backup.incarnation);
     backup.image.position.offset = 100;
     let mut plan = Plan::new(backup, &BrokerConfig::default());
     plan.chains.insert(TIERED, chain(vec![segment(0..10, 1)], &[(1, 0)], 0));
@@ -80,19 +89,23 @@ fn plan() -> Plan {
 /// offset is also the description's inherited retention.
 fn merged(descriptions: &[(u128, Offset)], deleted: &[u128]) -> Option<(u128, i64)> {
     let id = |id: &u128| TopicId(Uuid::from_u128(*id));
-    let describe = |(number, offset): &(u128, Offset)| Description {
+    let describe = |(number, offset): &(u128, Offset)| TopicDescription {
         name: "t".into(),
         id: id(number),
         partitions: 1,
         replicas: 1,
         inherited: [("retention.ms".to_owned(), offset.to_string())].into(),
         metadata_offset: *offset,
-        ..Description::default()
+        ..TopicDescription::default()
     };
     let intact = descriptions.iter().map(describe).collect();
     let mut plan = plan();
     plan.merge_topics(
-        &Described { intact, deleted: deleted.iter().map(id).collect(), ..Described::default() },
+        &TopicDescriptions {
+            intact,
+            deleted: deleted.iter().map(id).collect(),
+            ..TopicDescriptions::default()
+        },
         false,
     );
     plan.image().topic("t").map(|topic| (topic.id.0.as_u128(), plan.config_of(topic).retention_ms))
@@ -112,17 +125,17 @@ fn leaves_topic_out_when_it_has_a_notice_of_deletion() {
 }
 
 #[test]
-fn reports_damage_when_head_is_missing_and_cannot_expire() {
+fn reports_corruption_when_head_is_missing_and_cannot_expire() {
     for (segments, offsets) in [(vec![segment(10..20, 1)], "offsets 3 to 9"), (Vec::new(), "offsets 3 to 19")]
     {
         let mut plan = plan();
         plan.report_absent();
-        plan.chains.insert(TIERED, Chain::new(segments, &[], Default::default(), 3..20));
+        plan.chains.insert(TIERED, RecoveredLog::new(segments, &[], Default::default(), 3..20));
         plan.report_absent();
-        assert!(plan.damage.is_empty() && plan.left_out[0].contains(offsets), "{:?}", plan.left_out);
+        assert!(plan.corruption.is_empty() && plan.left_out[0].contains(offsets), "{:?}", plan.left_out);
         topics::set_config(&mut plan.backup.image, "t", "retention.ms", Some("-1"));
         plan.report_absent();
-        assert!(plan.left_out.len() == 1 && plan.damage[0].contains(offsets), "{:?}", plan.damage);
+        assert!(plan.left_out.len() == 1 && plan.corruption[0].contains(offsets), "{:?}", plan.corruption);
     }
 }
 
@@ -145,7 +158,7 @@ fn skips_producer_ids_when_segments_have_later_ones() {
         now: Millis(0),
     };
     let mut image = Image::new();
-    plan.metadata(&target).iter().for_each(|fact| image.apply(fact));
+    plan.metadata(&target).iter().for_each(|entry| image.apply(entry));
     assert_eq!(image.next_producer_id, 2_000_000_008);
 }
 
@@ -154,10 +167,10 @@ fn places_all_partitions_on_the_first_node() {
     let incarnation = TopicId(Uuid::from_u128(500));
     let dir = Uuid::from_u128(600);
     let target = Target { node: 5, others: vec![6, 7, 8], dirs: vec![dir], incarnation, now: Millis(0) };
-    let facts = plan().metadata(&target);
-    assert!(ottla_metadata::records::encode(&facts, Millis(0)).is_ok());
+    let entries = plan().metadata(&target);
+    assert!(ottla_metadata::records::encode(&entries, Millis(0)).is_ok());
     let mut image = Image::new();
-    facts.iter().for_each(|fact| image.apply(fact));
+    entries.iter().for_each(|entry| image.apply(entry));
 
     let id = |name: &str| image.topic(name).map(|topic| topic.id);
     assert_eq!(

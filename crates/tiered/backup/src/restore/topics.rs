@@ -16,11 +16,11 @@ use ottla_codec::{
         ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
     },
 };
-use ottla_config::kept::{self, Values};
 use ottla_config::mirror::TOPIC;
-use ottla_metadata::{Fact, Image, ResourceType};
+use ottla_config::preserved_topic_configs::{self, Values};
+use ottla_metadata::{Image, MetadataEntry, ResourceType};
 use ottla_mirror_state::stored::{MIRRORS, release};
-use ottla_tiered_core::description::Description;
+use ottla_tiered_core::description::TopicDescription;
 use ottla_tiered_manager::{descriptions, notices};
 use ottla_types::{LeaderEpoch, Offset, REMOTE_METADATA_TOPIC, TopicId};
 
@@ -28,17 +28,17 @@ use super::{PARALLEL_READS, Plan};
 
 /// The topic descriptions and deletion notices in the bucket.
 #[derive(Debug, Default)]
-pub(super) struct Described {
-    pub(super) intact: Vec<Description>,
+pub(super) struct TopicDescriptions {
+    pub(super) intact: Vec<TopicDescription>,
     /// An error message for each corrupt description.
-    pub(super) damaged: BTreeMap<TopicId, String>,
+    pub(super) corrupt: BTreeMap<TopicId, String>,
     /// The topics with a notice of their deletion.
     pub(super) deleted: BTreeSet<TopicId>,
     /// The leader epochs with which topics were undeleted. The metadata backup may predate them.
     pub(super) epochs: BTreeMap<TopicId, LeaderEpoch>,
 }
 
-impl Described {
+impl TopicDescriptions {
     pub(super) async fn read(bucket: &Bucket) -> Result<Self, String> {
         let listed = descriptions::list(bucket).await.map_err(|error| error.to_string())?;
         let reads = listed.into_iter().map(|id| async move {
@@ -54,7 +54,7 @@ impl Described {
             all.epochs.insert(id, notices.first_valid_epoch());
             match found {
                 Some(Ok(description)) => all.intact.push(description),
-                Some(Err(why)) => _ = all.damaged.insert(id, why.0),
+                Some(Err(why)) => _ = all.corrupt.insert(id, why.0),
                 None => {}
             }
         }
@@ -63,26 +63,26 @@ impl Described {
 }
 
 /// A position in the metadata that can be compared across incarnations. Later positions are greater.
-pub(super) type Moment = (Reverse<usize>, Offset);
+pub(super) type MetadataPosition = (Reverse<usize>, Offset);
 
-/// Returns the position of a metadata offset, or `None` if the incarnation is not in `lives`, which is
+/// Returns the position of a metadata offset, or `None` if the incarnation is not in `incarnations`, which is
 /// ordered newest first.
-pub(super) fn moment(lives: &[TopicId], incarnation: TopicId, offset: Offset) -> Option<Moment> {
+pub(super) fn moment(lives: &[TopicId], incarnation: TopicId, offset: Offset) -> Option<MetadataPosition> {
     lives.iter().position(|life| *life == incarnation).map(|age| (Reverse(age), offset))
 }
 
 impl Plan {
     /// Updates the backup's topics from newer descriptions and deletion notices, and preserves their
     /// effective configs.
-    pub(super) fn merge_topics(&mut self, described: &Described, with_deleted: bool) {
-        let Described { intact, damaged, deleted, .. } = described;
-        let lives = self.backup.lives.clone();
+    pub(super) fn merge_topics(&mut self, described: &TopicDescriptions, with_deleted: bool) {
+        let TopicDescriptions { intact, corrupt, deleted, .. } = described;
+        let lives = self.backup.incarnations.clone();
         let backup_at = moment(&lives, self.backup.incarnation, self.image().position.offset);
-        let at = |one: &Description| moment(&lives, one.incarnation, one.metadata_offset);
-        let mut own: Vec<&Description> = intact.iter().filter(|one| at(one).is_some()).collect();
+        let at = |one: &TopicDescription| moment(&lives, one.incarnation, one.metadata_offset);
+        let mut own: Vec<&TopicDescription> = intact.iter().filter(|one| at(one).is_some()).collect();
         // Sort by priority, because the first description that claims a topic name keeps it.
         own.sort_by_key(|one| (deleted.contains(&one.id), Reverse(at(one))));
-        let mut newer: BTreeMap<TopicId, &Description> = BTreeMap::new();
+        let mut newer: BTreeMap<TopicId, &TopicDescription> = BTreeMap::new();
         for one in own.into_iter().filter(|one| with_deleted || !deleted.contains(&one.id)) {
             let wins = self.image().topic(&one.name).is_none_or(|holder| {
                 let is_newer = at(one) > backup_at && (holder.id == one.id || !deleted.contains(&one.id));
@@ -101,18 +101,19 @@ impl Plan {
         for id in deleted.iter().filter(|id| !with_deleted && !lives.contains(id)) {
             remove_topic(&mut self.backup.image, *id);
         }
-        for (id, why) in damaged {
+        for (id, why) in corrupt {
             if self.image().topic_by_id(*id).is_none() && !deleted.contains(id) {
-                self.damage.push(why.clone());
+                self.corruption.push(why.clone());
             }
         }
         self.keep_settings(&newer);
     }
 
     /// Turns each default that a topic inherited into a topic override, if this node has a different default.
-    fn keep_settings(&mut self, described: &BTreeMap<TopicId, &Description>) {
-        let changed =
-            |inherited: &Values| kept::topic_configs(&Values::new(), inherited, &self.config.layers);
+    fn keep_settings(&mut self, described: &BTreeMap<TopicId, &TopicDescription>) {
+        let changed = |inherited: &Values| {
+            preserved_topic_configs::topic_configs(&Values::new(), inherited, &self.config.layers)
+        };
         let of_backup = changed(&self.backup.settings.inherited);
         let before = self.backup.image.clone();
         for topic in before.topics.iter().filter(|topic| &*topic.name != REMOTE_METADATA_TOPIC) {
@@ -128,7 +129,7 @@ impl Plan {
 }
 
 /// Builds the metadata of a cluster that stored a topic description, but was lost before its first backup.
-pub(super) fn first_image(newest: &Description, catalog_partitions: i32) -> Image {
+pub(super) fn first_image(newest: &TopicDescription, catalog_partitions: i32) -> Image {
     let mut image = Image::new();
     for (name, level) in &newest.features {
         let record = FeatureLevelRecord { name: text(name), feature_level: *level, ..Default::default() };
@@ -141,20 +142,20 @@ pub(super) fn first_image(newest: &Description, catalog_partitions: i32) -> Imag
         ("retention.bytes", "-1".to_owned()),
         ("retention.ms", "-1".to_owned()),
     ];
-    let catalog = Description {
+    let catalog = TopicDescription {
         name: REMOTE_METADATA_TOPIC.into(),
         id: newest.incarnation,
         partitions: catalog_partitions,
         replicas,
         own: own.map(|(key, value)| (key.to_owned(), value)).into(),
-        ..Description::default()
+        ..TopicDescription::default()
     };
     put_topic(&mut image, &catalog);
     image
 }
 
 /// Makes the image agree with a description. Replaces another topic with the same name.
-fn put_topic(image: &mut Image, topic: &Description) {
+fn put_topic(image: &mut Image, topic: &TopicDescription) {
     let holder = image.topic(&topic.name).map(|holder| holder.id);
     if holder != Some(topic.id) {
         if let Some(holder) = holder {
@@ -211,7 +212,7 @@ pub(super) fn set_config(image: &mut Image, topic: &str, key: &str, value: Optio
 }
 
 fn apply(image: &mut Image, record: MetadataRecord) {
-    image.apply(&Fact::Record(record, 0));
+    image.apply(&MetadataEntry::Record(record, 0));
 }
 
 fn text(text: &str) -> StrBytes {

@@ -9,8 +9,8 @@ use ottla_types::{LeaderEpoch, OFFSETS_TOPIC, REMOTE_METADATA_TOPIC, SHARE_STATE
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
 
-use super::{BackupParts, Memory, RETRY, Round, led};
-use crate::{access::admits_the_same, health::Outcome};
+use super::{BackupDependencies, RETRY, Round, WriterState, led};
+use crate::{access::same_acls_and_users, health::Outcome};
 
 /// Minimum time between two early writes. Changes within it are batched into the next write.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -20,7 +20,7 @@ const PROMPT_CHANGES: usize = 100;
 const LONG_PAUSE: Duration = Duration::from_secs(20);
 
 /// The metadata whose changes are backed up immediately.
-pub(super) struct Urgent {
+pub(super) struct UrgentMetadata {
     /// ACLs and users, because an older state may grant access that has been revoked.
     security: Arc<Security>,
     /// True for each internal topic that exists. A restore needs these topics for the positions.
@@ -29,7 +29,7 @@ pub(super) struct Urgent {
     writer_epoch: Option<LeaderEpoch>,
 }
 
-impl Urgent {
+impl UrgentMetadata {
     pub(super) fn of(image: &Image) -> Self {
         let topics = [OFFSETS_TOPIC, SHARE_STATE_TOPIC, REMOTE_METADATA_TOPIC];
         Self {
@@ -48,16 +48,16 @@ impl Urgent {
 
     /// True if `image` has a change that a client may wait for.
     fn is_awaited(&self, image: &Image) -> bool {
-        !admits_the_same(&self.security, &image.security)
+        !same_acls_and_users(&self.security, &image.security)
     }
 }
 
 /// Stores urgent changes until the next round is due, which is after `pause` at the latest. `seen` must have
 /// been taken before the last round.
 pub(super) async fn store_until_round(
-    parts: &BackupParts,
-    memory: &mut Memory,
-    mut seen: Urgent,
+    parts: &BackupDependencies,
+    memory: &mut WriterState,
+    mut seen: UrgentMetadata,
     pause: Duration,
 ) {
     let first_commits = parts.groups.first_commits();
@@ -77,12 +77,12 @@ pub(super) async fn store_until_round(
         }
         let waiting = first_commits.take();
         let image = parts.image.get();
-        let has_changed = std::mem::replace(&mut seen, Urgent::of(&image)).differs_from(&image);
+        let has_changed = std::mem::replace(&mut seen, UrgentMetadata::of(&image)).differs_from(&image);
         let stores = Box::pin(store(parts, memory, &waiting.shards, has_changed));
         let stored = run_while(|| parts.replicas.has_session(), stores).await;
         changes += waiting.shards.len() + usize::from(has_changed);
         let is_flood = changes >= PROMPT_CHANGES;
-        first_commits.set_prompt(!is_flood && stored == Some(Ok(())));
+        first_commits.set_backup_healthy(!is_flood && stored == Some(Ok(())));
         if let Err(why) = stored.unwrap_or_else(|| Err("this broker has no controller session".to_owned())) {
             debug!("An urgent change waits for the next round of the backup: {why}");
             next_round = next_round.min(Instant::now() + RETRY);
@@ -98,8 +98,8 @@ pub(super) async fn store_until_round(
 
 /// Stores the positions of these shards, and the metadata if it `has_changed`.
 async fn store(
-    parts: &BackupParts,
-    memory: &mut Memory,
+    parts: &BackupDependencies,
+    memory: &mut WriterState,
     shards: &BTreeSet<i32>,
     has_changed: bool,
 ) -> Result<(), String> {

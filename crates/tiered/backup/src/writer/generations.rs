@@ -5,13 +5,13 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use bytes::Bytes;
 use ottla_net::blocking::block_in_place_if;
 use ottla_tiered_core::backup::{
-    generations::{Claim, may_keep},
-    object::{MAX_OBJECT_BYTES, Name, Part},
+    generations::{WriterEpoch, may_maintain},
+    object::{BackupObjectName, BackupSection, MAX_OBJECT_BYTES},
 };
 use ottla_types::LeaderEpoch;
 use tracing::warn;
 
-use super::{MANY_ENTRIES, Memory, Round};
+use super::{MANY_ENTRIES, Round, WriterState};
 
 /// Number of rounds for which an unchanged object is trusted. Then it is read back.
 const READ_BACK_ROUNDS: u64 = 10;
@@ -23,21 +23,21 @@ impl Round<'_> {
     /// object's name and the hash of the entries.
     pub(super) async fn store(
         &self,
-        part: Part,
+        part: BackupSection,
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
-    ) -> Result<(Name, u64), String> {
+    ) -> Result<(BackupObjectName, u64), String> {
         self.store_unless(self.before.get(&part).copied(), part, epoch, entries).await
     }
 
     /// Writes a part, unless the object `before` is the newest, is intact, and has the same hash.
     pub(super) async fn store_unless(
         &self,
-        before: Option<(Name, u64)>,
-        part: Part,
+        before: Option<(BackupObjectName, u64)>,
+        part: BackupSection,
         epoch: LeaderEpoch,
         entries: Vec<Bytes>,
-    ) -> Result<(Name, u64), String> {
+    ) -> Result<(BackupObjectName, u64), String> {
         // Skip the first entry of the metadata, because its offset also grows with changes that are not
         // backed up.
         let compared = &entries[usize::from(part.is_metadata())..];
@@ -59,18 +59,18 @@ impl Round<'_> {
         }
     }
 
-    /// Returns the epoch for the name of a part. See [`Claim`].
-    async fn winning_epoch(&self, part: Part, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
+    /// Returns the epoch for the name of a part. See [`WriterEpoch`].
+    async fn winning_epoch(&self, part: BackupSection, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
         let own = self.before.get(&part).map(|(name, _)| *name);
         let higher = match self.listed.claim(part, epoch, own) {
-            Claim::Certain(epoch) => return Ok(epoch),
-            Claim::Contested(higher) => higher,
+            WriterEpoch::Certain(epoch) => return Ok(epoch),
+            WriterEpoch::Contested(higher) => higher,
         };
         let brokers: Vec<_> = self.parts.replicas.image().alive_brokers().map(|broker| broker.id).collect();
         for broker in brokers {
             if broker != self.parts.replicas.node()
-                && let Some(valid) = self.listed.newest(Part::Valid(broker))
-                && may_keep(self.read(valid).await?.as_deref(), part)
+                && let Some(valid) = self.listed.newest(BackupSection::Valid(broker))
+                && may_maintain(self.read(valid).await?.as_deref(), part)
             {
                 return Ok(epoch);
             }
@@ -80,7 +80,7 @@ impl Round<'_> {
 
     /// Returns the entries of an object, or `None` if it is missing or corrupt. Corruption is logged and
     /// counted.
-    pub(super) async fn read(&self, name: Name) -> Result<Option<Vec<Bytes>>, String> {
+    pub(super) async fn read(&self, name: BackupObjectName) -> Result<Option<Vec<Bytes>>, String> {
         let path = self.path(&name);
         let object = match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => object,
@@ -90,14 +90,14 @@ impl Round<'_> {
         name.check_format(&path, &object)?;
         let entries = block_in_place_if(object.len() > MANY_BYTES, || name.decode(object));
         if let Err(why) = &entries {
-            self.parts.counts.damaged.add(1);
+            self.parts.counts.corrupt.add(1);
             warn!("The backup object {path} is corrupt: {why}. It will be rewritten. Check the bucket");
         }
         Ok(entries.ok())
     }
 
     /// Fails if an object has a newer format, or if object storage fails.
-    async fn check_format(&self, name: Name) -> Result<(), String> {
+    async fn check_format(&self, name: BackupObjectName) -> Result<(), String> {
         let path = self.path(&name);
         match self.parts.bucket.get(&path, MAX_OBJECT_BYTES).await {
             Ok(object) => name.check_format(&path, &object),
@@ -108,7 +108,7 @@ impl Round<'_> {
 
     /// Deletes the old generations of the written parts. Objects with a newer format are kept, and cause an
     /// error.
-    pub(super) async fn delete_replaced(&self, memory: &Memory) -> Result<(), String> {
+    pub(super) async fn delete_replaced(&self, memory: &WriterState) -> Result<(), String> {
         let written = |part| memory.written.get(&part).map(|(name, _)| *name);
         let mut result = Ok(());
         let mut paths = Vec::new();
@@ -129,10 +129,10 @@ impl Round<'_> {
     /// Writes the next object of a part, unless it would hide one with a newer format.
     pub(super) async fn put(
         &self,
-        part: Part,
+        part: BackupSection,
         epoch: LeaderEpoch,
         entries: &[Bytes],
-    ) -> Result<Name, String> {
+    ) -> Result<BackupObjectName, String> {
         if let Some(newest) = self.listed.newest(part)
             && self.before.get(&part).is_none_or(|(own, _)| *own != newest)
         {

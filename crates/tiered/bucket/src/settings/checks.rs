@@ -27,7 +27,7 @@ fn has_only(text: &str, signs: &str) -> bool {
 }
 
 /// True if `text` is safe to use both in a header and in the path of a URL.
-pub(crate) fn is_word(text: &str) -> bool {
+pub(crate) fn is_url_and_header_safe(text: &str) -> bool {
     has_only(text, "-._~:/%@+=$!*,;&")
 }
 
@@ -41,7 +41,7 @@ fn check_label(name: &str, value: Option<String>) -> Result<(), Cause> {
 
 /// Refuses a value for a URL or a header that would make object_store panic. The value may be a secret.
 pub(super) fn check_word(name: &str, value: Option<String>) -> Result<(), Cause> {
-    if value.is_none_or(|value| is_word(&value)) {
+    if value.is_none_or(|value| is_url_and_header_safe(&value)) {
         return Ok(());
     }
     Err(Cause::Settings(format!("`{name}` has an invalid character, such as a space or a line break")))

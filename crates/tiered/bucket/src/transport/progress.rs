@@ -23,7 +23,7 @@ pub(crate) struct Stalled(pub(crate) Duration);
 
 /// Returns an error that the library retries. All our requests are safe to retry, even if the store has
 /// already received them.
-fn passing(error: reqwest::Error) -> HttpError {
+fn retriable(error: reqwest::Error) -> HttpError {
     HttpError::new(HttpErrorKind::Request, error.without_url())
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn exchange(
     loop {
         let until = *deadline.lock();
         if let Ok(response) = time::timeout_at(until, &mut response).await {
-            let response = http::Response::<Body>::from(response.map_err(passing)?);
+            let response = http::Response::<Body>::from(response.map_err(retriable)?);
             return Ok(response.map(|body| watched(body, timeout)));
         }
         if *deadline.lock() == until {
@@ -76,7 +76,7 @@ fn in_pieces(mut bytes: Bytes, deadline: Arc<Mutex<Instant>>, timeout: Duration)
 fn watched(body: Body, timeout: Duration) -> HttpResponseBody {
     let frames = stream::try_unfold(body, move |mut body| async move {
         match time::timeout(timeout, body.frame()).await {
-            Ok(frame) => Ok(frame.transpose().map_err(passing)?.map(|frame| (frame, body))),
+            Ok(frame) => Ok(frame.transpose().map_err(retriable)?.map(|frame| (frame, body))),
             Err(_) => Err(HttpError::new(HttpErrorKind::Timeout, Stalled(timeout))),
         }
     });

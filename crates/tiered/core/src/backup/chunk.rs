@@ -40,7 +40,7 @@ impl SeriesId {
 
 /// The name of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Chunk {
+pub struct ChunkName {
     /// The series that the chunk belongs to.
     pub series: SeriesId,
     /// Position in the series, from 0.
@@ -56,12 +56,12 @@ pub struct Chunk {
     /// True if `end` was the last stable offset when the chunk was written. A restored log may end only at
     /// such a chunk. Anywhere else a key could be missing, because compaction may have removed its old value
     /// while the new one is in a later chunk.
-    pub is_whole: bool,
+    pub is_restore_point: bool,
 }
 
-impl fmt::Display for Chunk {
+impl fmt::Display for ChunkName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { series, index, last_epoch, from, end, log_start, is_whole } = self;
+        let Self { series, index, last_epoch, from, end, log_start, is_restore_point: is_whole } = self;
         let kind = if *is_whole { "whole" } else { "part" };
         write!(f, "{}.{}.{}.", series.generation, series.number, series.leader_epoch)?;
         write!(f, "{index}.{last_epoch}.{from}.{end}.{log_start}.{kind}")
@@ -73,7 +73,7 @@ pub fn directory(prefix: &str, id: TopicPartitionId) -> String {
     format!("{}{}/", compacted_prefix(prefix, id.topic), id.partition)
 }
 
-impl Chunk {
+impl ChunkName {
     /// Parses a name without its directory. `None` for other objects.
     pub fn parse(text: &str) -> Option<Self> {
         let mut fields = text.split('.');
@@ -88,7 +88,7 @@ impl Chunk {
             from: fields.next()?.parse().ok()?,
             end: fields.next()?.parse().ok()?,
             log_start: fields.next()?.parse().ok()?,
-            is_whole: fields.next()? == "whole",
+            is_restore_point: fields.next()? == "whole",
         };
         let is_ordered = [0, chunk.log_start, chunk.from, chunk.end, MAX_OFFSET].is_sorted();
         (is_ordered && chunk.to_string() == text).then_some(chunk)

@@ -8,56 +8,68 @@ use ottla_types::{LeaderEpoch, Millis};
 
 use super::{
     history::{has_history, thinned_out},
-    object::{Name, Part},
+    object::{BackupObjectName, BackupSection},
 };
 
 /// Number of objects that a part without a history keeps. Older ones are deleted.
 const GENERATIONS: usize = 3;
 
 /// The objects of a backup, from one listing.
-pub struct Generations(pub Vec<Name>);
+pub struct Generations(pub Vec<BackupObjectName>);
 
 /// The epoch that a writer should put into the name of its next object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Claim {
+pub enum WriterEpoch {
     /// The writer uses this epoch.
     Certain(LeaderEpoch),
     /// An existing object has this epoch, which is higher than the writer's. If another live broker
-    /// [`may_keep`] that object up to date, this writer has been deposed and keeps using its own leader
+    /// [`may_maintain`] that object up to date, this writer has been deposed and keeps using its own leader
     /// epoch. Otherwise the metadata was rolled back, and the writer adopts this epoch.
     Contested(LeaderEpoch),
 }
 
 impl Generations {
     /// Returns the current object of a part, which is the one with the greatest name.
-    pub fn newest(&self, part: Part) -> Option<Name> {
+    pub fn newest(&self, part: BackupSection) -> Option<BackupObjectName> {
         self.0.iter().copied().filter(|name| name.part == part).max()
     }
 
     /// Returns the last object of a part with this epoch.
-    pub fn newest_in(&self, part: Part, epoch: LeaderEpoch) -> Option<Name> {
+    pub fn newest_in(&self, part: BackupSection, epoch: LeaderEpoch) -> Option<BackupObjectName> {
         self.0.iter().copied().filter(|name| name.part == part && name.epoch == epoch).max()
     }
 
     /// Returns the name for a new object. It is greater than the part's earlier names in this epoch, even if
     /// the wall clock `at` was set back.
-    pub fn next_name(&self, part: Part, epoch: LeaderEpoch, at: Millis) -> Name {
-        Name { part, epoch, at: self.newest_in(part, epoch).map_or(at, |name| at.max(name.at.plus(1))) }
+    pub fn next_name(&self, part: BackupSection, epoch: LeaderEpoch, at: Millis) -> BackupObjectName {
+        BackupObjectName {
+            part,
+            epoch,
+            at: self.newest_in(part, epoch).map_or(at, |name| at.max(name.at.plus(1))),
+        }
     }
 
     /// Returns the epoch that the leader of `epoch` should use. `own` is the last object that it has written.
-    pub fn claim(&self, part: Part, epoch: LeaderEpoch, own: Option<Name>) -> Claim {
+    pub fn claim(
+        &self,
+        part: BackupSection,
+        epoch: LeaderEpoch,
+        own: Option<BackupObjectName>,
+    ) -> WriterEpoch {
         match self.newest(part).filter(|newest| newest.epoch > epoch) {
-            None => Claim::Certain(epoch),
-            Some(newest) if own == Some(newest) => Claim::Certain(newest.epoch),
-            Some(newest) => Claim::Contested(newest.epoch),
+            None => WriterEpoch::Certain(epoch),
+            Some(newest) if own == Some(newest) => WriterEpoch::Certain(newest.epoch),
+            Some(newest) => WriterEpoch::Contested(newest.epoch),
         }
     }
 
     /// Returns the objects that can be deleted. A part's old objects are considered only if `written` returns
     /// a newer object that is known to be intact.
-    pub fn replaced(&self, written: &dyn Fn(Part) -> Option<Name>) -> Vec<Name> {
-        let mut parts: BTreeMap<Part, Vec<Name>> = BTreeMap::new();
+    pub fn replaced(
+        &self,
+        written: &dyn Fn(BackupSection) -> Option<BackupObjectName>,
+    ) -> Vec<BackupObjectName> {
+        let mut parts: BTreeMap<BackupSection, Vec<BackupObjectName>> = BTreeMap::new();
         for old in &self.0 {
             if let Some(newest) = written(old.part).filter(|newest| old < newest) {
                 parts.entry(old.part).or_insert_with(|| vec![newest]).push(*old);
@@ -78,9 +90,9 @@ impl Generations {
 }
 
 /// True if a broker may still be keeping a part up to date. `valid` holds the entries of that broker's
-/// [`Part::Valid`] object, or is `None` if the object is unreadable.
-pub fn may_keep(valid: Option<&[Bytes]>, part: Part) -> bool {
-    let parse = |entry: &Bytes| Name::parse(str::from_utf8(entry).ok()?);
+/// [`BackupSection::Valid`] object, or is `None` if the object is unreadable.
+pub fn may_maintain(valid: Option<&[Bytes]>, part: BackupSection) -> bool {
+    let parse = |entry: &Bytes| BackupObjectName::parse(str::from_utf8(entry).ok()?);
     valid.is_none_or(|entries| entries.iter().filter_map(parse).any(|name| name.part == part))
 }
 
@@ -88,32 +100,33 @@ pub fn may_keep(valid: Option<&[Bytes]>, part: Part) -> bool {
 mod tests {
     use super::*;
 
-    fn name(part: Part, at: i64) -> Name {
-        Name { part, epoch: 1, at: Millis(at) }
+    fn name(part: BackupSection, at: i64) -> BackupObjectName {
+        BackupObjectName { part, epoch: 1, at: Millis(at) }
     }
 
     #[test]
     fn deletes_old_generations_only_when_a_new_one_is_whole() {
-        let listed = [Part::Metadata, Part::Starts(1)].map(|part| [9, 1, 2, 3].map(|at| name(part, at)));
-        let written = |part| (part == Part::Metadata).then_some(name(part, 4));
-        assert_eq!(Generations(listed.concat()).replaced(&written), [name(Part::Metadata, 1)]);
+        let listed = [BackupSection::Metadata, BackupSection::Starts(1)]
+            .map(|part| [9, 1, 2, 3].map(|at| name(part, at)));
+        let written = |part| (part == BackupSection::Metadata).then_some(name(part, 4));
+        assert_eq!(Generations(listed.concat()).replaced(&written), [name(BackupSection::Metadata, 1)]);
     }
 
     #[test]
     fn takes_higher_epoch_only_when_no_broker_keeps_it() {
-        let part = Part::Metadata;
+        let part = BackupSection::Metadata;
         let listed = Generations(vec![name(part, 5)]);
-        assert_eq!(listed.claim(part, 2, None), Claim::Certain(2));
-        assert_eq!(listed.claim(part, 0, Some(name(part, 5))), Claim::Certain(1));
-        assert_eq!(listed.claim(part, 0, Some(name(part, 4))), Claim::Contested(1));
+        assert_eq!(listed.claim(part, 2, None), WriterEpoch::Certain(2));
+        assert_eq!(listed.claim(part, 0, Some(name(part, 5))), WriterEpoch::Certain(1));
+        assert_eq!(listed.claim(part, 0, Some(name(part, 4))), WriterEpoch::Contested(1));
         let valid = [Bytes::from(name(part, 5).to_string())];
-        assert!(may_keep(None, part) && may_keep(Some(&valid), part));
-        assert!(!may_keep(Some(&valid), Part::Offsets(0)));
+        assert!(may_maintain(None, part) && may_maintain(Some(&valid), part));
+        assert!(!may_maintain(Some(&valid), BackupSection::Offsets(0)));
     }
 
     #[test]
     fn names_object_higher_when_the_clock_was_set_back() {
-        let listed = Generations(vec![name(Part::Metadata, 5)]);
-        assert_eq!([2, 9].map(|at| listed.next_name(Part::Metadata, 1, Millis(at)).at.0), [6, 9]);
+        let listed = Generations(vec![name(BackupSection::Metadata, 5)]);
+        assert_eq!([2, 9].map(|at| listed.next_name(BackupSection::Metadata, 1, Millis(at)).at.0), [6, 9]);
     }
 }

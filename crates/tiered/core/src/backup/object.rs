@@ -21,7 +21,7 @@ const VERSION: u8 = 1;
 
 /// A part of a backup. It has one writer at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Part {
+pub enum BackupSection {
     /// The cluster's metadata, written by the leader of `__remote_log_metadata-0`.
     Metadata,
     /// A second copy of the metadata, in case the first is corrupt.
@@ -42,7 +42,7 @@ pub enum Part {
     Valid(NodeId),
 }
 
-impl Part {
+impl BackupSection {
     /// True if the part has the cluster's metadata.
     pub fn is_metadata(self) -> bool {
         matches!(self, Self::Metadata | Self::MetadataCopy)
@@ -51,45 +51,45 @@ impl Part {
 
 /// Name of an object within its backup. Newer objects of a part have greater names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Name {
+pub struct BackupObjectName {
     /// The part that the object belongs to.
-    pub part: Part,
+    pub part: BackupSection,
     /// Leader epoch of the writer. 0 for parts that belong to one broker.
     pub epoch: LeaderEpoch,
     /// Wall clock before the contents were collected.
     pub at: Millis,
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for BackupObjectName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.part {
-            Part::Metadata => write!(f, "metadata"),
-            Part::MetadataCopy => write!(f, "metadata-copy"),
-            Part::Offsets(shard) => write!(f, "offsets-{shard}"),
-            Part::Sources(node) => write!(f, "sources-{node}"),
-            Part::Ends(node) => write!(f, "ends-{node}"),
-            Part::Starts(node) => write!(f, "starts-{node}"),
-            Part::Settings(node) => write!(f, "settings-{node}"),
-            Part::Valid(node) => write!(f, "valid-{node}"),
+            BackupSection::Metadata => write!(f, "metadata"),
+            BackupSection::MetadataCopy => write!(f, "metadata-copy"),
+            BackupSection::Offsets(shard) => write!(f, "offsets-{shard}"),
+            BackupSection::Sources(node) => write!(f, "sources-{node}"),
+            BackupSection::Ends(node) => write!(f, "ends-{node}"),
+            BackupSection::Starts(node) => write!(f, "starts-{node}"),
+            BackupSection::Settings(node) => write!(f, "settings-{node}"),
+            BackupSection::Valid(node) => write!(f, "valid-{node}"),
         }?;
         write!(f, ".{}.{}", self.epoch, self.at.0)
     }
 }
 
-impl Name {
+impl BackupObjectName {
     /// Parses a name. `None` for other objects.
     pub fn parse(text: &str) -> Option<Self> {
         let (part, rest) = text.split_once('.')?;
         let (epoch, at) = rest.split_once('.')?;
         let part = match part.split_once('-') {
-            None => Part::Metadata,
-            Some(("metadata", "copy")) => Part::MetadataCopy,
-            Some(("offsets", shard)) => Part::Offsets(shard.parse().ok()?),
-            Some(("sources", node)) => Part::Sources(node.parse().ok()?),
-            Some(("ends", node)) => Part::Ends(node.parse().ok()?),
-            Some(("starts", node)) => Part::Starts(node.parse().ok()?),
-            Some(("settings", node)) => Part::Settings(node.parse().ok()?),
-            Some(("valid", node)) => Part::Valid(node.parse().ok()?),
+            None => BackupSection::Metadata,
+            Some(("metadata", "copy")) => BackupSection::MetadataCopy,
+            Some(("offsets", shard)) => BackupSection::Offsets(shard.parse().ok()?),
+            Some(("sources", node)) => BackupSection::Sources(node.parse().ok()?),
+            Some(("ends", node)) => BackupSection::Ends(node.parse().ok()?),
+            Some(("starts", node)) => BackupSection::Starts(node.parse().ok()?),
+            Some(("settings", node)) => BackupSection::Settings(node.parse().ok()?),
+            Some(("valid", node)) => BackupSection::Valid(node.parse().ok()?),
             Some(_) => return None,
         };
         let name = Self { part, epoch: epoch.parse().ok()?, at: Millis(at.parse().ok()?) };
@@ -168,27 +168,36 @@ pub fn one_backup(prefix: &str, incarnation: TopicId) -> String {
 mod tests {
     use super::*;
 
-    const NAME: Name = Name { part: Part::Offsets(7), epoch: 3, at: Millis(1000) };
+    const NAME: BackupObjectName =
+        BackupObjectName { part: BackupSection::Offsets(7), epoch: 3, at: Millis(1000) };
 
     #[test]
     fn parses_only_its_own_names() {
         assert_eq!(NAME.to_string(), "offsets-7.3.1000");
-        for part in [Part::Metadata, Part::MetadataCopy, Part::Offsets(7), Part::Starts(1), Part::Valid(2)] {
-            let name = Name { part, ..NAME };
-            assert_eq!(Name::parse(&name.to_string()), Some(name));
+        for part in [
+            BackupSection::Metadata,
+            BackupSection::MetadataCopy,
+            BackupSection::Offsets(7),
+            BackupSection::Starts(1),
+            BackupSection::Valid(2),
+        ] {
+            let name = BackupObjectName { part, ..NAME };
+            assert_eq!(BackupObjectName::parse(&name.to_string()), Some(name));
         }
         for other in ["notes.3.1000", "metadata.3.1000#1", "offsets-07.3.1000", "metadata.3", ""] {
-            assert_eq!(Name::parse(other), None, "{other}");
+            assert_eq!(BackupObjectName::parse(other), None, "{other}");
         }
     }
 
     #[test]
     fn prefers_new_leader_when_old_one_writes_later() {
-        assert!(Name { epoch: 10, ..NAME } > Name { epoch: 9, at: Millis(9000), ..NAME });
+        assert!(
+            BackupObjectName { epoch: 10, ..NAME } > BackupObjectName { epoch: 9, at: Millis(9000), ..NAME }
+        );
     }
 
     #[test]
-    fn refuses_object_when_changed_cut_or_renamed() {
+    fn refuses_object_when_changed_truncated_or_renamed() {
         let entries = [Bytes::from_static(b"one"), Bytes::new()];
         let object = NAME.encode(&entries).expect("is small");
         assert_eq!(object[..12], *b"\x01\0\0\0\x03one\0\0\0\0");
@@ -200,7 +209,7 @@ mod tests {
             assert!(NAME.decode(object.slice(..at)).is_err(), "length {at}");
             assert_eq!(NAME.check_format("", &[b"\x03", &object[1..=at]].concat()), Ok(()), "length {at}");
         }
-        assert!(Name { epoch: 4, ..NAME }.decode(object).is_err());
+        assert!(BackupObjectName { epoch: 4, ..NAME }.decode(object).is_err());
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use super::{chunk::Chunk, series::Stored};
+use super::{chunk::ChunkName, series::StoredChunk};
 
 const DAY_MS: i64 = 86_400_000;
 /// Age in ms at which a series is replaced, so that values removed by compaction eventually leave the bucket
@@ -41,20 +41,20 @@ impl LogState {
 
 /// True if the backup that ends with `last` has records that the log lacks. A higher leader epoch takes
 /// precedence over a higher end offset. `is_incomplete` is true if the log has lost files.
-pub fn is_behind(log: &Lineage, is_incomplete: bool, last: &Chunk) -> bool {
+pub fn is_behind(log: &Lineage, is_incomplete: bool, last: &ChunkName) -> bool {
     let Lineage { log_start, log_end, .. } = *log;
     let order = match log.epochs.epoch_of(log_end - 1) {
         Some(epoch) if last.last_epoch >= 0 => (epoch, log_end).cmp(&(last.last_epoch, last.end)),
         _ => log_end.cmp(&last.end),
     };
-    last.is_whole && last.end > log_start && (order.is_lt() || (order.is_eq() && is_incomplete))
+    last.is_restore_point && last.end > log_start && (order.is_lt() || (order.is_eq() && is_incomplete))
 }
 
 /// The next step of a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum BackupStep {
     /// The backup is up to date.
-    Rest,
+    UpToDate,
     /// Add a chunk to the series.
     Continue,
     /// Begin a new series.
@@ -67,55 +67,59 @@ pub enum Step {
 
 /// The summary of a series that the leader keeps in memory. Times are from the store's clock.
 #[derive(Clone, Copy, Debug)]
-pub struct Tip {
+pub struct SeriesSummary {
     /// The newest chunk.
-    pub last: Chunk,
+    pub last: ChunkName,
     weight: u64,
     begun: Millis,
     /// Modification time of the last chunk that reached the last stable offset.
     whole_at: Option<Millis>,
 }
 
-impl Tip {
+impl SeriesSummary {
     /// Returns the tip of a chain. `None` if the chain is empty.
-    pub fn of(chain: &[Stored]) -> Option<Self> {
+    pub fn of(chain: &[StoredChunk]) -> Option<Self> {
         chain.iter().fold(None, |tip, stored| Some(Self::after(tip, stored)))
     }
 
     /// Returns the tip after one more chunk.
-    pub fn after(before: Option<Self>, stored: &Stored) -> Self {
-        let Stored { chunk, size, modified } = *stored;
+    pub fn after(before: Option<Self>, stored: &StoredChunk) -> Self {
+        let StoredChunk { chunk, size, modified } = *stored;
         let before = before.unwrap_or(Self { last: chunk, weight: 0, begun: modified, whole_at: None });
         Self {
             last: chunk,
             weight: before.weight.saturating_add(size).saturating_add(CHUNK_WEIGHT),
             begun: before.begun,
-            whole_at: if chunk.is_whole { Some(modified) } else { before.whole_at },
+            whole_at: if chunk.is_restore_point { Some(modified) } else { before.whole_at },
         }
     }
 
     /// Returns the next step of the leader with this log.
-    pub fn step(&self, log: &LogState, now: Millis) -> Step {
+    pub fn step(&self, log: &LogState, now: Millis) -> BackupStep {
         let Lineage { log_start, log_end, .. } = log.lineage;
         let last = &self.last;
         let has_new_start = log_start > last.log_start;
         if has_new_start && log_start >= last.end {
-            return Step::Renew;
+            return BackupStep::Renew;
         }
         if last.end > log_end || log.epoch_before(last.end) != last.last_epoch {
-            return if log_end == 0 { Step::Preserve } else { Step::RenewAfterLoss };
+            return if log_end == 0 { BackupStep::Preserve } else { BackupStep::RenewAfterLoss };
         }
         // A new leader's high watermark can briefly lag behind the backup.
         if log.last_stable_offset < last.end {
-            return Step::Rest;
+            return BackupStep::UpToDate;
         }
-        if !last.is_whole {
-            return Step::Continue;
+        if !last.is_restore_point {
+            return BackupStep::Continue;
         }
         if self.weight > 2 * log.size + SPARE_WEIGHT || now.since(self.begun) >= MAX_AGE_MS {
-            return Step::Renew;
+            return BackupStep::Renew;
         }
-        if has_new_start || log.last_stable_offset > last.end { Step::Continue } else { Step::Rest }
+        if has_new_start || log.last_stable_offset > last.end {
+            BackupStep::Continue
+        } else {
+            BackupStep::UpToDate
+        }
     }
 
     /// True if compaction may have removed a tombstone that is not backed up yet, in which case restoring the

@@ -4,14 +4,14 @@ use std::collections::HashMap;
 
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
-use super::chunk::{Chunk, SeriesId};
-use crate::sweep::Grace;
+use super::chunk::{ChunkName, SeriesId};
+use crate::sweep::GracePeriod;
 
 /// A chunk in the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct StoredChunk {
     /// The name.
-    pub chunk: Chunk,
+    pub chunk: ChunkName,
     /// Size in bytes.
     pub size: u64,
     /// Time of the write, by the store's clock.
@@ -24,10 +24,10 @@ pub struct Series {
     /// The id that all chunks have.
     pub id: SeriesId,
     /// All chunks. Delayed writes and deposed leaders can leave several chunks with the same index.
-    pub all: Vec<Stored>,
+    pub all: Vec<StoredChunk>,
     /// The contiguous sequence of chunks from the first one to the newest one that can be reached without a
     /// gap.
-    pub chain: Vec<Stored>,
+    pub chain: Vec<StoredChunk>,
     /// True if the predecessor of a chunk is missing.
     pub has_gap: bool,
     /// True if the series has a keep marker, which means that later series may lack some of its records.
@@ -39,11 +39,11 @@ impl Series {
     /// is an object's full name, size and modification time.
     pub fn find(directory: &str, listed: &[(&str, u64, Millis)]) -> Vec<Self> {
         let parse = |&(name, size, modified): &(&str, u64, Millis)| {
-            Some(Stored { chunk: Chunk::parse(name.strip_prefix(directory)?)?, size, modified })
+            Some(StoredChunk { chunk: ChunkName::parse(name.strip_prefix(directory)?)?, size, modified })
         };
-        let mut all: Vec<Stored> = listed.iter().filter_map(parse).collect();
+        let mut all: Vec<StoredChunk> = listed.iter().filter_map(parse).collect();
         all.sort_unstable_by_key(|stored| stored.chunk);
-        let link = |chunks: &[Stored]| {
+        let link = |chunks: &[StoredChunk]| {
             let marker = chunks[0].chunk.series.keep_marker(directory);
             Self::link(chunks, listed.iter().any(|(name, ..)| *name == marker))
         };
@@ -52,11 +52,11 @@ impl Series {
 
     /// Links the sorted chunks of one series into a chain. As in an election, a higher leader epoch takes
     /// precedence over a higher end offset.
-    fn link(all: &[Stored], is_kept: bool) -> Self {
+    fn link(all: &[StoredChunk], is_kept: bool) -> Self {
         debug_assert!(all.is_sorted_by_key(|stored| stored.chunk), "the chunks are sorted");
         debug_assert!(all.iter().all(|it| it.chunk.series == all[0].chunk.series), "there is one series");
-        let mut reached: HashMap<(u32, Offset), Stored> = HashMap::new();
-        let before = |chunk: &Chunk| chunk.index.checked_sub(1).map(|index| (index, chunk.from));
+        let mut reached: HashMap<(u32, Offset), StoredChunk> = HashMap::new();
+        let before = |chunk: &ChunkName| chunk.index.checked_sub(1).map(|index| (index, chunk.from));
         let mut has_gap = false;
         for stored in all {
             if before(&stored.chunk).is_none_or(|key| reached.contains_key(&key)) {
@@ -65,10 +65,11 @@ impl Series {
                 has_gap = true;
             }
         }
-        let newest =
-            reached.values().max_by_key(|Stored { chunk, .. }| (chunk.last_epoch, chunk.end, chunk.index));
+        let newest = reached
+            .values()
+            .max_by_key(|StoredChunk { chunk, .. }| (chunk.last_epoch, chunk.end, chunk.index));
         let backwards = std::iter::successors(newest, |stored| reached.get(&before(&stored.chunk)?));
-        let mut chain: Vec<Stored> = backwards.copied().collect();
+        let mut chain: Vec<StoredChunk> = backwards.copied().collect();
         chain.reverse();
         Self { id: all[0].chunk.series, all: all.to_vec(), chain, has_gap, is_kept }
     }
@@ -76,18 +77,18 @@ impl Series {
     /// Returns the end of the newest chunk that reached the last stable offset, even if there is a gap before
     /// it. `None` if there is no such chunk.
     pub fn written_end(&self) -> Option<Offset> {
-        self.all.iter().filter(|stored| stored.chunk.is_whole).map(|stored| stored.chunk.end).max()
+        self.all.iter().filter(|stored| stored.chunk.is_restore_point).map(|stored| stored.chunk.end).max()
     }
 
     /// Returns the time from which a restore could use the series. `None` if it cannot.
     fn usable_since(&self) -> Option<Millis> {
-        self.chain.iter().find(|stored| stored.chunk.is_whole).map(|stored| stored.modified)
+        self.chain.iter().find(|stored| stored.chunk.is_restore_point).map(|stored| stored.modified)
     }
 }
 
 /// Returns the prefix of a chain up to its last chunk that reached the last stable offset.
-pub fn restorable(chain: &[Stored]) -> &[Stored] {
-    &chain[..chain.iter().rposition(|stored| stored.chunk.is_whole).map_or(0, |last| last + 1)]
+pub fn restorable(chain: &[StoredChunk]) -> &[StoredChunk] {
+    &chain[..chain.iter().rposition(|stored| stored.chunk.is_restore_point).map_or(0, |last| last + 1)]
 }
 
 /// Returns the chunks that can be deleted. `now` is the store's clock.
@@ -95,7 +96,7 @@ pub fn restorable(chain: &[Stored]) -> &[Stored] {
 /// A series is deleted once it has two usable successors, one of which is older than the grace period. A
 /// series that extends further than the newest one, or has a keep marker, is kept because it holds records
 /// that the cluster has lost.
-pub fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<Chunk> {
+pub fn obsolete(all: &[Series], now: Millis, grace_ms: i64) -> Vec<ChunkName> {
     let mut usable = all.iter().rev().filter_map(|series| Some((series, series.usable_since()?)));
     let Some((newest, _)) = usable.next() else { return Vec::new() };
     let Some((kept, _)) = usable.find(|(_, since)| now >= since.plus(grace_ms)) else { return Vec::new() };
@@ -124,7 +125,7 @@ pub struct UnusedSince(HashMap<TopicPartitionId, Millis>);
 impl UnusedSince {
     /// Records which backups are currently `unused`, and returns those that have been unused for a whole
     /// grace period.
-    pub fn due(&mut self, unused: &[TopicPartitionId], grace: Grace) -> Vec<TopicPartitionId> {
+    pub fn due(&mut self, unused: &[TopicPartitionId], grace: GracePeriod) -> Vec<TopicPartitionId> {
         let known = std::mem::take(&mut self.0);
         for id in unused {
             self.0.extend(known.get(id).copied().or(grace.store_now).map(|since| (*id, since)));

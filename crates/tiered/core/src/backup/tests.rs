@@ -5,11 +5,11 @@ use ottla_storage_core::{LeaderEpochs, Lineage};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 
 use super::{
-    chunk::Chunk,
-    plan::{LogState, MAX_AGE_MS, Step, Tip, is_behind},
-    series::{Series, Stored, UnusedSince, obsolete, restorable, unused_objects},
+    chunk::ChunkName,
+    plan::{BackupStep, LogState, MAX_AGE_MS, SeriesSummary, is_behind},
+    series::{Series, StoredChunk, UnusedSince, obsolete, restorable, unused_objects},
 };
-use crate::sweep::Grace;
+use crate::sweep::GracePeriod;
 
 const ID: TopicPartitionId = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
 /// The first chunk of series 0, with offsets 0 to 9 of leader epoch 3.
@@ -21,12 +21,12 @@ fn series(names: &[&str]) -> Vec<Series> {
     Series::find("", &listed.collect::<Vec<_>>())
 }
 
-fn ends(chain: &[Stored]) -> Vec<Offset> {
+fn ends(chain: &[StoredChunk]) -> Vec<Offset> {
     chain.iter().map(|stored| stored.chunk.end).collect()
 }
 
-fn tip(name: &str) -> Tip {
-    Tip::of(&series(&[name])[0].chain).expect("has a chunk")
+fn tip(name: &str) -> SeriesSummary {
+    SeriesSummary::of(&series(&[name])[0].chain).expect("has a chunk")
 }
 
 fn log(log_start: Offset, log_end: Offset, epochs: &[(LeaderEpoch, Offset)]) -> LogState {
@@ -44,7 +44,7 @@ fn batch_at(offset: Offset) -> Vec<u8> {
 #[test]
 fn ignores_name_when_it_is_not_that_of_a_chunk() {
     for name in ["", "1.0.3.0.3.0.10.0.whole#1", "1.0.3.0.3.11.10.0.whole", "1.0.3.0.3.0.10.-1.part"] {
-        assert_eq!(Chunk::parse(name), None, "{name}");
+        assert_eq!(ChunkName::parse(name), None, "{name}");
     }
 }
 
@@ -58,7 +58,7 @@ fn calls_chunk_newer_only_when_its_checksum_fits() {
 }
 
 #[test]
-fn refuses_chunk_when_changed_cut_or_moved() {
+fn refuses_chunk_when_changed_truncated_or_moved() {
     let chunk = tip(FIRST).last;
     let object = chunk.encode(ID, batch_at(9));
     assert_eq!(chunk.decode(ID, object.clone()).map(|batches| batches.len()), Ok(1));
@@ -109,22 +109,22 @@ fn keeps_replaced_series_when_it_has_a_marker() {
 #[test]
 fn continues_series_only_when_log_has_its_history() {
     for (log, step) in [
-        (log(0, 10, &[(3, 0)]), Step::Rest),
-        (LogState { last_stable_offset: 5, ..log(1, 20, &[(3, 1)]) }, Step::Rest),
-        (log(0, 20, &[(3, 0), (4, 10)]), Step::Continue),
-        (log(5, 10, &[(3, 5)]), Step::Continue),
-        (log(12, 20, &[(3, 12)]), Step::Renew),
-        (log(0, 20, &[(3, 0), (4, 9)]), Step::RenewAfterLoss),
-        (log(0, 9, &[(3, 0)]), Step::RenewAfterLoss),
-        (log(0, 0, &[(4, 0)]), Step::Preserve),
+        (log(0, 10, &[(3, 0)]), BackupStep::UpToDate),
+        (LogState { last_stable_offset: 5, ..log(1, 20, &[(3, 1)]) }, BackupStep::UpToDate),
+        (log(0, 20, &[(3, 0), (4, 10)]), BackupStep::Continue),
+        (log(5, 10, &[(3, 5)]), BackupStep::Continue),
+        (log(12, 20, &[(3, 12)]), BackupStep::Renew),
+        (log(0, 20, &[(3, 0), (4, 9)]), BackupStep::RenewAfterLoss),
+        (log(0, 9, &[(3, 0)]), BackupStep::RenewAfterLoss),
+        (log(0, 0, &[(4, 0)]), BackupStep::Preserve),
     ] {
         assert_eq!(tip(FIRST).step(&log, Millis(0)), step, "{log:?}");
     }
-    assert_eq!(tip("1.0.3.0.-1.7.7.7.whole").step(&log(7, 7, &[(3, 7)]), Millis(0)), Step::Rest);
+    assert_eq!(tip("1.0.3.0.-1.7.7.7.whole").step(&log(7, 7, &[(3, 7)]), Millis(0)), BackupStep::UpToDate);
 }
 
 #[test]
-fn refills_log_only_when_backup_has_more() {
+fn restores_log_only_when_backup_has_more() {
     for (log, is_incomplete, expected) in [
         (log(0, 0, &[]), false, true),
         (log(0, 9, &[(3, 0)]), false, true),
@@ -142,10 +142,10 @@ fn refills_log_only_when_backup_has_more() {
 #[test]
 fn renews_series_when_it_is_old_or_outweighs_the_log() {
     let small = log(0, 10, &[(3, 0)]);
-    assert_eq!(tip(FIRST).step(&small, Millis(MAX_AGE_MS)), Step::Renew);
-    let long = Tip::of(&[series(&[FIRST])[0].chain[0]; 100]).expect("has chunks");
-    assert_eq!(long.step(&small, Millis(0)), Step::Renew);
-    assert_eq!(long.step(&LogState { size: 1 << 30, ..small }, Millis(0)), Step::Rest);
+    assert_eq!(tip(FIRST).step(&small, Millis(MAX_AGE_MS)), BackupStep::Renew);
+    let long = SeriesSummary::of(&[series(&[FIRST])[0].chain[0]; 100]).expect("has chunks");
+    assert_eq!(long.step(&small, Millis(0)), BackupStep::Renew);
+    assert_eq!(long.step(&LogState { size: 1 << 30, ..small }, Millis(0)), BackupStep::UpToDate);
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn finds_backup_unused_only_when_log_start_has_passed_it() {
 fn waits_another_grace_period_when_backup_was_used_again() {
     let mut since = UnusedSince::default();
     let mut due =
-        |unused: &[_], now| since.due(unused, Grace { ms: 100, store_now: Some(Millis(now)) }).len();
+        |unused: &[_], now| since.due(unused, GracePeriod { ms: 100, store_now: Some(Millis(now)) }).len();
     assert_eq!(
         [due(&[ID], 0), due(&[], 50), due(&[ID], 100), due(&[ID], 199), due(&[ID], 200)],
         [0, 0, 0, 0, 1]

@@ -13,32 +13,32 @@ use std::{collections::VecDeque, sync::Arc};
 
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 
-use super::{Catalog, Segments};
+use super::{Catalog, PartitionSegments};
 use crate::{
-    Record, RemoteSegment, SegmentId,
+    RemoteSegment, SegmentId, SegmentRecord,
     SegmentState::{CopyFinished, CopyStarted, DeleteFinished, DeleteStarted},
 };
 
 /// Number of records that the log may have for each segment or partition in the catalog. If all topics have
 /// the same retention, there are four per segment.
-const RECORDS_PER_FACT: usize = 8;
+const RECORDS_PER_ITEM: usize = 8;
 /// Number of records that the log may have in addition. A longer log is rewritten.
 const SPARE_RECORDS: usize = 150;
 
 /// A rewrite in progress: the items of the catalog that still have to be written again.
 #[derive(Debug)]
-pub struct Rewrite(VecDeque<(TopicPartitionId, Fact)>);
+pub struct Rewrite(VecDeque<(TopicPartitionId, RewriteItem)>);
 
 #[derive(Clone, Copy, Debug)]
-enum Fact {
+enum RewriteItem {
     Segment(SegmentId),
-    /// [`Segments::deleted_end`], with a new id for the synthetic segment that records it.
+    /// [`PartitionSegments::deleted_end`], with a new id for the synthetic segment that records it.
     DeletedEnd(SegmentId),
 }
 
 /// How much of its log a catalog has applied.
 #[derive(Clone, Copy, Debug)]
-pub struct Applied {
+pub struct CatalogProgress {
     /// Base offset of the last applied batch.
     pub last_base: Option<Offset>,
     /// End of that batch.
@@ -53,9 +53,9 @@ pub struct Applied {
     pub has_skipped: bool,
 }
 
-impl Applied {
+impl CatalogProgress {
     /// True if the catalog reflects exactly the records before `end` in the log of the leader of `epoch`.
-    pub fn mirrors(&self, epoch: LeaderEpoch) -> bool {
+    pub fn matches_leader_log(&self, epoch: LeaderEpoch) -> bool {
         self.is_ready && self.epoch == epoch && !self.has_unconfirmed && !self.has_skipped
     }
 }
@@ -66,15 +66,15 @@ impl Catalog {
     /// Kafka broker is registered.
     pub fn due_trim(
         &self,
-        applied: &Applied,
+        applied: &CatalogProgress,
         epoch: LeaderEpoch,
         log_start: Offset,
         has_kafka: bool,
     ) -> Option<Offset> {
         let records = usize::try_from(applied.end - log_start).ok()?;
-        let allowed = RECORDS_PER_FACT * (self.segment_count() + self.partitions.len()) + SPARE_RECORDS;
+        let allowed = RECORDS_PER_ITEM * (self.segment_count() + self.partitions.len()) + SPARE_RECORDS;
         // A running Apache Kafka broker would report each rewritten segment as an error.
-        let is_due = !has_kafka && applied.mirrors(epoch) && records > allowed;
+        let is_due = !has_kafka && applied.matches_leader_log(epoch) && records > allowed;
         // Keep the last batch, because brokers validate their snapshots against it.
         if is_due { applied.last_base } else { None }
     }
@@ -83,14 +83,14 @@ impl Catalog {
 impl Rewrite {
     /// Begins a rewrite. After its last step, no reader needs the records that `catalog` has applied by now.
     pub fn new(catalog: &Catalog, new_id: &mut dyn FnMut() -> SegmentId) -> Self {
-        let mut facts = VecDeque::new();
+        let mut items = VecDeque::new();
         for (partition, segments) in catalog.partitions() {
-            facts.extend(segments.entries().map(|entry| (partition, Fact::Segment(entry.id))));
+            items.extend(segments.entries().map(|entry| (partition, RewriteItem::Segment(entry.id))));
             // If a segment is deleted before it is rewritten, a new reader never sees that deletion, so the
             // deleted end must be written after the partition's segments.
-            facts.push_back((partition, Fact::DeletedEnd(new_id())));
+            items.push_back((partition, RewriteItem::DeletedEnd(new_id())));
         }
-        Self(facts)
+        Self(items)
     }
 
     /// True if all items have been written again.
@@ -100,24 +100,25 @@ impl Rewrite {
 
     /// Returns the records with which `broker` rewrites the next `count` items, in their current state in
     /// `catalog`.
-    pub fn step(&self, catalog: &Catalog, count: usize, broker: NodeId, now: Millis) -> Vec<Record> {
+    pub fn step(&self, catalog: &Catalog, count: usize, broker: NodeId, now: Millis) -> Vec<SegmentRecord> {
         let mut records = Vec::new();
-        for (partition, fact) in self.0.iter().take(count) {
+        for (partition, item) in self.0.iter().take(count) {
             let segments = catalog.of(*partition);
-            let (segment, states) = match *fact {
-                Fact::Segment(id) => match segments.get(id) {
+            let (segment, states) = match *item {
+                RewriteItem::Segment(id) => match segments.get(id) {
                     Some((segment, CopyStarted)) => (Arc::unwrap_or_clone(segment), Vec::new()),
                     Some((segment, state)) => (Arc::unwrap_or_clone(segment), vec![state]),
                     None => continue,
                 },
-                Fact::DeletedEnd(_) if segments.deleted_end == 0 => continue,
-                Fact::DeletedEnd(id) => (
+                RewriteItem::DeletedEnd(_) if segments.deleted_end == 0 => continue,
+                RewriteItem::DeletedEnd(id) => (
                     segments.last_deleted(id, broker, now),
                     vec![CopyFinished, DeleteStarted, DeleteFinished],
                 ),
             };
-            records.push(Record::Added(segment.clone()));
-            records.extend(states.into_iter().map(|state| Record::change(&segment, state, broker, now)));
+            records.push(SegmentRecord::Added(segment.clone()));
+            records
+                .extend(states.into_iter().map(|state| SegmentRecord::change(&segment, state, broker, now)));
         }
         records
     }
@@ -128,7 +129,7 @@ impl Rewrite {
     }
 }
 
-impl Segments {
+impl PartitionSegments {
     /// Returns a synthetic segment without objects that represents the last deleted one. Its epoch of -1
     /// occurs in no log, so Kafka does not mistake it for the replacement of another segment.
     fn last_deleted(&self, id: SegmentId, broker: NodeId, now: Millis) -> RemoteSegment {
@@ -153,7 +154,7 @@ impl Segments {
 mod tests {
     use super::*;
 
-    const APPLIED: Applied = Applied {
+    const APPLIED: CatalogProgress = CatalogProgress {
         last_base: Some(198),
         end: 200,
         epoch: 3,
@@ -172,10 +173,10 @@ mod tests {
     #[test]
     fn keeps_the_log_when_the_catalog_may_differ() {
         for applied in [
-            Applied { epoch: 2, ..APPLIED },
-            Applied { is_ready: false, ..APPLIED },
-            Applied { has_unconfirmed: true, ..APPLIED },
-            Applied { has_skipped: true, ..APPLIED },
+            CatalogProgress { epoch: 2, ..APPLIED },
+            CatalogProgress { is_ready: false, ..APPLIED },
+            CatalogProgress { has_unconfirmed: true, ..APPLIED },
+            CatalogProgress { has_skipped: true, ..APPLIED },
         ] {
             assert_eq!(Catalog::default().due_trim(&applied, 3, 0, false), None, "{applied:?}");
         }

@@ -9,12 +9,12 @@ use std::{ops::Range, sync::Arc};
 use ottla_storage_core::Lineage;
 use ottla_types::{LeaderEpoch, Offset};
 
-use super::{Segments, entry::Entry};
+use super::{PartitionSegments, entry::Entry};
 use crate::{RemoteSegment, SegmentState};
 
 /// A remote segment, and the offsets that are read from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct SegmentRange {
     /// The segment.
     pub segment: Arc<RemoteSegment>,
     /// The offsets at which the segment holds the log's records. Its later records may come from a deposed
@@ -22,13 +22,13 @@ pub struct Found {
     pub offsets: Range<Offset>,
 }
 
-/// The packed form of [`Found`].
-pub(crate) struct Link<'a> {
+/// The packed form of [`SegmentRange`].
+pub(crate) struct EntryRange<'a> {
     pub(crate) entry: &'a Entry,
     pub(crate) offsets: Range<Offset>,
 }
 
-impl Segments {
+impl PartitionSegments {
     fn entries_after(&self, offset: Offset) -> impl DoubleEndedIterator<Item = &Entry> {
         self.in_state(SegmentState::CopyFinished).ending_after(offset)
     }
@@ -38,19 +38,19 @@ impl Segments {
         self.entries_after(offset).map(|entry| self.unpack(entry))
     }
 
-    fn link_at(&self, log: &Lineage, offset: Offset) -> Option<Link<'_>> {
+    fn link_at(&self, log: &Lineage, offset: Offset) -> Option<EntryRange<'_>> {
         self.entries_after(offset).filter(|entry| entry.usable_start(log) <= offset).find_map(|entry| {
             let offsets = offset..entry.shared_end(log);
-            (!offsets.is_empty()).then_some(Link { entry, offsets })
+            (!offsets.is_empty()).then_some(EntryRange { entry, offsets })
         })
     }
 
-    fn found(&self, Link { entry, offsets }: Link<'_>) -> Found {
-        Found { segment: self.unpack(entry), offsets }
+    fn found(&self, EntryRange { entry, offsets }: EntryRange<'_>) -> SegmentRange {
+        SegmentRange { segment: self.unpack(entry), offsets }
     }
 
     /// Finds a segment that has the log's record at `offset`. The offsets of the result begin there.
-    pub fn find(&self, log: &Lineage, offset: Offset) -> Option<Found> {
+    pub fn find(&self, log: &Lineage, offset: Offset) -> Option<SegmentRange> {
         self.link_at(log, offset).map(|link| self.found(link))
     }
 
@@ -62,12 +62,16 @@ impl Segments {
 
     /// Returns the log's segments from `from` on, without overlaps. Offsets that no segment has are skipped,
     /// so readers must compare each start with the previous end.
-    pub fn chain<'a>(&'a self, log: &'a Lineage, from: Offset) -> impl Iterator<Item = Found> + 'a {
+    pub fn chain<'a>(&'a self, log: &'a Lineage, from: Offset) -> impl Iterator<Item = SegmentRange> + 'a {
         self.links(log, from).map(|link| self.found(link))
     }
 
     /// Returns the [`chain`](Self::chain) without allocations.
-    pub(crate) fn links<'a>(&'a self, log: &'a Lineage, from: Offset) -> impl Iterator<Item = Link<'a>> {
+    pub(crate) fn links<'a>(
+        &'a self,
+        log: &'a Lineage,
+        from: Offset,
+    ) -> impl Iterator<Item = EntryRange<'a>> {
         let first_from = move |offset: Offset| {
             self.link_at(log, offset).or_else(|| {
                 let later = self

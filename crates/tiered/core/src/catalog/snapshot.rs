@@ -1,7 +1,7 @@
 //! The snapshot format of a catalog, which saves a broker from reading the whole topic at startup
 //! (docs/adr/0043).
 //!
-//! A snapshot consists of a version, a [`SnapshotHead`], the partitions, and a CRC-32C of all these. Numbers
+//! A snapshot consists of a version, a [`SnapshotHeader`], the partitions, and a CRC-32C of all these. Numbers
 //! are big-endian, and lists and strings are prefixed with their length.
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
@@ -9,7 +9,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId, is_top
 use uuid::Uuid;
 
 use super::{
-    Catalog, KEPT_STATES, Segments,
+    Catalog, KEPT_STATES, PartitionSegments,
     entries::Entries,
     entry::{Details, Entry},
 };
@@ -26,7 +26,7 @@ const ENTRY_BYTES: usize = 70;
 /// Identifies a batch. It includes the checksum, because a log that was lost and written again may reuse
 /// offsets and epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchMark {
+pub struct BatchIdentity {
     /// First offset of the batch.
     pub base: Offset,
     /// Offset after the batch.
@@ -39,18 +39,18 @@ pub struct BatchMark {
 
 /// The header of a snapshot, which identifies the records that it was made from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SnapshotHead {
+pub struct SnapshotHeader {
     /// The partition of `__remote_log_metadata`.
     pub source: TopicPartitionId,
     /// Number of partitions of that topic.
     pub partitions: i32,
     /// The last applied batch. The snapshot is valid only while the log has this batch.
-    pub last: BatchMark,
+    pub last: BatchIdentity,
     /// Offset of the first batch with a record that the broker could not use.
     pub first_skipped: Option<Offset>,
 }
 
-impl SnapshotHead {
+impl SnapshotHeader {
     /// Returns the offset before which the leader of `leader_epoch` may delete the source's records.
     /// `first_needed` is [`Catalog::first_needed`].
     pub fn trimmed_start(&self, first_needed: Offset, leader_epoch: LeaderEpoch) -> Option<Offset> {
@@ -70,7 +70,7 @@ impl From<TryGetError> for FormatError {
 
 impl Catalog {
     /// Encodes a snapshot, reusing the allocation of `out`.
-    pub fn to_snapshot(&self, head: &SnapshotHead, mut out: Vec<u8>) -> Vec<u8> {
+    pub fn to_snapshot(&self, head: &SnapshotHeader, mut out: Vec<u8>) -> Vec<u8> {
         out.clear();
         out.put_u8(VERSION);
         write_head(&mut out, head);
@@ -83,7 +83,7 @@ impl Catalog {
     ///
     /// # Errors
     /// If the bytes are corrupt or have a different version.
-    pub fn from_snapshot(bytes: &[u8]) -> Result<(SnapshotHead, Self), FormatError> {
+    pub fn from_snapshot(bytes: &[u8]) -> Result<(SnapshotHeader, Self), FormatError> {
         let (mut body, mut checksum) = bytes.split_at(bytes.len().saturating_sub(size_of::<u32>()));
         require(checksum.try_get_u32()? == crc32c::crc32c(body), "the checksum is wrong")?;
         require(body.try_get_u8()? == VERSION, "another version of Ottla wrote the snapshot")?;
@@ -97,7 +97,7 @@ impl Catalog {
     }
 }
 
-fn write_head(out: &mut Vec<u8>, head: &SnapshotHead) {
+fn write_head(out: &mut Vec<u8>, head: &SnapshotHeader) {
     write_partition(out, head.source);
     out.put_i32(head.partitions);
     out.put_i64(head.last.base);
@@ -107,11 +107,11 @@ fn write_head(out: &mut Vec<u8>, head: &SnapshotHead) {
     out.put_i64(head.first_skipped.unwrap_or(-1));
 }
 
-fn read_head(from: &mut &[u8]) -> Result<SnapshotHead, FormatError> {
-    Ok(SnapshotHead {
+fn read_head(from: &mut &[u8]) -> Result<SnapshotHeader, FormatError> {
+    Ok(SnapshotHeader {
         source: read_partition(from)?,
         partitions: from.try_get_i32()?,
-        last: BatchMark {
+        last: BatchIdentity {
             base: from.try_get_i64()?,
             next: from.try_get_i64()?,
             epoch: from.try_get_i32()?,
@@ -121,7 +121,7 @@ fn read_head(from: &mut &[u8]) -> Result<SnapshotHead, FormatError> {
     })
 }
 
-fn write_segments(out: &mut Vec<u8>, segments: &Segments) {
+fn write_segments(out: &mut Vec<u8>, segments: &PartitionSegments) {
     write_bytes(out, segments.topic.as_bytes());
     write_partition(out, segments.partition);
     out.put_i64(segments.deleted_end);
@@ -132,10 +132,10 @@ fn write_segments(out: &mut Vec<u8>, segments: &Segments) {
     }
 }
 
-fn read_segments(from: &mut &[u8]) -> Result<Segments, FormatError> {
+fn read_segments(from: &mut &[u8]) -> Result<PartitionSegments, FormatError> {
     let topic = String::from_utf8_lossy(&read_bytes(from)?).into_owned();
     require(is_topic_name(&topic), "a topic has an illegal name")?;
-    let mut segments = Segments::new(topic.into(), read_partition(from)?);
+    let mut segments = PartitionSegments::new(topic.into(), read_partition(from)?);
     segments.deleted_end = from.try_get_i64()?;
     segments.deleted_added_at = from.try_get_i64()?;
     for state in KEPT_STATES {

@@ -20,20 +20,20 @@ fn segment(number: u16) -> RemoteSegment {
     }
 }
 
-fn record(number: u16, state: SegmentState) -> Record {
+fn record(number: u16, state: SegmentState) -> SegmentRecord {
     match state {
-        CopyStarted => Record::Added(segment(number)),
-        _ => Record::change(&segment(number), state, 1, Millis(number.into())),
+        CopyStarted => SegmentRecord::Added(segment(number)),
+        _ => SegmentRecord::change(&segment(number), state, 1, Millis(number.into())),
     }
 }
 
 /// Generates records in any order, with duplicates.
-fn histories() -> impl Strategy<Value = Vec<Record>> {
+fn histories() -> impl Strategy<Value = Vec<SegmentRecord>> {
     let state = prop::sample::select(vec![CopyStarted, CopyFinished, DeleteStarted, DeleteFinished]);
     prop::collection::vec((0..6_u16, state).prop_map(|(number, state)| record(number, state)), 0..80)
 }
 
-fn replay(records: &[Record], from: Offset) -> Catalog {
+fn replay(records: &[SegmentRecord], from: Offset) -> Catalog {
     let mut catalog = Catalog::default();
     for (offset, record) in (0..).zip(records).filter(|(offset, _)| *offset >= from) {
         catalog.apply_at(record.clone(), offset);
@@ -41,14 +41,14 @@ fn replay(records: &[Record], from: Offset) -> Catalog {
     catalog
 }
 
-fn head() -> SnapshotHead {
-    let last = BatchMark { base: 5, next: 7, epoch: 2, crc: 99 };
-    SnapshotHead { source: segment(0).partition, partitions: 50, last, first_skipped: Some(0) }
+fn head() -> SnapshotHeader {
+    let last = BatchIdentity { base: 5, next: 7, epoch: 2, crc: 99 };
+    SnapshotHeader { source: segment(0).partition, partitions: 50, last, first_skipped: Some(0) }
 }
 
 #[test]
 fn trims_only_when_records_are_known_and_unneeded() {
-    let known = SnapshotHead { first_skipped: None, ..head() };
+    let known = SnapshotHeader { first_skipped: None, ..head() };
     assert_eq!([3, 9].map(|first_needed| known.trimmed_start(first_needed, 2)), [Some(3), Some(5)]);
     assert_eq!(head().trimmed_start(3, 2), Some(0));
     assert_eq!(known.trimmed_start(3, 3), None);
@@ -73,13 +73,13 @@ proptest! {
     }
 
     #[test]
-    fn has_same_facts_when_read_from_snapshot(records in histories()) {
+    fn has_same_contents_when_read_from_snapshot(records in histories()) {
         let catalog = replay(&records, 0);
         prop_assert_eq!(Catalog::from_snapshot(&catalog.to_snapshot(&head(), Vec::new())), Ok((head(), catalog)));
     }
 
     #[test]
-    fn refuses_snapshot_when_damaged(records in histories(), at: prop::sample::Index, bits in 1_u8..) {
+    fn refuses_snapshot_when_corrupt(records in histories(), at: prop::sample::Index, bits in 1_u8..) {
         let mut bytes = replay(&records, 0).to_snapshot(&head(), Vec::new());
         prop_assert!(Catalog::from_snapshot(&bytes[..at.index(bytes.len())]).is_err());
         *at.get_mut(&mut bytes) ^= bits;
@@ -91,27 +91,27 @@ proptest! {
     }
 
     #[test]
-    fn has_same_facts_when_rewritten_among_changes(mut log in histories(), mut later in histories()) {
-        let facts = |log: &[Record], from| {
+    fn has_same_contents_when_rewritten_among_changes(mut log in histories(), mut later in histories()) {
+        let contents = |log: &[SegmentRecord], from| {
             let segments = replay(log, from).of(segment(0).partition).clone();
             (Vec::from_iter(segments.all()), segments.deleted_end())
         };
         // Brokers add each segment only once.
-        later.retain(|record| matches!(record, Record::Changed(_)));
-        let expected = facts(&[&log[..], &later[..]].concat(), 0);
+        later.retain(|record| matches!(record, SegmentRecord::Changed(_)));
+        let expected = contents(&[&log[..], &later[..]].concat(), 0);
         let start = log.len() as Offset;
         let mut rewrite = Rewrite::new(&replay(&log, 0), &mut || segment(99).id);
         let mut later = later.into_iter();
         while !rewrite.is_done() {
             log.extend(later.next());
             let step = rewrite.step(&replay(&log, 0), 1, 1, Millis(0));
-            log.extend(step.iter().flat_map(|record| Record::decode(&record.encode()).expect("is valid")));
+            log.extend(step.iter().flat_map(|record| SegmentRecord::decode(&record.encode()).expect("is valid")));
             rewrite.advance(1);
-            prop_assert!(!rewrite.is_done() || facts(&log, start) == facts(&log, 0));
+            prop_assert!(!rewrite.is_done() || contents(&log, start) == contents(&log, 0));
         }
         log.extend(later);
-        prop_assert_eq!(&facts(&log, 0), &expected);
-        prop_assert_eq!(&facts(&log, start), &expected);
+        prop_assert_eq!(&contents(&log, 0), &expected);
+        prop_assert_eq!(&contents(&log, start), &expected);
     }
 
     #[test]

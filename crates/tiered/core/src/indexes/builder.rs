@@ -5,7 +5,7 @@ use ottla_records::{BatchHeader, NO_TIMESTAMP};
 use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_types::{LeaderEpoch, Offset};
 
-use super::{EncodedIndexes, Layout, Seal, chunk::digest, parts};
+use super::{EncodedIndexes, IndexChecksums, IndexSizes, chunk::digest, formats};
 
 /// Minimum number of bytes of batches between two index entries.
 const INTERVAL_BYTES: u64 = 64 << 10;
@@ -88,17 +88,17 @@ impl IndexBuilder {
         self.index_time();
         self.digests.put_u32(self.digest);
         let snapshot = producers.kafka_snapshot();
-        let epochs = parts::write_epochs(epochs);
-        let aborted = parts::write_aborted(aborted);
+        let epochs = formats::write_epochs(epochs);
+        let aborted = formats::write_aborted(aborted);
         let all: [&[u8]; 6] =
             [&self.offsets, &self.times, &snapshot, epochs.as_bytes(), &aborted, &self.digests];
         let bytes = all.concat();
         let [offsets, times, producers, epochs, aborted, digests_size] =
             all.map(|part| u32::try_from(part.len()).unwrap_or(u32::MAX));
-        let seal = Some(Seal { indexes_crc32c: crc32c::crc32c(&bytes), digests_size });
+        let seal = Some(IndexChecksums { indexes_crc32c: crc32c::crc32c(&bytes), digests_size });
         EncodedIndexes {
             bytes: bytes.into(),
-            layout: Layout { offsets, times, producers, epochs, aborted, seal },
+            layout: IndexSizes { offsets, times, producers, epochs, aborted, seal },
         }
     }
 }

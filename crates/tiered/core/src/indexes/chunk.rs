@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_records::{Batch, BatchHeader};
 use ottla_types::Offset;
 
-use super::parts::Entry;
+use super::formats::Entry;
 use crate::{FormatError, RemoteSegment, require};
 
 /// A range of complete batches in a segment, which can be downloaded and verified on its own.
@@ -35,13 +35,13 @@ pub(super) fn digest(earlier: u32, batch: &[u8]) -> u32 {
 #[derive(Clone, Debug)]
 pub struct Chunks {
     /// The start of each chunk, and then the end of the last one.
-    cuts: Box<[Cut]>,
+    boundaries: Box<[ChunkBoundary]>,
     has_digests: bool,
 }
 
 /// The boundary between two chunks.
 #[derive(Clone, Copy, Debug)]
-struct Cut {
+struct ChunkBoundary {
     position: u32,
     /// Digest of all earlier headers.
     digest: u32,
@@ -64,30 +64,40 @@ impl Chunks {
         let step = chunk_bytes.max(1);
         let digest = |at: usize| digests.map_or(0, |all| all[at]);
         let Range { start: mut lowest, end } = segment.offsets;
-        let mut cuts = vec![Cut { position: 0, digest: 0, indexed: lowest, lowest }];
+        let mut boundaries = vec![ChunkBoundary { position: 0, digest: 0, indexed: lowest, lowest }];
         let mut start = 0;
         for (at, entry) in entries.iter().enumerate() {
             if entry.position / step > start / step {
                 start = entry.position;
-                cuts.push(Cut { position: start as u32, digest: digest(at), indexed: entry.offset, lowest });
+                boundaries.push(ChunkBoundary {
+                    position: start as u32,
+                    digest: digest(at),
+                    indexed: entry.offset,
+                    lowest,
+                });
             }
             lowest = entry.offset + 1;
         }
         if segment.size > 0 {
-            cuts.push(Cut { position: segment.size, digest: digest(entries.len()), indexed: end, lowest });
+            boundaries.push(ChunkBoundary {
+                position: segment.size,
+                digest: digest(entries.len()),
+                indexed: end,
+                lowest,
+            });
         }
-        Self { cuts: cuts.into(), has_digests: digests.is_some() }
+        Self { boundaries: boundaries.into(), has_digests: digests.is_some() }
     }
 
     /// Returns the number of chunks.
     pub fn count(&self) -> usize {
-        self.cuts.len() - 1
+        self.boundaries.len() - 1
     }
 
     /// Returns a single chunk that spans the chunks with these numbers, which must exist.
     pub fn join(&self, numbers: Range<usize>) -> Chunk {
-        let start = self.cuts[numbers.start];
-        let end = self.cuts[numbers.end];
+        let start = self.boundaries[numbers.start];
+        let end = self.boundaries[numbers.end];
         Chunk {
             bytes: start.position.into()..end.position.into(),
             indexed: (numbers.start > 0).then_some(start.indexed),
@@ -104,21 +114,24 @@ impl Chunks {
     /// Divides the segment into aligned windows of `bytes`, and returns the number of the first chunk that
     /// begins in a later window than chunk `first`. Returns the number of chunks if there is none.
     pub fn end_of_run(&self, first: usize, bytes: u64) -> usize {
-        let run = |cut: &Cut| u64::from(cut.position) / bytes.max(1);
-        self.cuts[..self.count()].partition_point(|cut| run(cut) <= run(&self.cuts[first]))
+        let run = |boundary: &ChunkBoundary| u64::from(boundary.position) / bytes.max(1);
+        self.boundaries[..self.count()]
+            .partition_point(|boundary| run(boundary) <= run(&self.boundaries[first]))
     }
 
     /// Returns the offset in the index entry of each chunk from the second on.
     pub(super) fn indexed(&self) -> impl Iterator<Item = Offset> {
-        self.cuts[..self.count()].iter().skip(1).map(|cut| cut.indexed)
+        self.boundaries[..self.count()].iter().skip(1).map(|boundary| boundary.indexed)
     }
 
     pub(super) fn of_offset(&self, offset: Offset) -> usize {
-        self.cuts[..self.count()].partition_point(|cut| cut.indexed <= offset).saturating_sub(1)
+        self.boundaries[..self.count()]
+            .partition_point(|boundary| boundary.indexed <= offset)
+            .saturating_sub(1)
     }
 
     pub(super) fn memory(&self) -> usize {
-        size_of_val(&*self.cuts)
+        size_of_val(&*self.boundaries)
     }
 }
 
@@ -148,8 +161,8 @@ impl Chunk {
         let mut has_indexed = self.indexed.is_none();
         let mut headers = self.digests.map(|(before, _)| before);
         while at < bytes.len() {
-            let header = self.check_batch(segment, bytes, at, lowest).map_err(|fault| {
-                FormatError(format!("the batch at position {} is corrupt: {fault}", start + at as u64))
+            let header = self.check_batch(segment, bytes, at, lowest).map_err(|error| {
+                FormatError(format!("the batch at position {} is corrupt: {error}", start + at as u64))
             })?;
             headers = headers.map(|earlier| digest(earlier, &bytes[at..]));
             has_indexed |= self.indexed.is_some_and(|offset| ends_at(&header, offset));
@@ -172,7 +185,7 @@ impl Chunk {
         lowest: Offset,
     ) -> Result<BatchHeader, FormatError> {
         let batch = Batch::parse(bytes, at).and_then(|batch| batch.verify_crc().map(|()| batch));
-        let header = batch.map_err(|fault| FormatError(fault.to_string()))?.header;
+        let header = batch.map_err(|error| FormatError(error.to_string()))?.header;
         let is_in_order = header.base_offset >= lowest && header.last_offset_delta >= 0;
         require(is_in_order && header.last_offset() < self.offsets.end, "its offsets are out of order")?;
         require(self.digests.is_some() || has_known_epoch(segment, &header), "its leader epoch is wrong")?;

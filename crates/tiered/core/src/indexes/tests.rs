@@ -76,7 +76,7 @@ fn reads_the_indexes_of_kafka() {
     assert_eq!([0, 108, 109, 112, 113].map(|offset| indexes.chunk_of_offset(offset)), [0, 0, 1, 1, 2]);
     assert_eq!([0, 1049, 1050, 2000].map(|timestamp| indexes.chunk_of_time(timestamp)), [0, 0, 1, 1]);
     assert_eq!(indexes.epochs, [(1, 0), (3, 80), (5, 106)]);
-    assert_eq!(parts::write_epochs(&indexes.epochs).as_bytes(), &INDEXES[162..]);
+    assert_eq!(formats::write_epochs(&indexes.epochs).as_bytes(), &INDEXES[162..]);
     assert_eq!(indexes.producers_before(110).first_unstable(), Some(90));
     assert!(!indexes.are_open_aborted);
 }
@@ -130,12 +130,12 @@ fn refuses_objects_when_they_are_of_another_segment() {
 #[test]
 fn writes_entries_with_the_meaning_of_kafka() {
     let copied = Copied::new(&[(0, 9, 70_000), (1, 5, 70_000), (0, 12, 0), (0, 12, 0), (0, 13, 0)]);
-    let Layout { offsets, times, .. } = copied.manifest.layout;
+    let IndexSizes { offsets, times, .. } = copied.manifest.layout;
     let (offsets, rest) = copied.object.split_at(offsets as usize);
-    let entries = parts::read_offsets(offsets, &copied.segment).expect("our index");
+    let entries = formats::read_offsets(offsets, &copied.segment).expect("our index");
     let entries: Vec<_> = entries.iter().map(|entry| (entry.offset, entry.position)).collect();
     assert_eq!(entries, [(102, 70_072), (103, 140_144)]);
-    let times = parts::read_times(&rest[..times as usize], &copied.segment);
+    let times = formats::read_times(&rest[..times as usize], &copied.segment);
     assert_eq!(times, Ok(vec![(9, 100), (12, 103), (13, 105)]));
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 use super::blocks::Blocks;
 use crate::{
     FormatError, RemoteSegment,
-    indexes::{Layout, Seal},
+    indexes::{IndexChecksums, IndexSizes},
     names::parse_segment_id,
     owner::Generation,
     record::check_segment,
@@ -73,27 +73,27 @@ impl ChunkIndex {
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SegmentIndexes {
-    offset: Place,
-    timestamp: Place,
-    producer_snapshot: Place,
-    leader_epoch: Place,
+    offset: IndexLocation,
+    timestamp: IndexLocation,
+    producer_snapshot: IndexLocation,
+    leader_epoch: IndexLocation,
     /// The plug-in needs this key, also if its value is null.
-    transaction: Option<Place>,
+    transaction: Option<IndexLocation>,
 }
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
-struct Place {
+struct IndexLocation {
     position: u64,
     size: u32,
 }
 
 impl SegmentIndexes {
-    pub(super) fn of(layout: &Layout) -> Self {
+    pub(super) fn of(layout: &IndexSizes) -> Self {
         let mut end = 0;
         let [offset, timestamp, producer_snapshot, leader_epoch, aborted] = layout.sizes().map(|size| {
             let position = end;
             end += u64::from(size);
-            Place { position, size }
+            IndexLocation { position, size }
         });
         Self {
             offset,
@@ -105,7 +105,7 @@ impl SegmentIndexes {
     }
 
     /// Returns the sizes of the parts. The parts must follow each other without gaps.
-    pub(super) fn layout(&self, seal: Option<Seal>) -> Result<Layout, FormatError> {
+    pub(super) fn layout(&self, seal: Option<IndexChecksums>) -> Result<IndexSizes, FormatError> {
         let mut end = 0;
         let places = [self.offset, self.timestamp, self.producer_snapshot, self.leader_epoch];
         for place in places.into_iter().chain(self.transaction) {
@@ -114,7 +114,7 @@ impl SegmentIndexes {
         }
         let [offsets, times, producers, epochs] = places.map(|place| place.size);
         let aborted = self.transaction.map_or(0, |place| place.size);
-        Ok(Layout { offsets, times, producers, epochs, aborted, seal })
+        Ok(IndexSizes { offsets, times, producers, epochs, aborted, seal })
     }
 }
 
@@ -134,7 +134,7 @@ pub(super) struct Metadata {
     txn_idx_empty: bool,
     /// Our checksums. They are nested here because the plug-in rejects unknown keys at the top level of a
     /// manifest, but ignores this object.
-    pub(super) ottla: Option<Seal>,
+    pub(super) ottla: Option<IndexChecksums>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ottla_generation: Option<Generation>,
 }
@@ -160,7 +160,11 @@ struct TopicPartition {
 }
 
 impl Metadata {
-    pub(super) fn of(segment: &RemoteSegment, seal: Option<Seal>, generation: Option<Generation>) -> Self {
+    pub(super) fn of(
+        segment: &RemoteSegment,
+        seal: Option<IndexChecksums>,
+        generation: Option<Generation>,
+    ) -> Self {
         let TopicPartitionId { topic, partition } = segment.partition;
         let topic_partition = TopicPartition { topic: segment.topic.to_string(), partition };
         let topic_id_partition = TopicIdPartition { topic_id: topic.to_string(), topic_partition };

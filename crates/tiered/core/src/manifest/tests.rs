@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    indexes::Seal,
+    indexes::IndexChecksums,
     samples::{INDEXES, PLAIN, PLAIN_MANIFEST, ZSTD, ZSTD_MANIFEST, segment},
 };
 
@@ -34,8 +34,8 @@ fn reads_manifests_of_the_plug_in() {
 /// Version 1.0.0 of the plug-in was able to read a manifest with an `ottla` object in this position.
 #[test]
 fn writes_the_manifest_of_the_plug_in_with_a_seal() {
-    let seal = Some(Seal { indexes_crc32c: u32::MAX, digests_size: 4 });
-    let layout = Layout { seal, ..decode(PLAIN_MANIFEST).layout };
+    let seal = Some(IndexChecksums { indexes_crc32c: u32::MAX, digests_size: 4 });
+    let layout = IndexSizes { seal, ..decode(PLAIN_MANIFEST).layout };
     let json = Manifest::encode(&segment(), &EncodedIndexes { bytes: Bytes::new(), layout }, None);
     let sealed = r#"true,"ottla":{"indexesCrc32c":4294967295,"digestsSize":4}}}"#;
     assert_eq!(json, PLAIN_MANIFEST.replace("true}}", sealed));
@@ -50,7 +50,7 @@ fn states_a_full_last_chunk_when_the_size_divides() {
 
 #[test]
 fn refuses_manifest_when_encrypted_or_inconsistent() {
-    for (json, from, to, fault) in [
+    for (json, from, to, expected) in [
         (PLAIN_MANIFEST, r#""compression""#, r#""encryption":{"aad":""},"compression""#, "encrypted"),
         (PLAIN_MANIFEST, r#""1""#, r#""2""#, "version"),
         (PLAIN_MANIFEST, "false", "true", "compression"),
@@ -61,7 +61,7 @@ fn refuses_manifest_when_encrypted_or_inconsistent() {
         (ZSTD_MANIFEST, ":200", ":100", "chunk sizes"),
     ] {
         let error = Manifest::decode(json.replace(from, to).as_bytes()).expect_err(to);
-        assert!(error.0.contains(fault), "{error}");
+        assert!(error.0.contains(expected), "{error}");
     }
 }
 

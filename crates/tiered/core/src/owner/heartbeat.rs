@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ottla_types::{Millis, Offset};
 use serde::{Deserialize, Serialize};
 
-use crate::format::numbered_json;
+use crate::format::versioned_json;
 
 /// Shortest time between two regular heartbeats, in ms. A shorter task interval is raised to it.
 const MIN_INTERVAL_MS: i64 = 250;
@@ -50,7 +50,7 @@ pub struct Heartbeat {
 impl Heartbeat {
     /// Returns the JSON.
     pub fn encode(&self) -> Bytes {
-        numbered_json(self)
+        versioned_json(self)
     }
 
     /// Parses the JSON. `None` if it is corrupt.
@@ -68,7 +68,7 @@ impl Heartbeat {
     /// loses only other metadata records is harmless here.
     ///
     /// `configs_offset` is an offset after which no record has changed the current configs.
-    pub fn went_back_from(&self, earlier: &Self, configs_offset: Offset) -> bool {
+    pub fn is_rollback_of(&self, earlier: &Self, configs_offset: Offset) -> bool {
         // Unless the log was rolled back, a new process registers at a higher offset than any that the
         // previous one has applied.
         let reuses_offsets = self.process != earlier.process && self.broker_epoch <= earlier.metadata_offset;
@@ -78,7 +78,7 @@ impl Heartbeat {
 
 /// Whether another process is running with this broker's identity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Clones {
+pub enum CloneStatus {
     /// No other process writes this broker's heartbeat.
     #[default]
     Absent,
@@ -95,7 +95,7 @@ pub enum Clones {
 pub struct CloneWatch {
     process: u64,
     previous: Option<Heartbeat>,
-    clones: Clones,
+    clones: CloneStatus,
     until: Millis,
 }
 
@@ -103,7 +103,7 @@ impl CloneWatch {
     /// Starts watching, given the heartbeat that `process` found before its first write.
     pub fn new(process: u64, found: Option<Heartbeat>, now: Millis) -> Self {
         let previous = found.filter(|found| found.process != process);
-        let clones = if previous.is_some() { Clones::Unknown } else { Clones::Absent };
+        let clones = if previous.is_some() { CloneStatus::Unknown } else { CloneStatus::Absent };
         Self { process, previous, clones, until: now.plus(silence_ms(previous.as_ref())) }
     }
 
@@ -112,18 +112,18 @@ impl CloneWatch {
         match found.filter(|found| found.process != self.process && Some(*found) != self.previous) {
             Some(other) => {
                 let is_previous = self.previous.is_some_and(|previous| previous.process == other.process);
-                self.clones = if is_previous { Clones::This } else { Clones::Other };
+                self.clones = if is_previous { CloneStatus::This } else { CloneStatus::Other };
                 // Wait twice as long, because this process may overwrite some of the other's heartbeats
                 // without seeing them.
                 self.until = now.plus(2 * silence_ms(Some(&other)));
             }
-            None if now >= self.until => self.clones = Clones::Absent,
+            None if now >= self.until => self.clones = CloneStatus::Absent,
             None => {}
         }
     }
 
     /// Returns what is known about clones after the last read.
-    pub fn clones(&self) -> Clones {
+    pub fn clones(&self) -> CloneStatus {
         self.clones
     }
 }

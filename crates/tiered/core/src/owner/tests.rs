@@ -4,8 +4,8 @@ use ottla_types::Millis;
 
 use super::*;
 
-fn identity(number: u128) -> Identity {
-    Identity { cluster_id: "one".to_owned(), incarnation: TopicId(Uuid::from_u128(number)) }
+fn identity(number: u128) -> ClusterIdentity {
+    ClusterIdentity { cluster_id: "one".to_owned(), incarnation: TopicId(Uuid::from_u128(number)) }
 }
 
 /// Returns the generations from 1 on, each with its incarnation and its parent.
@@ -24,11 +24,11 @@ fn heartbeat(process: u64, sequence: u64) -> Option<Heartbeat> {
 
 #[test]
 fn parses_only_its_own_names() {
-    for object in [Object::Claim(12), Object::Heartbeat(3, 0), Object::Hold(1)] {
-        assert_eq!(Object::parse("a-", &object.name("a-")), Some(object));
+    for object in [OwnerObject::Claim(12), OwnerObject::Heartbeat(3, 0), OwnerObject::Hold(1)] {
+        assert_eq!(OwnerObject::parse("a-", &object.name("a-")), Some(object));
     }
     for other in ["claim-01", "claim-1-2", "claim", "heartbeat-1", "deeper/ottla-owner/claim-1"] {
-        assert_eq!(Object::parse("", &format!("ottla-owner/{other}")), None, "{other}");
+        assert_eq!(OwnerObject::parse("", &format!("ottla-owner/{other}")), None, "{other}");
     }
 }
 
@@ -44,7 +44,7 @@ fn keeps_format_of_claim() {
 }
 
 #[test]
-fn fences_old_owner_even_when_new_claim_is_damaged() {
+fn fences_old_owner_even_when_new_claim_is_corrupt() {
     let mut claims = claims(&[(7, None), (8, Some(1))]);
     assert_eq!(claims.generation_of(&identity(8)), Ok(2));
     assert!(claims.generation_of(&identity(7)).is_err());
@@ -72,22 +72,22 @@ fn hides_nothing_when_claim_of_ancestor_is_lost() {
 }
 
 #[test]
-fn gives_drill_a_valid_cluster_id() {
-    let id = drill_id(Uuid::from_u128(u128::MAX));
-    assert!(is_drill(&id) && id.parse::<TopicId>().is_ok());
+fn gives_restore_test_a_valid_cluster_id() {
+    let id = restore_test_id(Uuid::from_u128(u128::MAX));
+    assert!(is_restore_test(&id) && id.parse::<TopicId>().is_ok());
 }
 
 #[test]
 fn sees_old_metadata_only_when_configs_are_lost() {
     let earlier = Heartbeat { process: 1, metadata_offset: 50, configs: 1, ..Heartbeat::default() };
     let new = Heartbeat { process: 2, broker_epoch: 50, metadata_offset: 60, configs: 2, ..earlier };
-    assert!(new.went_back_from(&earlier, 55));
-    assert!(!Heartbeat { broker_epoch: 51, ..new }.went_back_from(&earlier, 55));
-    assert!(!Heartbeat { configs: 1, ..new }.went_back_from(&earlier, 55));
-    assert!(!Heartbeat { process: 1, ..new }.went_back_from(&earlier, 55));
-    assert!(Heartbeat { process: 1, metadata_offset: 49, ..new }.went_back_from(&earlier, 49));
+    assert!(new.is_rollback_of(&earlier, 55));
+    assert!(!Heartbeat { broker_epoch: 51, ..new }.is_rollback_of(&earlier, 55));
+    assert!(!Heartbeat { configs: 1, ..new }.is_rollback_of(&earlier, 55));
+    assert!(!Heartbeat { process: 1, ..new }.is_rollback_of(&earlier, 55));
+    assert!(Heartbeat { process: 1, metadata_offset: 49, ..new }.is_rollback_of(&earlier, 49));
     assert!(
-        Heartbeat { broker_epoch: 51, ..new }.went_back_from(&earlier, 50),
+        Heartbeat { broker_epoch: 51, ..new }.is_rollback_of(&earlier, 50),
         "the log has outgrown the lost one"
     );
 }
@@ -96,9 +96,9 @@ fn sees_old_metadata_only_when_configs_are_lost() {
 fn rules_out_clone_when_previous_process_is_silent() {
     let mut watch = CloneWatch::new(2, heartbeat(1, 5), Millis(0));
     watch.note(heartbeat(1, 5), Millis(3999));
-    assert_eq!(watch.clones(), Clones::Unknown);
+    assert_eq!(watch.clones(), CloneStatus::Unknown);
     watch.note(heartbeat(2, 1), Millis(4000));
-    assert_eq!(watch.clones(), Clones::Absent);
+    assert_eq!(watch.clones(), CloneStatus::Absent);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn blames_later_process_when_two_write_one_heartbeat() {
     first.note(heartbeat(2, 1), Millis(500));
     second.note(heartbeat(1, 6), Millis(1000));
     first.note(heartbeat(1, 6), Millis(8499));
-    assert_eq!([first.clones(), second.clones()], [Clones::Other, Clones::This]);
+    assert_eq!([first.clones(), second.clones()], [CloneStatus::Other, CloneStatus::This]);
     first.note(heartbeat(1, 7), Millis(8500));
-    assert_eq!(first.clones(), Clones::Absent);
+    assert_eq!(first.clones(), CloneStatus::Absent);
 }

@@ -8,7 +8,7 @@ const RETRY_INTERVALS: i64 = 10;
 
 /// The conditions under which a leader last checked for gaps. A new gap can appear only when they change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Basis {
+pub struct GapCheckKey {
     /// The epoch of the leader.
     pub leader_epoch: LeaderEpoch,
     /// Number of times that the catalog has been reset, which may drop segments.
@@ -17,8 +17,8 @@ pub struct Basis {
 
 /// The scrubs of one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Schedule {
-    basis: Option<Basis>,
+pub struct ScrubSchedule {
+    basis: Option<GapCheckKey>,
     has_new_gap: bool,
     missing: usize,
     since: Millis,
@@ -26,14 +26,14 @@ pub struct Schedule {
     jitter: Option<u64>,
 }
 
-impl Schedule {
+impl ScrubSchedule {
     /// Creates the schedule of a partition that this broker leads from `now` on.
     pub fn new(now: Millis, random: u64) -> Self {
         Self { basis: None, has_new_gap: false, missing: 0, since: now, jitter: Some(random) }
     }
 
     /// Checks for a gap, but only if the basis has changed, because `has_gap` iterates over all segments.
-    pub fn look(&mut self, basis: Basis, has_gap: impl FnOnce() -> bool) {
+    pub fn check_for_gap(&mut self, basis: GapCheckKey, has_gap: impl FnOnce() -> bool) {
         if self.basis.replace(basis) != Some(basis) {
             self.has_new_gap = has_gap();
         }
@@ -62,7 +62,7 @@ impl Schedule {
 
     /// Records the end of a scrub that began on `basis`. If the basis has changed since then, the scrub does
     /// not count.
-    pub fn scrubbed(&mut self, basis: Basis, missing: usize, now: Millis) {
+    pub fn scrubbed(&mut self, basis: GapCheckKey, missing: usize, now: Millis) {
         if self.basis == Some(basis) {
             *self = Self { basis: self.basis, has_new_gap: false, missing, since: now, jitter: None };
         }

@@ -1,11 +1,11 @@
 //! Tests of the rules that repair a log and its catalog.
 
-use ottla_replica_core::HeldLog;
-use ottla_storage_core::{BatchInfo, LeaderEpochs, ProducerTable, retention::StoredSegment};
+use ottla_replica_core::PendingLeaderLog;
+use ottla_storage_core::{BatchInfo, LeaderEpochs, ProducerTable, retention::RetentionSegment};
 use uuid::Uuid;
 
 use super::*;
-use crate::{Catalog, SegmentId, samples, scan::Chain};
+use crate::{Catalog, SegmentId, samples, scan::RecoveredLog};
 
 const NOW: Millis = Millis(1000);
 
@@ -21,10 +21,10 @@ fn log(epochs: &[(LeaderEpoch, Offset)], local: Range<Offset>) -> Lineage {
 }
 
 /// Returns the segments of an empty catalog after a scan.
-fn rebuilt(log: &Lineage, intact: &[RemoteSegment], marked: &[RemoteSegment]) -> Segments {
+fn rebuilt(log: &Lineage, intact: &[RemoteSegment], marked: &[RemoteSegment]) -> PartitionSegments {
     let scan = Scan { intact: intact.to_vec(), marked: marked.to_vec(), ..Scan::default() };
     let mut catalog = Catalog::default();
-    for record in Segments::default().missing_records(log, &scan, 1, NOW) {
+    for record in PartitionSegments::default().missing_records(log, &scan, 1, NOW) {
         catalog.apply(record);
     }
     let segments = catalog.of(samples::segment().partition).clone();
@@ -36,20 +36,23 @@ fn rebuilt(log: &Lineage, intact: &[RemoteSegment], marked: &[RemoteSegment]) ->
 fn continues_after_bucket_only_when_log_is_older() {
     let whole = [segment(0..10, 1), segment(10..20, 3), segment(10..30, 1)];
     let step = |log: Lineage| next_step(&log, false, 9, &whole);
-    let after = Step::ContinueAfter(&whole[1]);
+    let after = PendingLeaderStep::ContinueAfter(&whole[1]);
     assert_eq!(step(log(&[], 0..0)), after);
     assert_eq!(step(log(&[(1, 0), (3, 10), (8, 19)], 0..19)), after, "epoch 8 has no record");
     assert_eq!(step(log(&[(1, 0)], 0..25)), after, "epoch 3 has replaced the last records");
-    assert_eq!(step(log(&[(1, 0), (3, 10)], 0..20)), Step::Lead);
-    assert_eq!(step(log(&[(1, 0), (4, 5)], 0..6)), Step::Lead, "a later leader has written");
-    assert_eq!(step(Lineage { log_start: 20, ..log(&[(1, 20)], 20..25) }), Step::Lead);
+    assert_eq!(step(log(&[(1, 0), (3, 10)], 0..20)), PendingLeaderStep::Lead);
+    assert_eq!(step(log(&[(1, 0), (4, 5)], 0..6)), PendingLeaderStep::Lead, "a later leader has written");
+    assert_eq!(step(Lineage { log_start: 20, ..log(&[(1, 20)], 20..25) }), PendingLeaderStep::Lead);
 }
 
 #[test]
-fn mends_incomplete_log_only_when_bucket_has_all_of_it() {
+fn repairs_incomplete_log_only_when_bucket_has_all_of_it() {
     let whole = [segment(0..10, 1)];
-    assert_eq!(next_step(&log(&[(1, 0)], 0..10), true, 9, &whole), Step::ContinueAfter(&whole[0]));
-    assert_eq!(next_step(&log(&[(1, 0)], 0..11), true, 9, &whole), Step::Lead);
+    assert_eq!(
+        next_step(&log(&[(1, 0)], 0..10), true, 9, &whole),
+        PendingLeaderStep::ContinueAfter(&whole[0])
+    );
+    assert_eq!(next_step(&log(&[(1, 0)], 0..11), true, 9, &whole), PendingLeaderStep::Lead);
 }
 
 #[test]
@@ -57,7 +60,7 @@ fn finds_head_when_the_first_files_are_lost() {
     let whole = [segment(0..10, 1), segment(10..30, 1), segment(10..20, 3), segment(10..20, 5)];
     let lost = log(&[(4, 15)], 15..40);
     assert_eq!(segment_before(&lost, 0, &whole), Some(&whole[2]));
-    let head = Chain::head_of(&lost, 15, &whole, &whole[2], &[(1, 0)], Default::default());
+    let head = RecoveredLog::head_of(&lost, 15, &whole, &whole[2], &[(1, 0)], Default::default());
     assert_eq!((head.log_start, head.local_start), (0, 15));
     assert_eq!(head.epochs.entries(), [(1, 0), (3, 10)]);
 }
@@ -67,7 +70,7 @@ fn keeps_earlier_copies_when_a_lost_file_has_none() {
     let whole = [segment(0..10, 1), segment(10..20, 1), segment(30..35, 4)];
     let lost = log(&[(4, 30)], 30..40);
     assert_eq!(segment_before(&lost, 0, &whole), Some(&whole[1]));
-    let head = Chain::head_of(&lost, 30, &whole, &whole[1], &[(1, 0)], Default::default());
+    let head = RecoveredLog::head_of(&lost, 30, &whole, &whole[1], &[(1, 0)], Default::default());
     assert_eq!((head.log_start, head.local_start), (0, 20));
     assert_eq!(segment_before(&lost, 25, &whole), None, "the offsets 20 to 24 were in the bucket");
 }
@@ -77,7 +80,7 @@ fn attaches_head_when_the_oldest_remote_segments_are_gone() {
     let whole = [segment(10..25, 3)];
     let lost = log(&[(4, 30)], 30..40);
     let head = |log_start, epochs: &[(LeaderEpoch, Offset)]| {
-        let head = Chain::head_of(&lost, log_start, &whole, &whole[0], epochs, Default::default());
+        let head = RecoveredLog::head_of(&lost, log_start, &whole, &whole[0], epochs, Default::default());
         (head.log_start..head.local_start, head.epochs.entries().to_vec())
     };
     assert_eq!(head(2, &[(1, 0), (3, 8)]), (2..25, vec![(1, 2), (3, 8)]), "they may be restored");
@@ -87,8 +90,8 @@ fn attaches_head_when_the_oldest_remote_segments_are_gone() {
 
 #[test]
 fn skips_epochs_when_log_or_bucket_has_used_them() {
-    assert_eq!(next_step(&log(&[], 0..0), false, 3, &[segment(0..10, 3)]), Step::SkipEpochs(3));
-    assert_eq!(next_step(&log(&[(7, 0)], 0..1), false, 3, &[]), Step::SkipEpochs(7));
+    assert_eq!(next_step(&log(&[], 0..0), false, 3, &[segment(0..10, 3)]), PendingLeaderStep::SkipEpochs(3));
+    assert_eq!(next_step(&log(&[(7, 0)], 0..1), false, 3, &[]), PendingLeaderStep::SkipEpochs(7));
 }
 
 #[test]
@@ -120,7 +123,7 @@ fn copies_again_only_when_records_are_local() {
     let all = [segment(0..10, 1), segment(10..20, 1), segment(20..30, 1)];
     let segments = rebuilt(&log(&[(1, 0)], 30..35), &all, &[]);
     let later = Lineage { log_start: 10, ..log(&[(1, 10)], 20..35) };
-    let stored = [20, 25, 32].map(|base| StoredSegment { base, size: 1, newest: NOW });
+    let stored = [20, 25, 32].map(|base| RetentionSegment { base, size: 1, newest: NOW });
     let local = LocalLog { lineage: &later, segments: &stored, last_stable_offset: 32 };
     assert_eq!(segments.remedy(&LocalLog { last_stable_offset: 31, ..local }, &all[2]), Remedy::Alert);
     let remedies = all.map(|one| segments.remedy(&local, &one));
@@ -141,22 +144,22 @@ fn retires_parts_only_when_they_are_old_and_replaced() {
     };
     let listed = [part(0, 999), part(0, 1000), part(10, 999)];
     let log = log(&[(1, 0)], 10..25);
-    let unused = |segments: Segments| -> Vec<String> {
+    let unused = |segments: PartitionSegments| -> Vec<String> {
         segments.unused(&log, &listed, &Scan::default(), NOW).iter().map(|one| one.stem.clone()).collect()
     };
     assert_eq!(unused(rebuilt(&log, &[segment(0..10, 1)], &[])), ["0 at 999"]);
-    assert!(unused(Segments::default()).is_empty(), "the log has a gap");
+    assert!(unused(PartitionSegments::default()).is_empty(), "the log has a gap");
 }
 
 #[test]
 fn scrubs_again_when_catalog_is_reset_during_a_scrub() {
-    let basis = |resets| Basis { leader_epoch: 1, resets };
-    let due_at = |schedule: &Schedule| (0..).find(|at| schedule.is_due(Millis(*at), 100, 2));
-    let mut schedule = Schedule::new(Millis(0), 740);
-    schedule.look(basis(0), || false);
-    schedule.look(basis(0), || panic!("the segments are walked twice"));
+    let basis = |resets| GapCheckKey { leader_epoch: 1, resets };
+    let due_at = |schedule: &ScrubSchedule| (0..).find(|at| schedule.is_due(Millis(*at), 100, 2));
+    let mut schedule = ScrubSchedule::new(Millis(0), 740);
+    schedule.check_for_gap(basis(0), || false);
+    schedule.check_for_gap(basis(0), || panic!("the segments are walked twice"));
     assert_eq!(due_at(&schedule), Some(40));
-    schedule.look(basis(1), || true);
+    schedule.check_for_gap(basis(1), || true);
     schedule.scrubbed(basis(0), 0, Millis(0));
     assert_eq!(due_at(&schedule), Some(0));
     schedule.scrubbed(basis(1), 1, Millis(0));
@@ -170,34 +173,43 @@ fn ignores_a_late_copy_only_after_a_clean_election() {
     let copies = [segment(0..10, 1), segment(10..14, 1)];
     for (is_current, last) in [(true, &copies[0]), (false, &copies[1])] {
         let lineage = log(&[(1, 0)], 10..10);
-        let held = HeldLog { lineage, is_incomplete: true, is_current, lost_start: None };
+        let pending_leader = PendingLeaderLog { lineage, is_incomplete: true, is_current, lost_start: None };
         let mut whole = copies.to_vec();
-        drop_late_copies(&held, 4, &mut whole);
-        assert_eq!(plan(&held, 4, &whole, 0), Step::ContinueAfter(last));
+        drop_late_copies(&pending_leader, 4, &mut whole);
+        assert_eq!(plan(&pending_leader, 4, &whole, 0), PendingLeaderStep::ContinueAfter(last));
     }
 }
 
 #[test]
 fn skips_deleted_offsets_only_when_the_log_is_empty() {
-    let held = |lineage| HeldLog { lineage, is_incomplete: false, is_current: false, lost_start: None };
-    assert_eq!(plan(&held(log(&[], 0..0)), 9, &[], 20), Step::StartAt(20));
-    assert_eq!(plan(&held(log(&[], 0..0)), 9, &[], 0), Step::Lead);
-    assert_eq!(plan(&held(log(&[(1, 0)], 0..5)), 9, &[], 20), Step::Lead);
+    let pending_leader =
+        |lineage| PendingLeaderLog { lineage, is_incomplete: false, is_current: false, lost_start: None };
+    assert_eq!(plan(&pending_leader(log(&[], 0..0)), 9, &[], 20), PendingLeaderStep::StartAt(20));
+    assert_eq!(plan(&pending_leader(log(&[], 0..0)), 9, &[], 0), PendingLeaderStep::Lead);
+    assert_eq!(plan(&pending_leader(log(&[(1, 0)], 0..5)), 9, &[], 20), PendingLeaderStep::Lead);
 }
 
 #[test]
 fn starts_after_lost_files_only_when_the_remote_segments_are_deleted() {
     let lineage = log(&[(1, 0)], 30..40);
-    let held = HeldLog { lineage, is_incomplete: true, is_current: false, lost_start: Some(20) };
-    assert_eq!(plan(&held, 9, &[], 20), Step::AdvanceStart(30));
-    assert_eq!(plan(&held, 9, &[], 10), Step::Lead, "the offsets 10 to 19 may be restored");
+    let pending_leader =
+        PendingLeaderLog { lineage, is_incomplete: true, is_current: false, lost_start: Some(20) };
+    assert_eq!(plan(&pending_leader, 9, &[], 20), PendingLeaderStep::AdvanceStart(30));
+    assert_eq!(
+        plan(&pending_leader, 9, &[], 10),
+        PendingLeaderStep::Lead,
+        "the offsets 10 to 19 may be restored"
+    );
     let whole = [segment(20..25, 1)];
-    assert_eq!(plan(&held, 9, &whole, 20), Step::AttachHead(&whole[0]));
-    assert_eq!(plan(&HeldLog { lost_start: None, ..held }, 9, &[], 20), Step::Lead);
+    assert_eq!(plan(&pending_leader, 9, &whole, 20), PendingLeaderStep::AttachRemotePrefix(&whole[0]));
+    assert_eq!(
+        plan(&PendingLeaderLog { lost_start: None, ..pending_leader }, 9, &[], 20),
+        PendingLeaderStep::Lead
+    );
 }
 
 #[test]
-fn waits_when_a_damaged_segment_may_be_the_last() {
+fn waits_when_a_corrupt_segment_may_be_the_last() {
     let intact = vec![segment(0..10, 1)];
     let waits = |base, marked, active_base| {
         let id = SegmentId(Uuid::nil());
@@ -212,8 +224,10 @@ fn waits_when_a_damaged_segment_may_be_the_last() {
             modified: NOW,
         };
         let scan =
-            Scan { intact: intact.clone(), damaged: vec![(objects, String::new())], ..Scan::default() };
-        Survey { scan, ..Survey::default() }.whole(&Segments::default(), active_base).is_err()
+            Scan { intact: intact.clone(), corrupt: vec![(objects, String::new())], ..Scan::default() };
+        PartitionInventory { scan, ..PartitionInventory::default() }
+            .intact_segments(&PartitionSegments::default(), active_base)
+            .is_err()
     };
     assert!(waits(10, None, 10));
     assert!(!waits(9, None, 0), "an intact segment ends later");
@@ -237,11 +251,11 @@ fn forgets_producers_only_when_the_last_copy_is_unknown() {
     };
     producers.record(&batch, NOW);
     let chain =
-        || Chain::new(vec![segment(0..10, 1), segment(20..30, 1)], &[(1, 0)], producers.clone(), 0..0);
+        || RecoveredLog::new(vec![segment(0..10, 1), segment(20..30, 1)], &[(1, 0)], producers.clone(), 0..0);
     for (copies, kept) in [(0, 0), (1, 0), (2, 1)] {
         let known = rebuilt(&log(&[(1, 0)], 30..30), &chain().segments[..copies], &[]);
         let head = resumed_head(&log(&[(1, 0)], 0..10), chain(), &known, 0).expect("no record is only local");
         assert_eq!((head.local_start, head.producers.len()), (30, kept));
     }
-    assert_eq!(resumed_head(&log(&[(1, 0)], 0..11), chain(), &Segments::default(), 0), Err(10..20));
+    assert_eq!(resumed_head(&log(&[(1, 0)], 0..11), chain(), &PartitionSegments::default(), 0), Err(10..20));
 }

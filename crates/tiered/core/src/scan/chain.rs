@@ -3,20 +3,20 @@
 use std::ops::Range;
 
 use ottla_storage_core::{
-    LeaderEpochs, Lineage, ProducerTable, RemoteHead,
-    retention::{RetentionLimits, StoredLog, StoredSegment},
+    LeaderEpochs, Lineage, ProducerTable, RemotePrefix,
+    retention::{RetentionLimits, RetentionLog, RetentionSegment},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{Catalog, Record, RemoteSegment, SegmentState};
+use crate::{Catalog, RemoteSegment, SegmentRecord, SegmentState};
 
 /// The log of a tiered partition, as far as the bucket has it.
 #[derive(Debug, Default)]
-pub struct Chain {
+pub struct RecoveredLog {
     /// All intact segments, including superseded and expired ones, which the new leader deletes.
     pub segments: Vec<RemoteSegment>,
     /// The remote part of the new log. Its local start is the end of the restored records.
-    pub head: RemoteHead,
+    pub head: RemotePrefix,
     /// Offsets between the log start and the end that no segment has.
     pub gaps: Vec<Range<Offset>>,
     /// Offsets at the start of the log that no segment holds, although the backup does not record their
@@ -29,10 +29,10 @@ pub struct Chain {
     /// Greatest leader epoch in the segments.
     pub newest_epoch: LeaderEpoch,
     /// The log's segments, as retention sees them.
-    stored: Vec<StoredSegment>,
+    stored: Vec<RetentionSegment>,
 }
 
-impl Chain {
+impl RecoveredLog {
     /// Sorts segments so that the last one ends the log. As after an unclean election, a higher leader epoch
     /// takes precedence over a higher end offset.
     pub fn sort(segments: &mut [RemoteSegment]) {
@@ -52,7 +52,7 @@ impl Chain {
         // backup.
         let log_start = epochs.first().map_or(remote.start, |(_, start)| remote.start.max(*start));
         let end = segments.last().map_or(0, |last| last.offsets.end).max(log_start);
-        let head = RemoteHead::empty_at(end);
+        let head = RemotePrefix::empty_at(end);
         let mut chain = Self { segments, head, absent: log_start..remote.end, ..Self::default() };
         if log_start >= end {
             return chain;
@@ -74,14 +74,14 @@ impl Chain {
             chain.gaps.extend((next < link.offsets.start).then_some(next..link.offsets.start));
             let size = u64::from(link.segment.size);
             let newest = Millis(link.segment.max_timestamp);
-            chain.stored.push(StoredSegment { base: link.offsets.start, size, newest });
+            chain.stored.push(RetentionSegment { base: link.offsets.start, size, newest });
             chain.bytes += size;
             chain.newest_record = chain.newest_record.max(Some(newest));
             next = link.offsets.end;
         }
         chain.gaps.extend((next < end).then_some(next..end));
         lineage.epochs.advance_start(log_start);
-        chain.head = RemoteHead { log_start, local_start: end, epochs: lineage.epochs, producers };
+        chain.head = RemotePrefix { log_start, local_start: end, epochs: lineage.epochs, producers };
         chain
     }
 
@@ -98,7 +98,7 @@ impl Chain {
         last: &RemoteSegment,
         epochs: &[(LeaderEpoch, Offset)],
         producers: ProducerTable,
-    ) -> RemoteHead {
+    ) -> RemotePrefix {
         let mut cut = last.clone();
         cut.offsets.end = last.offsets.end.min(log.local_start);
         cut.epochs.retain(|(_, first)| *first < log.local_start);
@@ -135,26 +135,26 @@ impl Chain {
 
     /// Returns the number of segments with records that a later leader has replaced.
     pub fn replaced(&self) -> usize {
-        let RemoteHead { log_start, local_start, .. } = self.head;
+        let RemotePrefix { log_start, local_start, .. } = self.head;
         let log = Lineage { epochs: self.head.epochs.clone(), log_start, local_start, log_end: local_start };
         self.segments.iter().filter(|one| one.offsets.end > log_start.max(one.shared_end(&log))).count()
     }
 
     /// Returns the offsets that retention deletes at the wall clock `now`. They may be none.
     pub fn expiring(&self, limits: RetentionLimits, now: Millis) -> Range<Offset> {
-        let RemoteHead { log_start, local_start: end, .. } = self.head;
-        let active = StoredSegment { base: end, size: 0, newest: Millis(i64::MAX) };
+        let RemotePrefix { log_start, local_start: end, .. } = self.head;
+        let active = RetentionSegment { base: end, size: 0, newest: Millis(i64::MAX) };
         let segments = [&self.stored[..], &[active]].concat();
-        let log = StoredLog { segments: &segments, log_start, log_end: end, high_watermark: end };
+        let log = RetentionLog { segments: &segments, log_start, log_end: end, high_watermark: end };
         log_start..log.expired(limits, now).map_or(log_start, |expired| expired.log_start)
     }
 
     /// Returns the records of `__remote_log_metadata` that describe the segments.
-    pub fn records(&self) -> impl Iterator<Item = Record> {
+    pub fn records(&self) -> impl Iterator<Item = SegmentRecord> {
         self.segments.iter().flat_map(|segment| {
             let finished =
-                Record::change(segment, SegmentState::CopyFinished, segment.broker, segment.started);
-            [Record::Added(segment.clone()), finished]
+                SegmentRecord::change(segment, SegmentState::CopyFinished, segment.broker, segment.started);
+            [SegmentRecord::Added(segment.clone()), finished]
         })
     }
 }

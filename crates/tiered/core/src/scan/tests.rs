@@ -26,13 +26,17 @@ fn segment(offsets: Range<Offset>, epoch: LeaderEpoch) -> RemoteSegment {
     }
 }
 
-fn chain(mut segments: Vec<RemoteSegment>, epochs: &[(LeaderEpoch, Offset)], log_start: Offset) -> Chain {
-    Chain::sort(&mut segments);
-    Chain::new(segments, epochs, Default::default(), log_start..log_start)
+fn chain(
+    mut segments: Vec<RemoteSegment>,
+    epochs: &[(LeaderEpoch, Offset)],
+    log_start: Offset,
+) -> RecoveredLog {
+    RecoveredLog::sort(&mut segments);
+    RecoveredLog::new(segments, epochs, Default::default(), log_start..log_start)
 }
 
 /// Returns the offsets of a log, and the first and last offset of its gaps.
-fn shape(chain: &Chain) -> (Range<Offset>, Vec<(Offset, Offset)>) {
+fn shape(chain: &RecoveredLog) -> (Range<Offset>, Vec<(Offset, Offset)>) {
     let gaps = chain.gaps.iter().map(|gap| (gap.start, gap.end - 1));
     (chain.head.log_start..chain.head.local_start, gaps.collect())
 }

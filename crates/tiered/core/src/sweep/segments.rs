@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_storage_core::{Lineage, retention::RetentionLimits};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
-use crate::{LocalLog, Record, RemoteSegment, SegmentId, Segments};
+use crate::{LocalLog, PartitionSegments, RemoteSegment, SegmentId, SegmentRecord};
 
 /// Maximum number of a partition's segments that one job deletes. The next job takes the rest.
 pub const MAX_SEGMENTS: usize = 100;
@@ -13,7 +13,7 @@ pub const MAX_SEGMENTS: usize = 100;
 /// The inputs from which a leader selects segments to delete.
 pub struct Sweep<'a> {
     /// The partition's remote segments.
-    pub segments: &'a Segments,
+    pub segments: &'a PartitionSegments,
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
     /// An unfinished upload that began before this time is considered failed.
@@ -31,7 +31,7 @@ pub struct Expiry {
 }
 
 /// The cleanup to do for a partition that is no longer tiered.
-pub struct Leftovers {
+pub struct UntieredCleanup {
     /// True if the topic's settings are the only reason for the deletion. The broker must then confirm that
     /// its metadata is current, and move the log start to the local start. If false, the log already does not
     /// need the segments.
@@ -55,7 +55,7 @@ impl Sweep<'_> {
         let lineage = Lineage { log_start, ..log.lineage.clone() };
         let mut obsolete = self.obsolete(&lineage);
         if limits.ms >= 0 {
-            obsolete.extend(segments.outlived(
+            obsolete.extend(segments.expired_beyond_log_end(
                 &lineage,
                 leader_epoch,
                 abandoned_before,
@@ -70,33 +70,33 @@ impl Sweep<'_> {
     /// The absence of `remote.storage.enable=true` is not enough, because the metadata may be outdated. Only
     /// `remote.log.delete.on.disable=true` gives consent to delete. Without it, segments are deleted only
     /// once the log start has passed them.
-    pub fn leftovers(&self, log: &Lineage, has_consent: bool) -> Leftovers {
+    pub fn leftovers(&self, log: &Lineage, has_consent: bool) -> UntieredCleanup {
         if !has_consent {
             let are_kept = self.segments.ending_after(log.log_start).next().is_some();
-            return Leftovers { is_by_consent: false, are_kept, obsolete: self.obsolete(log) };
+            return UntieredCleanup { is_by_consent: false, are_kept, obsolete: self.obsolete(log) };
         }
         let obsolete: Vec<_> = self.segments.settled(self.abandoned_before).take(MAX_SEGMENTS).collect();
         let is_by_consent = !obsolete.is_empty() || log.log_start < log.local_start;
-        Leftovers { is_by_consent, are_kept: false, obsolete }
+        UntieredCleanup { is_by_consent, are_kept: false, obsolete }
     }
 
-    /// Returns [`Segments::obsolete`] without the intact unfinished uploads that must be kept.
+    /// Returns [`PartitionSegments::obsolete`] without the intact unfinished uploads that must be kept.
     fn obsolete(&self, log: &Lineage) -> Vec<Arc<RemoteSegment>> {
         let all = self.segments.obsolete(log, self.leader_epoch, self.abandoned_before);
         let is_spared =
-            |one: &RemoteSegment| (self.is_whole)(one.id) && self.segments.stays_if_whole(log, one);
+            |one: &RemoteSegment| (self.is_whole)(one.id) && self.segments.is_kept_if_intact(log, one);
         all.into_iter().map(|(segment, _)| segment).filter(|segment| !is_spared(segment)).collect()
     }
 }
 
 /// Returns the records that must precede the deletion of `obsolete`. Without them, a later leader would
 /// move its log start past segments that have not expired.
-pub fn retirements(obsolete: &[Arc<RemoteSegment>], log_start: Offset, wall: Millis) -> Vec<Record> {
+pub fn retirements(obsolete: &[Arc<RemoteSegment>], log_start: Offset, wall: Millis) -> Vec<SegmentRecord> {
     let unpassed = obsolete.iter().filter(|segment| segment.offsets.end > log_start);
-    unpassed.map(|segment| Record::retirement(segment, wall)).collect()
+    unpassed.map(|segment| SegmentRecord::retirement(segment, wall)).collect()
 }
 
-impl Segments {
+impl PartitionSegments {
     /// Returns the segments that the purge of their topic deletes next.
     pub fn next_purged(&self, abandoned_before: Millis) -> Vec<Arc<RemoteSegment>> {
         self.deleting().chain(self.settled(abandoned_before)).take(MAX_SEGMENTS).collect()

@@ -4,13 +4,13 @@ use ottla_storage_core::LeaderEpochs;
 use ottla_types::{TopicId, TopicPartitionId};
 
 use super::*;
-use crate::{Catalog, LocalLog, Record};
+use crate::{Catalog, LocalLog, SegmentRecord};
 
-const OFF: Grace = Grace { ms: 0, store_now: None };
+const OFF: GracePeriod = GracePeriod { ms: 0, store_now: None };
 const PARTITION: TopicPartitionId = TopicPartitionId { topic: TopicId::METADATA, partition: 0 };
 
-fn at(now: i64) -> Grace {
-    Grace { ms: 100, store_now: Some(Millis(now)) }
+fn at(now: i64) -> GracePeriod {
+    GracePeriod { ms: 100, store_now: Some(Millis(now)) }
 }
 
 fn notice(epoch: LeaderEpoch) -> Option<Notice> {
@@ -33,46 +33,49 @@ fn catalog(states: &[SegmentState]) -> Catalog {
         started: Millis(0),
     };
     let mut catalog = Catalog::default();
-    catalog.apply(Record::Added(segment.clone()));
-    states.iter().for_each(|state| catalog.apply(Record::change(&segment, *state, 1, Millis(0))));
+    catalog.apply(SegmentRecord::Added(segment.clone()));
+    states.iter().for_each(|state| catalog.apply(SegmentRecord::change(&segment, *state, 1, Millis(0))));
     catalog
 }
 
 #[test]
 fn keeps_objects_when_topic_is_only_missing() {
-    assert_eq!(Notices::default().fate(Presence::Unknown, OFF), Fate::Orphaned);
+    assert_eq!(Notices::default().next_action(Presence::Unknown, OFF), TopicCleanupAction::Orphaned);
 }
 
 #[test]
 fn purges_topic_only_when_grace_is_over() {
     let removed = Presence::Removed(3);
     let mut notices = Notices::default();
-    assert_eq!(notices.fate(removed, at(5000)), Fate::Write(NoticeKind::Deleted, 3));
+    assert_eq!(notices.next_action(removed, at(5000)), TopicCleanupAction::Write(NoticeKind::Deleted, 3));
     notices.deleted = notice(3);
-    for grace in [at(0), at(1099), Grace { ms: 100, store_now: None }] {
-        assert_eq!(notices.fate(removed, grace), Fate::Wait(Millis(1000)));
+    for grace in [at(0), at(1099), GracePeriod { ms: 100, store_now: None }] {
+        assert_eq!(notices.next_action(removed, grace), TopicCleanupAction::Wait(Millis(1000)));
     }
-    assert_eq!(notices.fate(removed, at(1100)), Fate::Write(NoticeKind::Purged, 3));
+    assert_eq!(notices.next_action(removed, at(1100)), TopicCleanupAction::Write(NoticeKind::Purged, 3));
     notices.purged = notice(3);
-    assert_eq!(notices.fate(removed, at(0)), Fate::Purge);
-    assert_eq!(notices.fate(Presence::Exists, OFF), Fate::Withdraw);
+    assert_eq!(notices.next_action(removed, at(0)), TopicCleanupAction::Purge);
+    assert_eq!(notices.next_action(Presence::Exists, OFF), TopicCleanupAction::RemoveNotices);
 }
 
 #[test]
 fn ignores_old_evidence_when_topic_has_returned() {
     let mut notices = Notices { deleted: notice(3), purged: notice(3), undeleted: None };
-    let epoch = notices.epoch_of_return(0);
+    let epoch = notices.undelete_epoch(0);
     notices.undeleted = notice(epoch);
     assert!(!notices.is_deleted());
-    assert_eq!(notices.fate(Presence::Removed(3), OFF), Fate::Orphaned);
-    assert_eq!(notices.fate(Presence::Removed(epoch), at(5000)), Fate::Write(NoticeKind::Deleted, epoch));
+    assert_eq!(notices.next_action(Presence::Removed(3), OFF), TopicCleanupAction::Orphaned);
+    assert_eq!(
+        notices.next_action(Presence::Removed(epoch), at(5000)),
+        TopicCleanupAction::Write(NoticeKind::Deleted, epoch)
+    );
 }
 
 #[test]
 fn deletes_segment_only_when_its_marker_is_old() {
     let catalog = catalog(&[SegmentState::CopyFinished, SegmentState::DeleteStarted]);
     let id = SegmentId::default();
-    let mut markers = Markers::default();
+    let mut markers = DeletionMarkers::default();
     assert_eq!(markers.due(catalog.of(PARTITION), at(5000)).len(), 1);
     assert_eq!([at(5000), OFF].map(|grace| markers.allows_deletion(id, grace)), [false, true]);
     markers.note(id, Millis(1000));
@@ -86,7 +89,10 @@ fn expires_copy_beyond_log_only_when_old_and_unused() {
         let count = |log_end, leader_epoch, expired_before| {
             let log =
                 Lineage { epochs: LeaderEpochs::new(vec![(1, 0)]), log_start: 0, local_start: 0, log_end };
-            catalog.of(PARTITION).outlived(&log, leader_epoch, Millis(1), Millis(expired_before)).len()
+            catalog
+                .of(PARTITION)
+                .expired_beyond_log_end(&log, leader_epoch, Millis(1), Millis(expired_before))
+                .len()
         };
         assert_eq!([count(5, 2, 51), count(5, 2, 50), count(5, 1, 51), count(15, 2, 51)], [1, 0, 0, 0]);
     }
@@ -96,7 +102,7 @@ fn expires_copy_beyond_log_only_when_old_and_unused() {
 fn reports_earlier_gap_when_segment_is_retired() {
     let mut catalog = catalog(&[SegmentState::CopyFinished]);
     let segment = catalog.of(PARTITION).finished().next().expect("is finished");
-    catalog.apply(Record::retirement(&segment, Millis(0)));
+    catalog.apply(SegmentRecord::retirement(&segment, Millis(0)));
     let log = Lineage { epochs: LeaderEpochs::new(vec![(1, 0)]), log_start: 0, local_start: 10, log_end: 20 };
     assert_eq!(catalog.of(PARTITION).state(segment.id), Some(SegmentState::DeleteStarted));
     assert_eq!(catalog.of(PARTITION).undeleted_gap(&log), Some(0..10));
@@ -146,7 +152,7 @@ fn spares_replaced_copy_when_it_is_whole_and_live() {
     let mut catalog = catalog(&[SegmentState::CopyFinished]);
     let finished = catalog.of(PARTITION).finished().next().expect("is finished");
     let id = SegmentId(uuid::Uuid::from_u128(7));
-    catalog.apply(Record::Added(RemoteSegment { id, ..RemoteSegment::clone(&finished) }));
+    catalog.apply(SegmentRecord::Added(RemoteSegment { id, ..RemoteSegment::clone(&finished) }));
     let goes = |log_start, is_whole: bool| {
         let sweep = Sweep { is_whole: &|_| is_whole, ..sweep(&catalog) };
         sweep.leftovers(&log_from(log_start), false).obsolete.iter().any(|segment| segment.id == id)
@@ -166,10 +172,13 @@ fn purges_unfinished_copy_only_when_it_is_abandoned() {
 
 #[test]
 fn decides_again_when_notices_change_or_grace_ends() {
-    let waits = Fate::Wait(Millis(1000));
+    let waits = TopicCleanupAction::Wait(Millis(1000));
     assert_eq!([1099, 1100].map(|now| waits.still_holds(&[NoticeKind::Deleted], at(now))), [true, false]);
     assert!(!waits.still_holds(&[NoticeKind::Deleted, NoticeKind::Purged], at(1000)));
-    assert!(Fate::Orphaned.still_holds(&[], OFF) && !Fate::Orphaned.still_holds(&[NoticeKind::Purged], OFF));
+    assert!(
+        TopicCleanupAction::Orphaned.still_holds(&[], OFF)
+            && !TopicCleanupAction::Orphaned.still_holds(&[NoticeKind::Purged], OFF)
+    );
 }
 
 #[test]

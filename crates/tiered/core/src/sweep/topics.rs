@@ -7,7 +7,7 @@
 use ottla_metadata::Image;
 use ottla_types::{LeaderEpoch, Millis, TopicId};
 
-use super::Grace;
+use super::GracePeriod;
 use crate::description;
 
 /// Number of leader epochs that an undeleted topic skips, because clients may have seen later epochs than the
@@ -87,11 +87,11 @@ impl Presence {
 
 /// The next step for a topic's objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum TopicCleanupAction {
     /// The topic is in use.
     Keep,
     /// The topic is in use, so the notices of its deletion must be removed.
-    Withdraw,
+    RemoveNotices,
     /// The topic is missing, but there is no evidence of a deletion. Its objects are kept until an operator
     /// decides.
     Orphaned,
@@ -103,10 +103,10 @@ pub enum Fate {
     Purge,
 }
 
-impl Fate {
+impl TopicCleanupAction {
     /// True if this decision remains valid without reading the `listed` notices again, provided that the
     /// topic's presence has not changed.
-    pub fn still_holds(self, listed: &[NoticeKind], grace: Grace) -> bool {
+    pub fn still_holds(self, listed: &[NoticeKind], grace: GracePeriod) -> bool {
         match self {
             Self::Wait(since) => listed == [NoticeKind::Deleted] && !grace.is_over(since),
             Self::Orphaned => listed.is_empty(),
@@ -138,14 +138,14 @@ impl Notices {
 
     /// Returns the leader epoch with which the topic is undeleted. `known` is an epoch that the topic has
     /// had.
-    pub fn epoch_of_return(&self, known: LeaderEpoch) -> LeaderEpoch {
+    pub fn undelete_epoch(&self, known: LeaderEpoch) -> LeaderEpoch {
         let all = [self.deleted, self.purged, self.undeleted].into_iter().flatten();
         all.map(|notice| notice.epoch).fold(known, LeaderEpoch::max).saturating_add(SKIPPED_EPOCHS)
     }
 
     /// Returns the epoch of the deletion that the broker has applied, unless that deletion was undone.
     /// Without one, the broker must confirm that its metadata is current before it acts.
-    pub fn witnessed(&self, presence: Presence) -> Option<LeaderEpoch> {
+    pub fn applied_deletion(&self, presence: Presence) -> Option<LeaderEpoch> {
         match presence {
             Presence::Removed(epoch) if epoch >= self.first_valid_epoch() => Some(epoch),
             _ => None,
@@ -153,20 +153,26 @@ impl Notices {
     }
 
     /// Decides the next step.
-    pub fn fate(&self, presence: Presence, grace: Grace) -> Fate {
+    pub fn next_action(&self, presence: Presence, grace: GracePeriod) -> TopicCleanupAction {
         if presence == Presence::Exists {
-            return if self.deleted.or(self.purged).is_some() { Fate::Withdraw } else { Fate::Keep };
+            return if self.deleted.or(self.purged).is_some() {
+                TopicCleanupAction::RemoveNotices
+            } else {
+                TopicCleanupAction::Keep
+            };
         }
-        if let Some(epoch) = self.witnessed(presence)
+        if let Some(epoch) = self.applied_deletion(presence)
             && self.deleted.is_none_or(|notice| notice.epoch < epoch)
         {
-            return Fate::Write(NoticeKind::Deleted, epoch);
+            return TopicCleanupAction::Write(NoticeKind::Deleted, epoch);
         }
         match self.deletion() {
-            _ if self.is_purged() => Fate::Purge,
-            Some(notice) if grace.is_over(notice.at) => Fate::Write(NoticeKind::Purged, notice.epoch),
-            Some(notice) => Fate::Wait(notice.at),
-            None => Fate::Orphaned,
+            _ if self.is_purged() => TopicCleanupAction::Purge,
+            Some(notice) if grace.is_over(notice.at) => {
+                TopicCleanupAction::Write(NoticeKind::Purged, notice.epoch)
+            }
+            Some(notice) => TopicCleanupAction::Wait(notice.at),
+            None => TopicCleanupAction::Orphaned,
         }
     }
 }

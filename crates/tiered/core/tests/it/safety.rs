@@ -5,12 +5,11 @@ use std::ops::Range;
 
 use ottla_storage_core::{
     LeaderEpochs, Lineage,
-    retention::{RetentionLimits, StoredSegment},
+    retention::{RetentionLimits, RetentionSegment},
 };
 use ottla_tiered_core::{
-    Catalog, CopyLag, LocalLog, Record,
+    Catalog, CopyLag, LocalLog, PartitionSegments, SegmentRecord,
     SegmentState::{self, CopyFinished, CopyStarted, DeleteFinished, DeleteStarted},
-    Segments,
 };
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
@@ -20,10 +19,10 @@ use crate::segments::{PARTITION, change, segment};
 type Story<'a> = (Range<Offset>, &'a [(LeaderEpoch, Offset)], &'a [SegmentState]);
 
 /// Returns these segments, with ids from 1 on.
-fn remote(stories: &[Story<'_>]) -> Segments {
+fn remote(stories: &[Story<'_>]) -> PartitionSegments {
     let mut catalog = Catalog::default();
     for (id, (offsets, epochs, states)) in (1..).zip(stories) {
-        catalog.apply(Record::Added(segment(id, offsets.clone(), epochs)));
+        catalog.apply(SegmentRecord::Added(segment(id, offsets.clone(), epochs)));
         states.iter().for_each(|state| catalog.apply(change(id, *state)));
     }
     catalog.of(PARTITION).clone()
@@ -35,18 +34,18 @@ fn log(log_start: Offset, local_start: Offset, epochs: &[(LeaderEpoch, Offset)])
 }
 
 /// Returns segments of ten offsets and ten bytes, from the local start on.
-fn local(log: &Lineage) -> Vec<StoredSegment> {
+fn local(log: &Lineage) -> Vec<RetentionSegment> {
     let bases = (log.local_start..log.log_end).step_by(10);
-    bases.map(|base| StoredSegment { base, size: 10, newest: Millis(0) }).collect()
+    bases.map(|base| RetentionSegment { base, size: 10, newest: Millis(0) }).collect()
 }
 
-fn retained_start(segments: &Segments, lineage: &Lineage, limits: RetentionLimits) -> Offset {
+fn retained_start(segments: &PartitionSegments, lineage: &Lineage, limits: RetentionLimits) -> Offset {
     let log = LocalLog { lineage, segments: &local(lineage), last_stable_offset: 40 };
     segments.retained_start(&log, limits, Millis(1_000))
 }
 
 /// Returns the ids of the obsolete segments, long after all uploads began.
-fn obsolete(segments: &Segments, log: &Lineage, epoch: LeaderEpoch) -> Vec<u128> {
+fn obsolete(segments: &PartitionSegments, log: &Lineage, epoch: LeaderEpoch) -> Vec<u128> {
     let all = segments.obsolete(log, epoch, Millis(1_000));
     all.iter().map(|(segment, _)| segment.id.0.as_u128()).collect()
 }
@@ -102,7 +101,7 @@ fn copies_a_segment_only_when_it_is_sealed_and_stable() {
     let next = |local_start, last_stable_offset| {
         let lineage = log(0, local_start, &[(1, 0)]);
         let log = LocalLog { lineage: &lineage, segments: &local(&lineage), last_stable_offset };
-        Segments::default().next_copy(&log, CopyLag::default(), Millis(0))
+        PartitionSegments::default().next_copy(&log, CopyLag::default(), Millis(0))
     };
     assert_eq!([next(20, 29), next(20, 30), next(30, 40)], [None, Some(20), None]);
 }
@@ -115,7 +114,10 @@ fn keeps_records_when_they_are_not_copied() {
 
 #[test]
 fn keeps_log_start_when_segments_are_only_unknown() {
-    assert_eq!(retained_start(&Segments::default(), &log(0, 20, &[(1, 0)]), RetentionLimits::NONE), 0);
+    assert_eq!(
+        retained_start(&PartitionSegments::default(), &log(0, 20, &[(1, 0)]), RetentionLimits::NONE),
+        0
+    );
 }
 
 #[test]
@@ -126,7 +128,7 @@ fn moves_log_start_when_another_leader_deleted_segments() {
 }
 
 #[test]
-fn moves_log_start_when_a_late_copy_precedes_a_hole() {
+fn moves_log_start_when_a_late_upload_precedes_a_gap() {
     let segments = remote(&[
         (0..20, &[(1, 0)], &[CopyFinished, DeleteStarted, DeleteFinished]),
         (20..30, &[(1, 20)], &[CopyFinished]),
@@ -171,7 +173,7 @@ fn keeps_a_started_copy_when_it_has_other_records() {
 #[test]
 fn spares_a_whole_copy_only_when_it_has_live_records() {
     let stays = |states: &[SegmentState], log: Lineage| {
-        remote(&[(0..10, &[(1, 0)], states)]).stays_if_whole(&log, &segment(1, 0..10, &[(1, 0)]))
+        remote(&[(0..10, &[(1, 0)], states)]).is_kept_if_intact(&log, &segment(1, 0..10, &[(1, 0)]))
     };
     assert!(stays(&[], log(9, 20, &[(1, 9)])));
     assert!(!stays(&[], log(10, 20, &[(1, 10)])), "its records have expired");

@@ -5,11 +5,12 @@ use std::{error::Error, ops::Range, path::Path};
 use goldenscript::{Command, Context, Runner};
 use ottla_storage_core::{
     LeaderEpochs, Lineage,
-    retention::{RetentionLimits, StoredSegment},
+    retention::{RetentionLimits, RetentionSegment},
 };
 use ottla_tiered_core::{
-    Catalog, Change, CopyLag, Found, LocalLog, Record, RemoteSegment, SegmentId, SegmentState,
-    sweep::{Grace, Markers},
+    Catalog, CopyLag, LocalLog, RemoteSegment, SegmentId, SegmentRange, SegmentRecord, SegmentState,
+    SegmentStateChange,
+    sweep::{DeletionMarkers, GracePeriod},
 };
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId};
 use test_each_file::test_each_path;
@@ -43,17 +44,25 @@ pub(crate) fn segment(id: u128, offsets: Range<Offset>, epochs: &[(LeaderEpoch, 
     }
 }
 
-pub(crate) fn change(id: u128, state: SegmentState) -> Record {
+pub(crate) fn change(id: u128, state: SegmentState) -> SegmentRecord {
     let id = SegmentId(Uuid::from_u128(id));
     let topic = "orders".into();
-    Record::Changed(Change { id, topic, partition: PARTITION, state, custom: None, broker: 1, at: Millis(0) })
+    SegmentRecord::Changed(SegmentStateChange {
+        id,
+        topic,
+        partition: PARTITION,
+        state,
+        custom: None,
+        broker: 1,
+        at: Millis(0),
+    })
 }
 
 #[derive(Default)]
 struct Script {
     catalog: Catalog,
     lineage: Lineage,
-    local: Vec<StoredSegment>,
+    local: Vec<RetentionSegment>,
     last_stable_offset: Offset,
 }
 
@@ -84,7 +93,7 @@ impl Script {
         match (name, words) {
             // start|copy <id> <offsets> <epoch>@<offset>... [size=10] [newest=0] [at=0]
             ("start" | "copy", [id, offsets, epochs @ ..]) => {
-                self.catalog.apply(Record::Added(RemoteSegment {
+                self.catalog.apply(SegmentRecord::Added(RemoteSegment {
                     size: u32::try_from(number("size", 10)?)?,
                     max_timestamp: number("newest", 0)?,
                     started: Millis(number("at", 0)?),
@@ -157,7 +166,7 @@ impl Script {
             ("obsolete", [epoch]) => {
                 let mut obsolete =
                     segments.obsolete(lineage, epoch.parse()?, Millis(number("abandoned", 0)?));
-                let due = Markers::default().due(segments, Grace { ms: 0, store_now: None });
+                let due = DeletionMarkers::default().due(segments, GracePeriod { ms: 0, store_now: None });
                 obsolete.extend(due.into_iter().map(|segment| (segment, SegmentState::DeleteStarted)));
                 join(obsolete.iter().map(|(segment, state)| show(segment, *state)))
             }
@@ -180,17 +189,17 @@ fn parse_epochs(words: &[&str]) -> Outcome<Vec<(LeaderEpoch, Offset)>> {
     Ok(epochs)
 }
 
-fn parse_local(text: &str) -> Outcome<StoredSegment> {
+fn parse_local(text: &str) -> Outcome<RetentionSegment> {
     let numbers: Vec<i64> = text.split('/').map(str::parse).collect::<Result<_, _>>()?;
     let &[base, size, newest] = &numbers[..] else { return Err("a segment".into()) };
-    Ok(StoredSegment { base, size: u64::try_from(size)?, newest: Millis(newest) })
+    Ok(RetentionSegment { base, size: u64::try_from(size)?, newest: Millis(newest) })
 }
 
 fn show(segment: &RemoteSegment, state: SegmentState) -> String {
     format!("#{} {:?} {state:?}", segment.id.0.as_u128(), segment.offsets)
 }
 
-fn show_found(found: Found) -> String {
+fn show_found(found: SegmentRange) -> String {
     format!("#{} {:?}", found.segment.id.0.as_u128(), found.offsets)
 }
 

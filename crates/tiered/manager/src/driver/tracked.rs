@@ -4,15 +4,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_config::TopicTiering;
 use ottla_replica_manager::{LeaderLog, Replica};
-use ottla_storage_core::retention::StoredSegment;
-use ottla_tiered_core::{CopyLag, LocalLog, Segments, sweep::Expiry};
+use ottla_storage_core::retention::RetentionSegment;
+use ottla_tiered_core::{CopyLag, LocalLog, PartitionSegments, sweep::Expiry};
 use ottla_types::{LeaderEpoch, Millis, Offset};
 
 use super::{TICK_MS, last_tick};
 use crate::{
-    Amount, Progress, expiry,
+    Progress, SegmentTotals, expiry,
     repair::scrub,
-    shared::{JobContext, Measured, local},
+    shared::{JobContext, PartitionMeasurement, local},
 };
 
 /// Upper bound in ms for a waiting time that is derived from a record timestamp, unless
@@ -68,21 +68,21 @@ pub(super) struct Job {
 
 /// Leader epoch, number of segments, log start and local log start. When any of them changes, there may be
 /// new work.
-type Shape = (LeaderEpoch, usize, Offset, Offset);
+type LogFingerprint = (LeaderEpoch, usize, Offset, Offset);
 
 /// A tiered replica. All times are monotonic.
-pub(super) struct Tracked {
+pub(super) struct TrackedPartition {
     pub(super) replica: Arc<Replica>,
     /// False if the replica is removed, or not tiered any more.
     pub(super) is_hosted: bool,
-    pub(super) next_look: Millis,
+    pub(super) next_check: Millis,
     /// Indexed by [`JobKind`].
     pub(super) jobs: [Job; JobKind::ALL.len()],
     /// Time since which an upload has been continuously due, including any time that it waits for a
     /// transaction.
     pub(super) behind_since: Option<Millis>,
     /// `None` while this broker does not lead.
-    shape: Option<Shape>,
+    shape: Option<LogFingerprint>,
     /// The offset that the last stable offset must reach before the next upload can begin. `None` once it
     /// has.
     awaited_stable: Option<Offset>,
@@ -95,12 +95,12 @@ pub(super) struct Tracked {
     has_noted: bool,
 }
 
-impl Tracked {
+impl TrackedPartition {
     pub(super) fn new(replica: Arc<Replica>) -> Self {
         Self {
             replica,
             is_hosted: true,
-            next_look: Millis(0),
+            next_check: Millis(0),
             jobs: Default::default(),
             behind_since: None,
             shape: None,
@@ -122,7 +122,7 @@ impl Tracked {
     }
 
     /// Clears the state that only a leader needs. Any remaining jobs end by themselves.
-    pub(super) fn rest(&mut self, shared: &JobContext) {
+    pub(super) fn clear_leader_state(&mut self, shared: &JobContext) {
         self.jobs.iter_mut().for_each(|job| job.failures = 0);
         if self.shape.take().is_some() {
             self.behind_since = None;
@@ -135,10 +135,10 @@ impl Tracked {
 
     /// Evaluates the partition if its log has changed or its next check is due. Returns the kinds of the jobs
     /// that were queued.
-    pub(super) fn look_if_due(&mut self, shared: &JobContext, now: Millis) -> Vec<JobKind> {
+    pub(super) fn evaluate_if_due(&mut self, shared: &JobContext, now: Millis) -> Vec<JobKind> {
         let view = self.replica.view();
         let shape = Some((view.leader_epoch, self.replica.segment_count(), view.log_start, view.local_start));
-        let is_due = now >= self.next_look
+        let is_due = now >= self.next_check
             || shape != self.shape
             || self.awaited_stable.is_some_and(|offset| view.last_stable_offset >= offset)
             || self.empty_at.is_some_and(|end| view.log_end > end);
@@ -148,13 +148,13 @@ impl Tracked {
         self.shape = shape;
         self.awaited_stable = None;
         self.empty_at = None;
-        self.next_look = now.plus(TICK_MS);
+        self.next_check = now.plus(TICK_MS);
         let (Some(log), Some(tiering)) = (self.replica.leader_log(), self.replica.tiering()) else {
             return Vec::new();
         };
         let id = self.replica.id();
         let works = shared.metadata.with(id, |segments| {
-            let [copy, expiry] = self.look(shared, segments, &log, tiering, now);
+            let [copy, expiry] = self.evaluate(shared, segments, &log, tiering, now);
             let config = shared.replicas.config();
             let schedule = scrub::schedule(shared, id, segments, &log, now);
             let scrubs =
@@ -172,10 +172,10 @@ impl Tracked {
     }
 
     /// Returns the upload and expiry work that is due, and publishes the partition's metrics.
-    fn look(
+    fn evaluate(
         &mut self,
         shared: &JobContext,
-        segments: &Segments,
+        segments: &PartitionSegments,
         log: &LeaderLog,
         tiering: TopicTiering,
         now: Millis,
@@ -185,18 +185,22 @@ impl Tracked {
         let local = local(log);
         let interval_ms = config.remote.task_interval_ms;
         let max_delay_ms = config.remote.copy_max_delay_ms;
-        self.next_look = last_tick(now, interval_ms).plus(interval_ms);
-        let uncopied: &[StoredSegment] =
-            if tiering.copies { local.segments_from(segments.copied_end(&log.lineage)) } else { &[] };
+        self.next_check = last_tick(now, interval_ms).plus(interval_ms);
+        let uncopied: &[RetentionSegment] = if tiering.uploads_enabled {
+            local.segments_from(segments.copied_end(&log.lineage))
+        } else {
+            &[]
+        };
         // The leader of epoch 0 inherits no records, even if a producer sends old timestamps.
-        if !std::mem::replace(&mut self.has_noted, tiering.copies) && log.leader_epoch > 0 {
+        if !std::mem::replace(&mut self.has_noted, tiering.uploads_enabled) && log.leader_epoch > 0 {
             self.inherit(uncopied, max_delay_ms, wall, now);
         }
         self.note(uncopied, log, now);
         let oldest = self.first_seen.first_key_value().map(|(base, seen)| (*base, *seen));
         let deadline = if max_delay_ms >= 0 { oldest.map(|(_, seen)| seen.plus(max_delay_ms)) } else { None };
         let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
-        self.next_look = deadline.filter(|at| *at > now).map_or(self.next_look, |at| at.min(self.next_look));
+        self.next_check =
+            deadline.filter(|at| *at > now).map_or(self.next_check, |at| at.min(self.next_check));
         let lag = CopyLag { ms: tiering.copy_lag_ms, bytes: tiering.copy_lag_bytes };
         let lag = if is_overdue && config.remote.copy_max_delay_is_set { CopyLag::default() } else { lag };
         let copy = match uncopied {
@@ -207,27 +211,28 @@ impl Tracked {
             _ => segments.next_copy(&local, lag, wall).map(Work::Copy),
         };
         let if_stable = LocalLog { last_stable_offset: Offset::MAX, ..local };
-        let is_behind = tiering.copies && segments.next_copy(&if_stable, lag, wall).is_some();
+        let is_behind = tiering.uploads_enabled && segments.next_copy(&if_stable, lag, wall).is_some();
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
         let Expiry { log_start, obsolete } = expiry::plan(shared, segments, log);
         let amounts = Progress {
-            copy_lag: Amount::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
-            delete_lag: Amount::of(obsolete.iter().map(|segment| u64::from(segment.size))),
-            remote: Amount::stored(segments),
+            copy_lag: SegmentTotals::of(uncopied.iter().rev().skip(1).map(|sealed| sealed.size)),
+            delete_lag: SegmentTotals::of(obsolete.iter().map(|segment| u64::from(segment.size))),
+            remote: SegmentTotals::stored(segments),
             ..Progress::default()
         };
         let topic = Arc::clone(&self.replica.name().topic);
         let uncopied_since = oldest.map(|(_, seen)| seen);
-        let measured = Measured { topic, amounts, uncopied_since, behind_since: self.behind_since };
+        let measured =
+            PartitionMeasurement { topic, amounts, uncopied_since, behind_since: self.behind_since };
         shared.progress.lock().insert(self.replica.id(), measured);
         [copy, (log_start > log.lineage.log_start || !obsolete.is_empty()).then_some(Work::Expire)]
     }
 
     /// Estimates the waiting times from the timestamps of the segments' first records, so that an election
     /// does not reset them.
-    fn inherit(&mut self, uncopied: &[StoredSegment], max_delay_ms: i64, wall: Millis, now: Millis) {
+    fn inherit(&mut self, uncopied: &[RetentionSegment], max_delay_ms: i64, wall: Millis, now: Millis) {
         let first_timestamps = self.replica.first_timestamps();
-        let seen = |one: &StoredSegment| {
+        let seen = |one: &RetentionSegment| {
             let first = first_timestamps.get(&one.base).copied();
             (one.base, now.plus(-inherited_ms(first, wall, max_delay_ms)))
         };
@@ -236,7 +241,7 @@ impl Tracked {
 
     /// Records when each waiting segment was first seen, and the offsets at which the partition must be
     /// evaluated again.
-    fn note(&mut self, uncopied: &[StoredSegment], log: &LeaderLog, now: Millis) {
+    fn note(&mut self, uncopied: &[RetentionSegment], log: &LeaderLog, now: Millis) {
         let log_end = log.lineage.log_end;
         let filled = uncopied.iter().map(|segment| segment.base).filter(|base| *base < log_end);
         self.first_seen =
@@ -253,7 +258,7 @@ impl Tracked {
         match work {
             _ if job.stage != Stage::Idle => {}
             None => job.failures = 0,
-            Some(_) if now < job.not_before => self.next_look = self.next_look.min(job.not_before),
+            Some(_) if now < job.not_before => self.next_check = self.next_check.min(job.not_before),
             Some(work) => {
                 job.stage = Stage::Queued(epoch, work);
                 return true;

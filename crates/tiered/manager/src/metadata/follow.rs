@@ -6,23 +6,23 @@ use std::{
     time::Duration,
 };
 
-use ottla_membership::internal_topic::{Position, Subscriber, VerifiedBatches};
+use ottla_membership::internal_topic::{ReadPosition, Subscriber, VerifiedBatches};
 use ottla_net::blocking::block_in_place;
 use ottla_records::{Batch, RecordView};
-use ottla_tiered_core::{BatchMark, Record, metadata_partition};
+use ottla_tiered_core::{BatchIdentity, SegmentRecord, metadata_partition};
 use ottla_types::{NO_LEADER, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
 use super::{
-    Followed, MetadataLog, Part,
-    sources::{Read, Source, Wanted},
+    PartitionCatalog, RemoteMetadataLog, TopicCatalogs,
+    sources::{FetchTarget, PartitionRead, Source},
 };
 
 /// Pause after a read that returned at once without making progress, to avoid a busy loop.
 const PAUSE: Duration = Duration::from_millis(50);
 
-impl Subscriber for MetadataLog {
+impl Subscriber for RemoteMetadataLog {
     const TOPIC: &str = REMOTE_METADATA_TOPIC;
     const FEATURE: &str = "Tiered storage";
 
@@ -40,7 +40,8 @@ impl Subscriber for MetadataLog {
     async fn advance(&self, source: &Source) -> Result<(), String> {
         let followed = self.followed();
         let parts = || source.indexes.iter().map(|&index| (index, followed.part(index).read()));
-        let positions = || Vec::from_iter(parts().map(|(index, part)| Wanted { index, from: part.wanted() }));
+        let positions =
+            || Vec::from_iter(parts().map(|(index, part)| FetchTarget { index, from: part.wanted() }));
         let unready = || parts().filter(|(_, part)| !part.is_ready).count();
         loop {
             let wanted = positions();
@@ -71,7 +72,7 @@ impl Subscriber for MetadataLog {
     }
 }
 
-impl MetadataLog {
+impl RemoteMetadataLog {
     /// Prepares the state for a topic with `count` partitions. Drops the catalogs if the topic's id or
     /// partition count has changed.
     fn adopt(&self, topic: TopicId, count: usize) {
@@ -96,10 +97,15 @@ impl MetadataLog {
         replicas.filter(|replica| replica.tiering().is_some()).for_each(|replica| replica.downloaded());
     }
 
-    fn apply(&self, followed: &Followed, Wanted { index, from }: Wanted, read: Read) -> Result<(), String> {
+    fn apply(
+        &self,
+        followed: &TopicCatalogs,
+        FetchTarget { index, from }: FetchTarget,
+        read: PartitionRead,
+    ) -> Result<(), String> {
         match read {
-            Read::Restart(next) => {
-                let position = Position { next, epoch: -1 };
+            PartitionRead::Restart(next) => {
+                let position = ReadPosition { next, epoch: -1 };
                 if position == from && !followed.part(index).read().is_unverified {
                     return Err(format!("partition {index} rejects its log start offset. Check its leader"));
                 }
@@ -109,12 +115,12 @@ impl MetadataLog {
                 }
                 self.restart(followed, index, position);
             }
-            Read::Batches { read, high_watermark } => {
+            PartitionRead::Batches { read, high_watermark } => {
                 if self.verify_snapshot(followed, index, read.batches.first(), high_watermark) {
                     let mut part = followed.part(index).write();
-                    part.apply_batches(&read, index, followed.count(), |fault| {
+                    part.apply_batches(&read, index, followed.count(), |error| {
                         if self.skipped.warns(self.clock.ticks()) {
-                            warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}. {fault}");
+                            warn!("Skipping unusable records of {REMOTE_METADATA_TOPIC}-{index}. {error}");
                         }
                     })?;
                     part.is_ready |= read.end.next >= high_watermark;
@@ -125,16 +131,16 @@ impl MetadataLog {
     }
 
     /// Resets the catalog of a partition, which is then read from `position`.
-    fn restart(&self, followed: &Followed, index: i32, position: Position) {
+    fn restart(&self, followed: &TopicCatalogs, index: i32, position: ReadPosition) {
         self.resets.fetch_add(1, Ordering::SeqCst);
-        *followed.part(index).write() = Part { position, ..Part::default() };
+        *followed.part(index).write() = PartitionCatalog { position, ..PartitionCatalog::default() };
     }
 
     /// Compares the last batch of a loaded snapshot with the `first` batch of a read, and drops the snapshot
     /// if they differ. Returns true if the read can be applied to the partition's catalog.
     fn verify_snapshot(
         &self,
-        followed: &Followed,
+        followed: &TopicCatalogs,
         index: i32,
         first: Option<&Batch>,
         high_watermark: Offset,
@@ -150,13 +156,13 @@ impl MetadataLog {
         drop(part);
         if !is_left_out {
             info!("{REMOTE_METADATA_TOPIC}-{index} differs from its snapshot, so it is read from its start");
-            self.restart(followed, index, Position::default());
+            self.restart(followed, index, ReadPosition::default());
         }
         false
     }
 }
 
-impl Part {
+impl PartitionCatalog {
     /// Applies a read from the partition `index` of `count`, and reports each record that it cannot use.
     fn apply_batches(
         &mut self,
@@ -185,9 +191,9 @@ fn warn_of_lost_records(index: i32) {
     );
 }
 
-fn mark_of(batch: &Batch) -> BatchMark {
+fn mark_of(batch: &Batch) -> BatchIdentity {
     let header = &batch.header;
-    BatchMark {
+    BatchIdentity {
         base: header.base_offset,
         next: header.next_offset(),
         epoch: header.partition_leader_epoch,
@@ -196,9 +202,9 @@ fn mark_of(batch: &Batch) -> BatchMark {
 }
 
 /// Decodes a record of the partition `index` of `count`. Returns `None` if its type is unknown.
-fn decode(view: &RecordView<'_>, index: i32, count: i32) -> Result<Option<Record>, String> {
+fn decode(view: &RecordView<'_>, index: i32, count: i32) -> Result<Option<SegmentRecord>, String> {
     let offset = view.offset;
-    match Record::decode(view.value.unwrap_or_default()) {
+    match SegmentRecord::decode(view.value.unwrap_or_default()) {
         Ok(Some(record)) if metadata_partition(record.partition(), count) != index => Err(format!(
             "Offset {offset} is in the wrong partition, as after a change of the partition count"
         )),
@@ -210,14 +216,14 @@ fn decode(view: &RecordView<'_>, index: i32, count: i32) -> Result<Option<Record
 mod tests {
     use bytes::Bytes;
     use ottla_records::{BatchBuilder, Codec, batches};
-    use ottla_tiered_core::{Change, SegmentId, SegmentState};
+    use ottla_tiered_core::{SegmentId, SegmentState, SegmentStateChange};
     use ottla_types::{Millis, TopicPartitionId};
     use uuid::Uuid;
 
     use super::*;
 
-    fn change(id: u128) -> Record {
-        Record::Changed(Change {
+    fn change(id: u128) -> SegmentRecord {
+        SegmentRecord::Changed(SegmentStateChange {
             id: SegmentId(Uuid::from_u128(id)),
             topic: "t".into(),
             partition: TopicPartitionId { topic: TopicId(Uuid::from_u128(9)), partition: 0 },
@@ -239,13 +245,13 @@ mod tests {
 
     #[test]
     fn skips_records_when_they_are_applied_or_unusable() {
-        let position = Position { next: 11, epoch: -1 };
+        let position = ReadPosition { next: 11, epoch: -1 };
         let read = VerifiedBatches::verify(batches(batch()), position, 11).expect("not corrupt");
-        let mut part = Part { position, ..Part::default() };
-        let mut faults = Vec::new();
-        part.apply_batches(&read, 0, 1, |fault| faults.push(fault)).expect("skips what it cannot use");
-        assert_eq!((part.unsaved, part.position), (1, Position { next: 13, epoch: 4 }));
+        let mut part = PartitionCatalog { position, ..PartitionCatalog::default() };
+        let mut errors = Vec::new();
+        part.apply_batches(&read, 0, 1, |error| errors.push(error)).expect("skips what it cannot use");
+        assert_eq!((part.unsaved, part.position), (1, ReadPosition { next: 13, epoch: 4 }));
         assert_eq!(part.first_skipped, Some(10));
-        assert!(matches!(&faults[..], [fault] if fault.starts_with("Offset 11")));
+        assert!(matches!(&errors[..], [error] if error.starts_with("Offset 11")));
     }
 }

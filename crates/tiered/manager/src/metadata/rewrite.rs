@@ -4,31 +4,31 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_net::blocking::block_in_place;
-use ottla_replica_manager::{Replica, Ticket};
-use ottla_tiered_core::{Applied, Rewrite, SegmentId};
+use ottla_replica_manager::{PendingAck, Replica};
+use ottla_tiered_core::{CatalogProgress, Rewrite, SegmentId};
 use ottla_types::{ErrorCode, LeaderEpoch, Offset, TopicPartitionId};
 use parking_lot::RwLock;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
-use super::{Followed, MetadataLog, Part, TIMEOUT_MS};
+use super::{PartitionCatalog, RemoteMetadataLog, TIMEOUT_MS, TopicCatalogs};
 
 /// Maximum number of catalog items, mostly segments, that one batch rewrites.
-const FACTS_PER_BATCH: usize = 200;
+const ITEMS_PER_BATCH: usize = 200;
 /// Timeout for writing one batch. If it expires, the rewrite is abandoned, and starts again after the next
 /// snapshot.
-const PATIENCE: Duration = Duration::from_millis(TIMEOUT_MS as u64);
+const BATCH_TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
 
 /// A partition of the topic that this broker leads.
-struct Led<'a> {
-    part: &'a RwLock<Part>,
+struct LeaderPartition<'a> {
+    part: &'a RwLock<PartitionCatalog>,
     replica: Arc<Replica>,
     epoch: LeaderEpoch,
 }
 
-impl Part {
-    fn applied(&self) -> Applied {
-        Applied {
+impl PartitionCatalog {
+    fn applied(&self) -> CatalogProgress {
+        CatalogProgress {
             last_base: self.last.map(|last| last.base),
             end: self.position.next,
             epoch: self.position.epoch,
@@ -39,17 +39,17 @@ impl Part {
     }
 }
 
-impl MetadataLog {
+impl RemoteMetadataLog {
     /// Rewrites and trims a partition that this broker leads, if most of its records are obsolete.
     pub(super) async fn rewrite_if_due(
         &self,
-        followed: &Followed,
+        followed: &TopicCatalogs,
         index: i32,
         new_id: &(dyn Fn() -> SegmentId + Sync),
     ) {
         let id = TopicPartitionId { topic: followed.topic, partition: index };
         let Some(replica) = self.replicas.by_id(id) else { return };
-        let led = Led { part: followed.part(index), epoch: replica.view().leader_epoch, replica };
+        let led = LeaderPartition { part: followed.part(index), epoch: replica.view().leader_epoch, replica };
         let Some((rewrite, start)) = block_in_place(|| self.plan_rewrite(&led, new_id)) else { return };
         match self.rewrite(&led, rewrite, start).await {
             Ok(()) => {
@@ -60,7 +60,11 @@ impl MetadataLog {
     }
 
     /// Returns the rewrite if one is due, and the log start after it.
-    fn plan_rewrite(&self, led: &Led<'_>, mut new_id: &dyn Fn() -> SegmentId) -> Option<(Rewrite, Offset)> {
+    fn plan_rewrite(
+        &self,
+        led: &LeaderPartition<'_>,
+        mut new_id: &dyn Fn() -> SegmentId,
+    ) -> Option<(Rewrite, Offset)> {
         let has_kafka = self.replicas.image().brokers.values().any(|broker| !broker.runs_ottla());
         let view = led.replica.view();
         let part = led.part.read();
@@ -68,12 +72,17 @@ impl MetadataLog {
         view.is_leader.then(|| (Rewrite::new(&part.catalog, &mut new_id), start))
     }
 
-    async fn rewrite(&self, led: &Led<'_>, mut rewrite: Rewrite, start: Offset) -> Result<(), ErrorCode> {
+    async fn rewrite(
+        &self,
+        led: &LeaderPartition<'_>,
+        mut rewrite: Rewrite,
+        start: Offset,
+    ) -> Result<(), ErrorCode> {
         while !rewrite.is_done() {
-            timeout(PATIENCE, self.write_step(led, &rewrite))
+            timeout(BATCH_TIMEOUT, self.write_step(led, &rewrite))
                 .await
                 .map_err(|_| ErrorCode::REQUEST_TIMED_OUT)??;
-            rewrite.advance(FACTS_PER_BATCH);
+            rewrite.advance(ITEMS_PER_BATCH);
         }
         if led.replica.view().leader_epoch != led.epoch {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -84,14 +93,14 @@ impl MetadataLog {
 
     /// Writes the next batch as soon as the catalog has applied the whole log. Waits for the in-sync
     /// replicas.
-    async fn write_step(&self, led: &Led<'_>, rewrite: &Rewrite) -> Result<(), ErrorCode> {
+    async fn write_step(&self, led: &LeaderPartition<'_>, rewrite: &Rewrite) -> Result<(), ErrorCode> {
         let mut changes = self.changes();
         loop {
             match block_in_place(|| self.append_step(led, rewrite)) {
                 // The sender lives as long as `self`.
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE) => _ = changes.changed().await,
                 appended => {
-                    let codes = Ticket::wait_all(appended?.as_slice(), PATIENCE).await;
+                    let codes = PendingAck::wait_all(appended?.as_slice(), BATCH_TIMEOUT).await;
                     return codes.into_iter().find(|code| *code != ErrorCode::NONE).map_or(Ok(()), Err);
                 }
             }
@@ -99,12 +108,16 @@ impl MetadataLog {
     }
 
     /// Appends the next batch, unless all its segments have been deleted in the meantime. Blocks on disk I/O.
-    fn append_step(&self, led: &Led<'_>, rewrite: &Rewrite) -> Result<Option<Ticket>, ErrorCode> {
+    fn append_step(
+        &self,
+        led: &LeaderPartition<'_>,
+        rewrite: &Rewrite,
+    ) -> Result<Option<PendingAck>, ErrorCode> {
         let part = led.part.read();
-        if !part.applied().mirrors(led.epoch) {
+        if !part.applied().matches_leader_log(led.epoch) {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
         }
-        let records = rewrite.step(&part.catalog, FACTS_PER_BATCH, self.replicas.node(), self.clock.wall());
+        let records = rewrite.step(&part.catalog, ITEMS_PER_BATCH, self.replicas.node(), self.clock.wall());
         let offset = part.position.next;
         drop(part);
         (!records.is_empty())

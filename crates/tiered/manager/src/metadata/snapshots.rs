@@ -12,13 +12,13 @@ use std::{
     time::Duration,
 };
 
-use ottla_tiered_core::{Catalog, SegmentId, SnapshotHead};
+use ottla_tiered_core::{Catalog, SegmentId, SnapshotHeader};
 use ottla_types::{Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId, WarnEachMinute};
 use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::{task::spawn_blocking, time::sleep};
 use tracing::{debug, info, warn};
 
-use super::{Followed, MetadataLog, Part, Position};
+use super::{PartitionCatalog, ReadPosition, RemoteMetadataLog, TopicCatalogs};
 
 /// Shortest time between two checks for due snapshots.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -35,7 +35,7 @@ const SEGMENTS_PER_RECORD: usize = 16;
 /// cost no memory.
 const BUFFER_BYTES: usize = 33 << 20;
 
-impl Part {
+impl PartitionCatalog {
     fn is_snapshot_due(&self) -> bool {
         // A snapshot must contain only what the topic says, so wait until all anticipated deletions are
         // confirmed.
@@ -46,9 +46,9 @@ impl Part {
     }
 }
 
-impl MetadataLog {
+impl RemoteMetadataLog {
     /// Loads the available snapshots of a topic with `count` partitions. Blocks on disk I/O.
-    pub(super) fn load_all(&self, topic: TopicId, count: usize) -> Followed {
+    pub(super) fn load_all(&self, topic: TopicId, count: usize) -> TopicCatalogs {
         let count = i32::try_from(count).unwrap_or(i32::MAX);
         let load = |partition| self.load(TopicPartitionId { topic, partition }, count).unwrap_or_default();
         let parts: Vec<_> = (0..count).map(load).collect();
@@ -56,10 +56,10 @@ impl MetadataLog {
         if segments > 0 {
             info!("Loaded {segments} remote segments from snapshots");
         }
-        Followed { topic, parts: parts.into_iter().map(RwLock::new).collect() }
+        TopicCatalogs { topic, parts: parts.into_iter().map(RwLock::new).collect() }
     }
 
-    fn load(&self, source: TopicPartitionId, partitions: i32) -> Option<Part> {
+    fn load(&self, source: TopicPartitionId, partitions: i32) -> Option<PartitionCatalog> {
         let path = self.snapshot_path(source.partition)?;
         let read = match read_file(&path) {
             Ok(bytes) => Catalog::from_snapshot(&bytes).map_err(|error| error.to_string()),
@@ -73,13 +73,13 @@ impl MetadataLog {
             );
         };
         let (head, catalog) = read.inspect_err(report).ok()?;
-        (head.source == source && head.partitions == partitions).then(|| Part {
+        (head.source == source && head.partitions == partitions).then(|| PartitionCatalog {
             catalog,
-            position: Position { next: head.last.next, epoch: head.last.epoch },
+            position: ReadPosition { next: head.last.next, epoch: head.last.epoch },
             last: Some(head.last),
             is_unverified: true,
             first_skipped: head.first_skipped,
-            ..Part::default()
+            ..PartitionCatalog::default()
         })
     }
 
@@ -109,12 +109,12 @@ impl MetadataLog {
     }
 
     /// Stores the snapshot of one partition, and trims that partition. Blocks on disk I/O.
-    fn save(&self, followed: &Followed, index: i32) -> Result<(), String> {
+    fn save(&self, followed: &TopicCatalogs, index: i32) -> Result<(), String> {
         let mut part = followed.part(index).write();
         let (true, Some(last)) = (part.is_snapshot_due(), part.last) else { return Ok(()) };
         part.unsaved = 0;
         let part = RwLockWriteGuard::downgrade(part);
-        let head = SnapshotHead {
+        let head = SnapshotHeader {
             source: TopicPartitionId { topic: followed.topic, partition: index },
             partitions: followed.count(),
             last,
@@ -129,7 +129,7 @@ impl MetadataLog {
     }
 
     /// Deletes the records before `first_needed`, if this broker leads their partition.
-    fn trim(&self, head: &SnapshotHead, first_needed: Offset) {
+    fn trim(&self, head: &SnapshotHeader, first_needed: Offset) {
         let Some(replica) = self.replicas.by_id(head.source) else { return };
         let view = replica.view();
         if view.is_leader

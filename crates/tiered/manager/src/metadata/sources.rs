@@ -2,11 +2,11 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use ottla_client::{Client, Error, FetchOptions, PeerOptions, Spec};
+use ottla_client::{Client, Error, FetchOptions, OffsetSpec, PeerOptions};
 use ottla_codec::messages::fetch_response::PartitionData;
 use ottla_membership::{
     broker_client,
-    internal_topic::{LeaderRead, Position, VerifiedBatches, wait_for_records},
+    internal_topic::{LeaderRead, ReadPosition, VerifiedBatches, wait_for_records},
 };
 use ottla_records::{Batches, batches, batches_lenient};
 use ottla_replica_manager::{Replica, ReplicaManager};
@@ -14,7 +14,7 @@ use ottla_types::{
     ErrorCode, NodeId, Offset, REMOTE_METADATA_TOPIC, TopicId, TopicPartition, TopicPartitionId,
 };
 
-use super::{MetadataLog, explain};
+use super::{RemoteMetadataLog, explain};
 
 /// Longest time in ms that one read waits for new records.
 const WAIT_MS: u16 = 5_000;
@@ -30,13 +30,13 @@ const RESPONSE_BYTES: i32 = 512 << 10;
 
 /// A partition to read, and the position to read it from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct FetchTarget {
     pub(super) index: i32,
-    pub(super) from: Position,
+    pub(super) from: ReadPosition,
 }
 
 /// Result of reading one partition.
-pub(super) enum Read {
+pub(super) enum PartitionRead {
     /// Committed batches.
     Batches { read: VerifiedBatches, high_watermark: Offset },
     /// The leader's log does not continue the applied records. Reading begins again at this offset.
@@ -44,7 +44,7 @@ pub(super) enum Read {
 }
 
 /// A read, or the reason for its failure with the remedy.
-type Outcome = Result<Read, String>;
+type Outcome = Result<PartitionRead, String>;
 
 /// The leader of some partitions. It may be this broker.
 pub(crate) struct Source {
@@ -57,7 +57,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub(super) fn new(log: &MetadataLog, topic: TopicId, leader: NodeId, indexes: Vec<i32>) -> Self {
+    pub(super) fn new(log: &RemoteMetadataLog, topic: TopicId, leader: NodeId, indexes: Vec<i32>) -> Self {
         let peers = PeerOptions { request_timeout: TIMEOUT, ..log.peers.clone() };
         let client = broker_client(log.replicas.clone(), peers, &log.listener);
         Self { indexes, topic, leader, replicas: log.replicas.clone(), client }
@@ -68,7 +68,7 @@ impl Source {
     ///
     /// # Errors
     /// The reason why the leader does not answer, with the remedy.
-    pub(super) async fn read(&self, wanted: &[Wanted], may_wait: bool) -> Result<Vec<Outcome>, String> {
+    pub(super) async fn read(&self, wanted: &[FetchTarget], may_wait: bool) -> Result<Vec<Outcome>, String> {
         let wait_ms = if may_wait { WAIT_MS } else { 0 };
         if self.leader == self.replicas.node() {
             Ok(self.read_here(wanted, wait_ms).await)
@@ -77,7 +77,7 @@ impl Source {
         }
     }
 
-    async fn read_here(&self, wanted: &[Wanted], wait_ms: u16) -> Vec<Outcome> {
+    async fn read_here(&self, wanted: &[FetchTarget], wait_ms: u16) -> Vec<Outcome> {
         let positions: Option<Vec<_>> =
             wanted.iter().map(|one| Some((self.replica(one)?, one.from))).collect();
         if let Some(positions) = positions
@@ -89,7 +89,7 @@ impl Source {
         let mut reads = Vec::new();
         for one in wanted {
             let read = self.read_replica(one);
-            if let Ok(Read::Batches { read, .. }) = &read {
+            if let Ok(PartitionRead::Batches { read, .. }) = &read {
                 bytes += read.bytes();
             }
             reads.push(read);
@@ -100,22 +100,22 @@ impl Source {
         reads
     }
 
-    fn replica(&self, one: &Wanted) -> Option<Arc<Replica>> {
+    fn replica(&self, one: &FetchTarget) -> Option<Arc<Replica>> {
         self.replicas.by_id(TopicPartitionId { topic: self.topic, partition: one.index })
     }
 
-    fn read_replica(&self, one: &Wanted) -> Outcome {
+    fn read_replica(&self, one: &FetchTarget) -> Outcome {
         let failed = |error| explain(self.leader, one.index, error);
         let replica = self.replica(one).ok_or_else(|| failed(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
         match LeaderRead::read(&replica, one.from, PARTITION_BYTES as usize) {
             Ok(found) => verified(one, batches(found.batches), found.next, found.view.high_watermark),
-            Err(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(Read::Restart(replica.view().log_start)),
+            Err(ErrorCode::OFFSET_OUT_OF_RANGE) => Ok(PartitionRead::Restart(replica.view().log_start)),
             Err(error) => Err(failed(error)),
         }
     }
 
-    async fn fetch(&self, wanted: &[Wanted], wait_ms: i32) -> Result<Vec<Outcome>, Error> {
-        let position = |one: &Wanted| ottla_client::Position {
+    async fn fetch(&self, wanted: &[FetchTarget], wait_ms: i32) -> Result<Vec<Outcome>, Error> {
+        let position = |one: &FetchTarget| ottla_client::Position {
             at: TopicPartition::new(REMOTE_METADATA_TOPIC, one.index),
             offset: one.from.next,
             last_epoch: one.from.epoch,
@@ -126,7 +126,7 @@ impl Source {
             wait_ms,
             max_bytes: RESPONSE_BYTES,
             partition_bytes: PARTITION_BYTES,
-            is_committed: false,
+            read_committed: false,
         };
         let answers = self.client.fetch(self.leader, from, options).await?;
         let mut answers: HashMap<_, _> = answers.into_iter().map(|(at, data)| (at.partition, data)).collect();
@@ -137,12 +137,12 @@ impl Source {
         Ok(reads)
     }
 
-    async fn fetched(&self, one: &Wanted, answer: Option<PartitionData>) -> Outcome {
+    async fn fetched(&self, one: &FetchTarget, answer: Option<PartitionData>) -> Outcome {
         let failed = |error| explain(self.leader, one.index, error);
         let answer = answer.ok_or_else(|| failed(ErrorCode::UNKNOWN_SERVER_ERROR))?;
         match ErrorCode(answer.error_code) {
             ErrorCode::NONE if answer.diverging_epoch.epoch >= 0 => {
-                Ok(Read::Restart(answer.log_start_offset.max(0)))
+                Ok(PartitionRead::Restart(answer.log_start_offset.max(0)))
             }
             ErrorCode::NONE if answer.high_watermark < 0 || answer.preferred_read_replica.0 >= 0 => {
                 Err(failed(ErrorCode::NOT_LEADER_OR_FOLLOWER))
@@ -152,7 +152,7 @@ impl Source {
                 verified(one, batches, one.from.next, answer.high_watermark)
             }
             ErrorCode::OFFSET_OUT_OF_RANGE => {
-                self.log_start(one.index).await.map(Read::Restart).map_err(failed)
+                self.log_start(one.index).await.map(PartitionRead::Restart).map_err(failed)
             }
             error => Err(failed(error)),
         }
@@ -162,13 +162,13 @@ impl Source {
     /// error.
     async fn log_start(&self, index: i32) -> Result<Offset, ErrorCode> {
         let at = TopicPartition::new(REMOTE_METADATA_TOPIC, index);
-        let start = self.client.offsets_at(vec![(at.clone(), self.leader)], Spec::EARLIEST).await[&at]?;
+        let start = self.client.offsets_at(vec![(at.clone(), self.leader)], OffsetSpec::EARLIEST).await[&at]?;
         if start >= 0 { Ok(start) } else { Err(ErrorCode::UNKNOWN_SERVER_ERROR) }
     }
 }
 
-fn verified(one: &Wanted, batches: Batches, next: Offset, high_watermark: Offset) -> Outcome {
+fn verified(one: &FetchTarget, batches: Batches, next: Offset, high_watermark: Offset) -> Outcome {
     let read = VerifiedBatches::verify(batches, one.from, next);
     let read = read.map_err(|reason| format!("partition {} has failed. {reason}", one.index))?;
-    Ok(Read::Batches { read, high_watermark })
+    Ok(PartitionRead::Batches { read, high_watermark })
 }

@@ -12,7 +12,7 @@ use ottla_membership::{
 use ottla_metadata::ImageCell;
 use ottla_types::REMOTE_METADATA_TOPIC;
 
-use super::MetadataLog;
+use super::RemoteMetadataLog;
 
 /// Size of the topic's segments in bytes. It is small because trimming frees disk space only in whole
 /// segments.
@@ -23,7 +23,7 @@ const CREATION_REMEDY: &str = "Tiered storage waits for it. Start all brokers, o
     offsets.topic.replication.factor. With an authorizer, allow Create on the topic for the brokers' \
     principal";
 
-impl MetadataLog {
+impl RemoteMetadataLog {
     /// Signals that a tiered partition needs the topic, which is then created if it is missing.
     pub(crate) fn want_topic(&self) {
         self.wants_topic.notify_one();

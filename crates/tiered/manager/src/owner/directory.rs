@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ottla_bucket::{Bucket, BucketError, Listed};
+use ottla_bucket::{Bucket, BucketError, ObjectInfo};
 use ottla_tiered_core::{
     format,
-    owner::{Claim, Claims, MAX_OBJECT_BYTES, Object},
+    owner::{Claim, Claims, MAX_OBJECT_BYTES, OwnerObject},
 };
 use ottla_types::Millis;
 
 /// One listing of the directory, with the contents of its claims.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
-    pub(super) objects: Vec<(Object, Listed)>,
+    pub(super) objects: Vec<(OwnerObject, ObjectInfo)>,
     pub(super) claims: Claims,
 }
 
@@ -20,9 +20,9 @@ impl Directory {
     /// Lists the directory again. Claims never change, so only new and corrupt ones are read.
     pub(super) async fn refresh(&mut self, bucket: &Bucket) -> Result<(), BucketError> {
         let mut new = Self::default();
-        for listed in bucket.list(&Object::directory(bucket.prefix())).await? {
-            let Some(object) = Object::parse(bucket.prefix(), &listed.name) else { continue };
-            if let Object::Claim(generation) = object {
+        for listed in bucket.list(&OwnerObject::directory(bucket.prefix())).await? {
+            let Some(object) = OwnerObject::parse(bucket.prefix(), &listed.name) else { continue };
+            if let OwnerObject::Claim(generation) = object {
                 let claim = match self.claims.0.get(&generation) {
                     Some(Some(known)) if self.find(object) == Some(&listed) => Some(known.clone()),
                     _ => Claim::decode(&read(bucket, object).await?),
@@ -37,17 +37,17 @@ impl Directory {
 
     /// Returns the store's time of the restore that created the owning cluster, if there was one.
     pub(super) fn restored_at(&self) -> Option<Millis> {
-        self.find(Object::Claim(self.claims.restore_of_owner()?)).map(|listed| listed.modified)
+        self.find(OwnerObject::Claim(self.claims.restore_of_owner()?)).map(|listed| listed.modified)
     }
 
-    pub(super) fn find(&self, wanted: Object) -> Option<&Listed> {
+    pub(super) fn find(&self, wanted: OwnerObject) -> Option<&ObjectInfo> {
         self.objects.iter().find(|(object, _)| *object == wanted).map(|(_, listed)| listed)
     }
 }
 
 /// Reads an object. A missing or oversized one is returned as empty, so that it fails to parse as a claim or
 /// heartbeat. Fails if the object has a newer format.
-pub(super) async fn read(bucket: &Bucket, object: Object) -> Result<Bytes, BucketError> {
+pub(super) async fn read(bucket: &Bucket, object: OwnerObject) -> Result<Bytes, BucketError> {
     let name = object.name(bucket.prefix());
     match bucket.get(&name, MAX_OBJECT_BYTES).await {
         Ok(json) => format::check_json(&name, &json).map(|()| json).map_err(BucketError::Unusable),

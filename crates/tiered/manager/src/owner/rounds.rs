@@ -12,7 +12,10 @@ use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::ReplicaManager;
 use ottla_tiered_core::{
     names::ObjectNames,
-    owner::{Claim, CloneWatch, Clones, Generation, Heartbeat, Identity, Object, heartbeat_interval_ms},
+    owner::{
+        Claim, CloneStatus, CloneWatch, ClusterIdentity, Generation, Heartbeat, OwnerObject,
+        heartbeat_interval_ms,
+    },
 };
 use ottla_types::{Clock, Millis, WarnEachMinute, millis};
 use tokio::{
@@ -22,10 +25,10 @@ use tokio::{
 use tracing::{info, warn};
 
 use super::{
-    CLONED, Owner, Ownership, Round, Verdict,
+    CLONED, Owner, Ownership, OwnershipStatus, Round,
     directory::{self, Directory},
 };
-use crate::{Counts, metadata::MetadataLog};
+use crate::{TieringMetrics, metadata::RemoteMetadataLog};
 
 /// Maximum number of partitions whose last segment is looked up before this cluster claims a bucket that has
 /// no owner.
@@ -39,18 +42,18 @@ const PAUSE: Duration = Duration::from_millis(5);
 const AFTER_CONFIGS_MS: i64 = 1000;
 
 /// The parts of the broker that the rounds use.
-pub(crate) struct RoundParts<'a> {
+pub(crate) struct RoundContext<'a> {
     pub(crate) owner: &'a Owner,
     pub(crate) bucket: &'a Bucket,
     pub(crate) image: &'a Arc<ImageCell>,
-    pub(crate) metadata: &'a MetadataLog,
+    pub(crate) metadata: &'a RemoteMetadataLog,
     pub(crate) replicas: &'a ReplicaManager,
-    pub(crate) counts: &'a Counts,
+    pub(crate) counts: &'a TieringMetrics,
     pub(crate) clock: &'a dyn Clock,
 }
 
 struct Rounds<'a> {
-    parts: &'a RoundParts<'a>,
+    parts: &'a RoundContext<'a>,
     directory: Directory,
     /// The last heartbeat that this process has tried to write.
     heartbeat: Heartbeat,
@@ -67,7 +70,7 @@ struct Rounds<'a> {
 
 /// Runs a round for each heartbeat, and for the callers that wait. Never returns. `process` is a random
 /// number that distinguishes the heartbeats of this process from those of a clone.
-pub(crate) async fn run(parts: &RoundParts<'_>, process: u64) {
+pub(crate) async fn run(parts: &RoundContext<'_>, process: u64) {
     let owner = parts.owner;
     let mut rounds = Rounds {
         parts,
@@ -84,7 +87,7 @@ pub(crate) async fn run(parts: &RoundParts<'_>, process: u64) {
         let number = owner.begun.fetch_add(1, Ordering::SeqCst) + 1;
         let catalogs = parts.metadata.changes();
         let verdict =
-            Box::pin(rounds.round()).await.unwrap_or_else(|error| Verdict::Failed(error.to_string()));
+            Box::pin(rounds.round()).await.unwrap_or_else(|error| OwnershipStatus::Failed(error.to_string()));
         rounds.report(&verdict);
         owner.last.send_replace(Round {
             number,
@@ -103,9 +106,9 @@ pub(crate) async fn run(parts: &RoundParts<'_>, process: u64) {
 impl Rounds<'_> {
     /// Runs one round. The claims are read after the heartbeat is written, so that either a concurrent
     /// takeover sees the heartbeat, or this broker sees its claim.
-    async fn round(&mut self) -> Result<Verdict, BucketError> {
+    async fn round(&mut self) -> Result<OwnershipStatus, BucketError> {
         let bucket = self.parts.bucket;
-        let Some(identity) = self.parts.owner.identity() else { return Ok(Verdict::Waits) };
+        let Some(identity) = self.parts.owner.identity() else { return Ok(OwnershipStatus::CatalogNotReady) };
         let owned = self.directory.claims.generation_of(&identity).ok();
         if let Some(generation) = owned {
             self.beat_if_due(generation).await?;
@@ -117,39 +120,42 @@ impl Rounds<'_> {
             return Ok(obstacle);
         }
         Ok(match (self.directory.claims.generation_of(&identity), self.watch) {
-            (Err(reason), _) => Verdict::Refused(reason),
+            (Err(reason), _) => OwnershipStatus::Refused(reason),
             (Ok(generation), Some((_, watch))) if owned == Some(generation) => self.owns(generation, &watch),
-            (Ok(_), _) => Verdict::Begins,
+            (Ok(_), _) => OwnershipStatus::AwaitingHeartbeat,
         })
     }
 
-    fn owns(&mut self, generation: Generation, watch: &CloneWatch) -> Verdict {
-        let object = Object::Heartbeat(generation, self.parts.replicas.node());
+    fn owns(&mut self, generation: Generation, watch: &CloneWatch) -> OwnershipStatus {
+        let object = OwnerObject::Heartbeat(generation, self.parts.replicas.node());
         let Some(listed) = self.directory.find(object) else {
             self.written = None;
             let name = object.name(self.parts.bucket.prefix());
-            return Verdict::Failed(format!(
+            return OwnershipStatus::Failed(format!(
                 "the store does not list {name} after its write. Check the store"
             ));
         };
         self.store_now = Some(listed.modified);
-        let has_hold = self.directory.find(Object::Hold(generation)).is_some();
+        let has_hold = self.directory.find(OwnerObject::Hold(generation)).is_some();
         match watch.clones() {
-            Clones::This => Verdict::Refused(CLONED.to_owned()),
-            clones => Verdict::Owns(Ownership { generation, clones, has_hold }),
+            CloneStatus::This => OwnershipStatus::Refused(CLONED.to_owned()),
+            clones => OwnershipStatus::Owns(Ownership { generation, clones, has_hold }),
         }
     }
 
     /// Writes the first claim of a bucket that has no owner. Returns a verdict instead if this may not be the
     /// store that holds the catalog's segments.
-    async fn claim_unowned(&mut self, identity: &Identity) -> Result<Option<Verdict>, BucketError> {
-        let RoundParts { bucket, metadata, .. } = *self.parts;
+    async fn claim_unowned(
+        &mut self,
+        identity: &ClusterIdentity,
+    ) -> Result<Option<OwnershipStatus>, BucketError> {
+        let RoundContext { bucket, metadata, .. } = *self.parts;
         if !metadata.is_read(identity.incarnation) {
-            return Ok(Some(Verdict::Waits));
+            return Ok(Some(OwnershipStatus::CatalogNotReady));
         }
         let samples = self.sample_manifests();
         if samples.is_empty() && self.has_lost_records() {
-            return Ok(Some(Verdict::Refused(
+            return Ok(Some(OwnershipStatus::Refused(
                 "the bucket has no owner, and this broker has lost records. Check ottla.remote.storage.url and \
                  its mount. If they are right, run ottla remote claim"
                     .to_owned(),
@@ -163,13 +169,13 @@ impl Rounds<'_> {
             }
         }
         if let Some(name) = missing {
-            return Ok(Some(Verdict::Refused(format!(
+            return Ok(Some(OwnershipStatus::Refused(format!(
                 "the bucket has no owner, and lacks this cluster's segments, such as {name}. Give all brokers \
                  the same ottla.remote.storage.url. If the old bucket is lost, run ottla remote claim"
             ))));
         }
         let claim = Claim { identity: identity.clone(), parent: None };
-        bucket.create(&Object::Claim(1).name(bucket.prefix()), claim.encode()).await?;
+        bucket.create(&OwnerObject::Claim(1).name(bucket.prefix()), claim.encode()).await?;
         self.directory.refresh(bucket).await?;
         Ok(None)
     }
@@ -185,7 +191,7 @@ impl Rounds<'_> {
     }
 
     fn sample_manifests(&self) -> Vec<String> {
-        let RoundParts { bucket, metadata, .. } = *self.parts;
+        let RoundContext { bucket, metadata, .. } = *self.parts;
         let manifest = |id| {
             let last = metadata.with(id, |segments| segments.finished().next_back())??;
             ObjectNames::of(bucket.prefix(), &last).ok().map(|names| names.manifest)
@@ -195,22 +201,22 @@ impl Rounds<'_> {
 
     /// Reads this broker's heartbeat, and replaces it.
     async fn beat_if_due(&mut self, generation: Generation) -> Result<(), BucketError> {
-        let RoundParts { bucket, replicas, clock, .. } = *self.parts;
+        let RoundContext { bucket, replicas, clock, .. } = *self.parts;
         let now = clock.ticks();
         let watch = self.watch.filter(|(watched, _)| *watched == generation).map(|(_, watch)| watch);
         if watch.is_some() && now < self.next_beat() {
             return Ok(());
         }
         self.written = None;
-        let object = Object::Heartbeat(generation, replicas.node());
+        let object = OwnerObject::Heartbeat(generation, replicas.node());
         let found = Heartbeat::decode(&directory::read(bucket, object).await?);
         let image = self.parts.image.get();
         self.advance(&image);
         // Ignore the heartbeat of a running clone, which has its own metadata log with unrelated offsets.
         let earlier = found.filter(|found| watch.is_none() || found.process == self.heartbeat.process);
-        if earlier.is_some_and(|earlier| self.heartbeat.went_back_from(&earlier, image.configs_offset)) {
+        if earlier.is_some_and(|earlier| self.heartbeat.is_rollback_of(&earlier, image.configs_offset)) {
             // Write the hold first, because the new heartbeat overwrites the evidence of the rollback.
-            bucket.put(&Object::Hold(generation).name(bucket.prefix()), Bytes::new()).await?;
+            bucket.put(&OwnerObject::Hold(generation).name(bucket.prefix()), Bytes::new()).await?;
         }
         let mut watch =
             watch.unwrap_or_else(|| CloneWatch::new(self.heartbeat.process, found, clock.ticks()));
@@ -247,18 +253,18 @@ impl Rounds<'_> {
     }
 
     /// Waits until the next periodic round is due.
-    async fn pause(&self, verdict: &Verdict, mut catalogs: Receiver<()>) {
+    async fn pause(&self, verdict: &OwnershipStatus, mut catalogs: Receiver<()>) {
         let interval = millis(self.interval_ms());
         let mut images = self.parts.image.watch();
         match verdict {
-            Verdict::Begins => {}
-            Verdict::Waits => _ = timeout(interval, catalogs.changed()).await,
+            OwnershipStatus::AwaitingHeartbeat => {}
+            OwnershipStatus::CatalogNotReady => _ = timeout(interval, catalogs.changed()).await,
             // Retry early, so that one failed request does not make this broker look stopped.
-            Verdict::Failed(_) => sleep(interval / 4).await,
-            Verdict::Refused(_) => sleep(interval).await,
-            Verdict::Owns(_) => {
-                while let rest_ms @ 1.. = self.next_beat().since(self.parts.clock.ticks()) {
-                    let _ = timeout(millis(rest_ms), images.changed()).await;
+            OwnershipStatus::Failed(_) => sleep(interval / 4).await,
+            OwnershipStatus::Refused(_) => sleep(interval).await,
+            OwnershipStatus::Owns(_) => {
+                while let pause_ms @ 1.. = self.next_beat().since(self.parts.clock.ticks()) {
+                    let _ = timeout(millis(pause_ms), images.changed()).await;
                 }
             }
         }
@@ -266,27 +272,29 @@ impl Rounds<'_> {
 
     /// Updates the metrics, and logs when a problem begins or ends. Failures of the store are logged by the
     /// callers.
-    fn report(&self, verdict: &Verdict) {
-        let RoundParts { bucket, counts, clock, .. } = *self.parts;
+    fn report(&self, verdict: &OwnershipStatus) {
+        let RoundContext { bucket, counts, clock, .. } = *self.parts;
         match verdict {
-            Verdict::Waits | Verdict::Begins | Verdict::Failed(_) => {}
-            Verdict::Refused(reason) => {
+            OwnershipStatus::CatalogNotReady
+            | OwnershipStatus::AwaitingHeartbeat
+            | OwnershipStatus::Failed(_) => {}
+            OwnershipStatus::Refused(reason) => {
                 counts.not_owner.set(1);
                 if self.refused.warns(clock.ticks()) {
                     warn!("This broker will not upload, offload or delete segments in {bucket}: {reason}");
                 }
             }
-            Verdict::Owns(ownership) => {
+            OwnershipStatus::Owns(ownership) => {
                 counts.not_owner.set(0);
-                counts.deletions_held.set(ownership.hold().is_some().into());
-                if self.refused.ends() {
+                counts.deletions_suspended.set(ownership.hold().is_some().into());
+                if self.refused.resolve() {
                     info!("This cluster owns {bucket} now, in generation {}", ownership.generation);
                 }
                 match ownership.hold() {
                     Some(reason) if self.held.warns(clock.ticks()) => {
                         warn!("This broker has suspended deletions in {bucket}: {reason}");
                     }
-                    None if self.held.ends() => info!("This broker has resumed deletions in {bucket}"),
+                    None if self.held.resolve() => info!("This broker has resumed deletions in {bucket}"),
                     _ => {}
                 }
             }

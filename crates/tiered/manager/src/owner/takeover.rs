@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
-use ottla_tiered_core::owner::{Claim, Claims, Generation, Heartbeat, Identity, Object, silence_ms};
+use ottla_tiered_core::owner::{
+    Claim, Claims, ClusterIdentity, Generation, Heartbeat, OwnerObject, silence_ms,
+};
 use ottla_types::{Millis, NodeId, millis};
 use tokio::time::{Instant, sleep};
 
@@ -108,12 +110,12 @@ impl Takeover {
     pub fn fence<'a>(
         &'a self,
         bucket: &'a Bucket,
-        identity: Identity,
+        identity: ClusterIdentity,
         parent: Option<Generation>,
     ) -> BoxFuture<'a, Result<Generation, String>> {
         Box::pin(async move {
             let newest = self.claims.newest().unwrap_or(0);
-            let name = |generation| Object::Claim(generation).name(bucket.prefix());
+            let name = |generation| OwnerObject::Claim(generation).name(bucket.prefix());
             let next =
                 newest.checked_add(1).ok_or_else(|| format!("{} is invalid. Delete it", name(newest)))?;
             match bucket.create(&name(next), Claim { identity, parent }.encode()).await {
@@ -129,11 +131,11 @@ impl Takeover {
 
 async fn heartbeats(bucket: &Bucket, of: Option<Generation>) -> Result<BTreeMap<NodeId, Bytes>, String> {
     let listing =
-        bucket.list(&Object::directory(bucket.prefix())).await.map_err(|error| error.to_string())?;
+        bucket.list(&OwnerObject::directory(bucket.prefix())).await.map_err(|error| error.to_string())?;
     let mut heartbeats = BTreeMap::new();
     for listed in listing {
-        if let Some(object @ Object::Heartbeat(generation, node)) =
-            Object::parse(bucket.prefix(), &listed.name)
+        if let Some(object @ OwnerObject::Heartbeat(generation, node)) =
+            OwnerObject::parse(bucket.prefix(), &listed.name)
             && Some(generation) == of
         {
             heartbeats

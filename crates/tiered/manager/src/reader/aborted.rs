@@ -10,17 +10,17 @@ use std::{
 };
 
 use ottla_storage_core::{AbortedTransaction, Lineage};
-use ottla_tiered_core::Segments;
+use ottla_tiered_core::PartitionSegments;
 use ottla_types::{Millis, Offset};
 
 use super::{
-    caches::{Answer, Caches, Gathered, ReadId, Walk, version},
+    caches::{AbortScan, CachePoll, Caches, GatheredBatches, ReadId, latest_epoch},
     chain::next_segment,
-    objects::Layout,
+    objects::SegmentLayout,
 };
 
 /// Returns the aborted transactions of a segment whose markers are in `offsets`.
-fn ending_in<'a>(layout: &'a Layout, offsets: &Range<Offset>) -> &'a [AbortedTransaction] {
+fn ending_in<'a>(layout: &'a SegmentLayout, offsets: &Range<Offset>) -> &'a [AbortedTransaction] {
     let all = &layout.indexes.aborted;
     let later = &all[all.partition_point(|one| one.last_offset < offsets.start)..];
     &later[..later.partition_point(|one| one.last_offset < offsets.end)]
@@ -28,7 +28,12 @@ fn ending_in<'a>(layout: &'a Layout, offsets: &Range<Offset>) -> &'a [AbortedTra
 
 /// Adds to `out` the aborted transactions that begin before `end` and whose markers are in `offsets` of a
 /// segment. Returns true if no later marker in the log can abort a record before `end`.
-fn collect(layout: &Layout, offsets: &Range<Offset>, end: Offset, out: &mut Vec<AbortedTransaction>) -> bool {
+fn collect(
+    layout: &SegmentLayout,
+    offsets: &Range<Offset>,
+    end: Offset,
+    out: &mut Vec<AbortedTransaction>,
+) -> bool {
     for one in ending_in(layout, offsets) {
         if one.first_offset < end {
             out.push(*one);
@@ -46,7 +51,7 @@ fn collect(layout: &Layout, offsets: &Range<Offset>, end: Offset, out: &mut Vec<
 /// True if the log contains the segment up to its end, and the segment records that transactions that are
 /// open at its end were aborted later. A read must stop there, because later remote segments may not know
 /// where these transactions end.
-pub(super) fn has_later_aborts(layout: &Layout, offsets: &Range<Offset>) -> bool {
+pub(super) fn has_later_aborts(layout: &SegmentLayout, offsets: &Range<Offset>) -> bool {
     layout.indexes.are_open_aborted
         && offsets.end == layout.segment.offsets.end
         && layout.indexes.producers.open_before(offsets.end).next().is_some()
@@ -57,7 +62,7 @@ impl Caches {
     /// demand its own layout, because that could evict the layout that the walk needs.
     pub(super) fn resume_walk(
         &mut self,
-        segments: &Segments,
+        segments: &PartitionSegments,
         log: &Lineage,
         id: ReadId,
         now: Millis,
@@ -80,20 +85,20 @@ impl Caches {
     /// after the local log start.
     pub(super) fn aborted(
         &mut self,
-        segments: &Segments,
+        segments: &PartitionSegments,
         log: &Lineage,
-        (id, read): (Option<ReadId>, &Gathered),
+        (id, read): (Option<ReadId>, &GatheredBatches),
         now: Millis,
-    ) -> Answer<Vec<AbortedTransaction>> {
+    ) -> CachePoll<Vec<AbortedTransaction>> {
         let end = read.records.end;
         let mut aborted = Vec::new();
         let is_complete =
             read.segments.iter().any(|(layout, offsets)| collect(layout, offsets, end, &mut aborted));
         if !is_complete && let Some((layout, offsets)) = read.segments.last() {
             // All reads of the segment share one walk.
-            let key = (layout.segment.id, version(log), offsets.end);
+            let key = (layout.segment.id, latest_epoch(log), offsets.end);
             let known = self.walks.get(key, now).cloned();
-            let mut walk = known.unwrap_or(Walk { aborted: Vec::new(), next: offsets.end });
+            let mut walk = known.unwrap_or(AbortScan { aborted: Vec::new(), next: offsets.end });
             let walked = self.walk(segments, log, &mut walk, offsets.end, now);
             aborted.extend(walk.aborted.iter().filter(|one| one.first_offset < end));
             self.walks.insert(key, walk, now);
@@ -117,12 +122,12 @@ impl Caches {
     /// the latest.
     fn walk(
         &mut self,
-        segments: &Segments,
+        segments: &PartitionSegments,
         log: &Lineage,
-        walk: &mut Walk,
+        walk: &mut AbortScan,
         end: Offset,
         now: Millis,
-    ) -> Answer<()> {
+    ) -> CachePoll<()> {
         while let Some(found) = next_segment(segments, log, walk.next, |segment| !segment.has_no_aborts)? {
             walk.next = found.offsets.start;
             let layout = ready!(self.layout(&found.segment, now))?;

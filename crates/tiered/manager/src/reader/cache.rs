@@ -53,16 +53,16 @@ pub(super) struct Limits {
 
 /// The cause of a failed download.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum DownloadFailure {
     /// The object is missing, truncated or corrupt. Readers get an error.
-    Damage,
+    Corruption,
     /// The object store is slow or down, or rejects the request. Readers wait.
     Store,
 }
 
 /// The last download found the object missing or corrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Damaged;
+pub(super) struct Corrupt;
 
 /// Work for the driver.
 pub(super) struct Effects<K, V, J> {
@@ -85,7 +85,7 @@ impl<K, V, J> Default for Effects<K, V, J> {
 enum State<V> {
     Loading,
     Ready { value: V, protected_until: Millis, is_spent: bool },
-    Failed { failure: Failure, until: Millis },
+    Failed { failure: DownloadFailure, until: Millis },
 }
 
 struct Entry<V> {
@@ -163,13 +163,15 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
         (job, bytes): (&J, u64),
         waiter: TopicPartitionId,
         now: Millis,
-    ) -> Poll<Result<V, Damaged>> {
+    ) -> Poll<Result<V, Corrupt>> {
         if let Some(entry) = self.entries.get_mut(&key) {
             entry.used = now;
             match &entry.state {
                 State::Ready { value, .. } => return Poll::Ready(Ok(value.clone())),
                 State::Failed { until, .. } if *until <= now => {}
-                State::Failed { failure: Failure::Damage, .. } => return Poll::Ready(Err(Damaged)),
+                State::Failed { failure: DownloadFailure::Corruption, .. } => {
+                    return Poll::Ready(Err(Corrupt));
+                }
                 State::Failed { .. } | State::Loading => {
                     entry.waiter = Some(waiter);
                     return Poll::Pending;
@@ -194,7 +196,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
             entry.used = now;
             match entry.state {
                 State::Loading | State::Ready { .. } => return true,
-                State::Failed { failure: Failure::Store, until } if until <= now => {}
+                State::Failed { failure: DownloadFailure::Store, until } if until <= now => {}
                 State::Failed { .. } => return false,
             }
         }
@@ -225,7 +227,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
     }
 
     /// Completes a download, with either the value and its size in bytes, or a failure.
-    pub(super) fn finish(&mut self, key: K, result: Result<(V, u64), Failure>, now: Millis) {
+    pub(super) fn finish(&mut self, key: K, result: Result<(V, u64), DownloadFailure>, now: Millis) {
         let Some(entry) = self.entries.get_mut(&key) else { return };
         self.running -= 1;
         self.bytes -= entry.bytes;
@@ -357,7 +359,7 @@ mod tests {
     }
 
     /// Demands a key for the partition with the same number.
-    fn demand(cache: &mut Numbers, key: i32, now: Millis) -> Poll<Result<i32, Damaged>> {
+    fn demand(cache: &mut Numbers, key: i32, now: Millis) -> Poll<Result<i32, Corrupt>> {
         cache.demand(key, (&(), MIB), TopicPartitionId { topic: TopicId::default(), partition: key }, now)
     }
 
@@ -424,13 +426,13 @@ mod tests {
     }
 
     #[test]
-    fn pauses_longer_when_damage_stays() {
+    fn pauses_longer_when_corruption_stays() {
         let mut cache = cache(2);
         let mut now = START;
         for pause in [500, 1000, 2000, 4000, 8000, 8000] {
             assert!(demand(&mut cache, 1, now).is_pending());
-            cache.finish(1, Err(Failure::Damage), now);
-            assert_eq!(demand(&mut cache, 1, now.plus(pause - 1)), Poll::Ready(Err(Damaged)));
+            cache.finish(1, Err(DownloadFailure::Corruption), now);
+            assert_eq!(demand(&mut cache, 1, now.plus(pause - 1)), Poll::Ready(Err(Corrupt)));
             assert_eq!((started(&mut cache), woken(&mut cache)), (vec![1], vec![1]));
             now = now.plus(pause);
         }
@@ -440,7 +442,7 @@ mod tests {
     fn wakes_reader_after_pause_when_store_is_down() {
         let mut cache = cache(2);
         assert!(cache.read_ahead(1, (&(), MIB), START));
-        cache.finish(1, Err(Failure::Store), START);
+        cache.finish(1, Err(DownloadFailure::Store), START);
         assert!(demand(&mut cache, 1, START).is_pending());
         cache.upkeep(Millis(BACKOFF.wait_ms(0) - 1));
         assert_eq!((started(&mut cache), woken(&mut cache)), (vec![1], vec![]));

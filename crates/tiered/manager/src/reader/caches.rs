@@ -10,14 +10,14 @@ use std::{
 use bytes::Bytes;
 use ottla_replica_manager::RemoteRecords;
 use ottla_storage_core::{AbortedTransaction, Lineage};
-use ottla_tiered_core::{Found, RemoteSegment, SegmentId};
+use ottla_tiered_core::{RemoteSegment, SegmentId, SegmentRange};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{
     IDLE_MS, UNREAD_IDLE_MS,
-    cache::{Cache, Damaged, Failure},
+    cache::{Cache, Corrupt, DownloadFailure},
     memo::Memo,
-    objects::{Batches, Layout, Span},
+    objects::{Batches, SegmentLayout, Span},
     spans::{Chunks, next_span},
     streams::Streams,
 };
@@ -25,7 +25,7 @@ use super::{
 /// A segment and the number of one of its chunks.
 pub(super) type ChunkId = (SegmentId, usize);
 
-/// Identifies a read by its first segment, the log's [`version`], and its first offset.
+/// Identifies a read by its first segment, the log's [`latest_epoch`], and its first offset.
 pub(super) type ReadId = (SegmentId, LeaderEpoch, Offset);
 
 /// Placeholder for the number of a segment's last chunk, for use when the chunk count is unknown.
@@ -33,41 +33,41 @@ pub(super) const LAST_CHUNK: usize = usize::MAX;
 
 /// Reason why a request fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Unreadable {
+pub(super) enum RemoteReadError {
     /// An object is missing or corrupt. The download has already reported this.
-    Damaged,
+    Corrupt,
     /// No segment has these offsets.
     Gap(Range<Offset>),
 }
 
-impl From<Damaged> for Unreadable {
-    fn from(_: Damaged) -> Self {
-        Self::Damaged
+impl From<Corrupt> for RemoteReadError {
+    fn from(_: Corrupt) -> Self {
+        Self::Corrupt
     }
 }
 
-impl From<Range<Offset>> for Unreadable {
+impl From<Range<Offset>> for RemoteReadError {
     fn from(offsets: Range<Offset>) -> Self {
         Self::Gap(offsets)
     }
 }
 
 /// The result of a request, or `Pending` while it waits for a download.
-pub(super) type Answer<T> = Poll<Result<T, Unreadable>>;
+pub(super) type CachePoll<T> = Poll<Result<T, RemoteReadError>>;
 
 /// Returns the log's latest leader epoch. It is part of the keys of memos, because a new leader may have
 /// different records at the same offsets.
-pub(super) fn version(log: &Lineage) -> LeaderEpoch {
+pub(super) fn latest_epoch(log: &Lineage) -> LeaderEpoch {
     log.epochs.latest().map_or(-1, |(epoch, _)| epoch)
 }
 
-/// Identifies a walk by its first segment, the log's [`version`], and the end of the offsets that the log
+/// Identifies a walk by its first segment, the log's [`latest_epoch`], and the end of the offsets that the log
 /// shares with that segment.
-pub(super) type WalkId = (SegmentId, LeaderEpoch, Offset);
+pub(super) type AbortScanId = (SegmentId, LeaderEpoch, Offset);
 
 /// A search through later segments for the abort markers of transactions that began before some offset.
 #[derive(Clone)]
-pub(super) struct Walk {
+pub(super) struct AbortScan {
     /// The aborted transactions found so far, ordered by the offsets of their markers.
     pub(super) aborted: Vec<AbortedTransaction>,
     /// The offset at which the search continues, or `Offset::MAX` if no relevant marker can follow.
@@ -76,12 +76,12 @@ pub(super) struct Walk {
 
 /// The batches for one read.
 #[derive(Default)]
-pub(super) struct Gathered {
+pub(super) struct GatheredBatches {
     pub(super) records: RemoteRecords,
     pub(super) bytes: usize,
     pub(super) is_transactional: bool,
     /// The segments that the read has visited, each with the offsets that the log shares with it.
-    pub(super) segments: Vec<(Arc<Layout>, Range<Offset>)>,
+    pub(super) segments: Vec<(Arc<SegmentLayout>, Range<Offset>)>,
     /// The spans that the batches come from, each with a flag that is true if the span is spent.
     pub(super) spans: Vec<(Span, bool)>,
 }
@@ -92,7 +92,7 @@ pub(super) struct Gathered {
 /// resumes where it stopped.
 #[derive(Default)]
 pub(super) struct Caches {
-    pub(super) layouts: Cache<SegmentId, Arc<Layout>, Arc<RemoteSegment>>,
+    pub(super) layouts: Cache<SegmentId, Arc<SegmentLayout>, Arc<RemoteSegment>>,
     pub(super) chunks: Chunks,
     /// The offset after the last chunk of each recent span. The offset index is too sparse to provide it.
     ends: Memo<ChunkId, Offset>,
@@ -100,9 +100,9 @@ pub(super) struct Caches {
     pub(super) searches: Memo<(TopicPartitionId, LeaderEpoch, i64), Offset>,
     /// Searches for the markers of transactions that are still open at the end of the offsets that the log
     /// shares with a segment.
-    pub(super) walks: Memo<WalkId, Walk>,
+    pub(super) walks: Memo<AbortScanId, AbortScan>,
     /// The unfinished walk that each read waits for.
-    pub(super) awaited: Memo<ReadId, WalkId>,
+    pub(super) awaited: Memo<ReadId, AbortScanId>,
     pub(super) streams: Streams,
 }
 
@@ -113,24 +113,33 @@ pub(super) fn layout_job(segment: &Arc<RemoteSegment>) -> (&Arc<RemoteSegment>, 
 
 impl Caches {
     /// Returns the layout of a segment, or demands it.
-    pub(super) fn layout(&mut self, segment: &Arc<RemoteSegment>, now: Millis) -> Answer<Arc<Layout>> {
+    pub(super) fn layout(
+        &mut self,
+        segment: &Arc<RemoteSegment>,
+        now: Millis,
+    ) -> CachePoll<Arc<SegmentLayout>> {
         let layout = ready!(self.layouts.demand(segment.id, layout_job(segment), segment.partition, now))?;
         self.layouts.set_spent(segment.id, true, now);
         Poll::Ready(Ok(layout))
     }
 
     /// Returns the batches of a span, or demands them.
-    pub(super) fn batches(&mut self, layout: &Arc<Layout>, span: Span, now: Millis) -> Answer<Arc<Batches>> {
+    pub(super) fn batches(
+        &mut self,
+        layout: &Arc<SegmentLayout>,
+        span: Span,
+        now: Millis,
+    ) -> CachePoll<Arc<Batches>> {
         let job = (layout, layout.span_bytes(span));
-        self.chunks.demand(span, job, layout.segment.partition, now).map_err(Unreadable::from)
+        self.chunks.demand(span, job, layout.segment.partition, now).map_err(RemoteReadError::from)
     }
 
     /// Ends the download of a span.
     pub(super) fn finish_span(
         &mut self,
-        layout: &Layout,
+        layout: &SegmentLayout,
         span: Span,
-        result: Result<Batches, Failure>,
+        result: Result<Batches, DownloadFailure>,
         now: Millis,
     ) {
         let id = layout.segment.id;
@@ -150,7 +159,12 @@ impl Caches {
     }
 
     /// Returns the numbers of the chunks that may have records at or after `offset`.
-    pub(super) fn chunks_from(&mut self, layout: &Layout, offset: Offset, now: Millis) -> Range<usize> {
+    pub(super) fn chunks_from(
+        &mut self,
+        layout: &SegmentLayout,
+        offset: Offset,
+        now: Millis,
+    ) -> Range<usize> {
         let mut first = layout.indexes.chunk_of_offset(offset);
         let count = layout.indexes.chunks.count();
         while first < count && self.is_before((layout.segment.id, first), offset, now) {
@@ -163,11 +177,11 @@ impl Caches {
     /// offset at which the search continues, which is always after the start of `found`.
     pub(super) fn search(
         &mut self,
-        found: &Found,
+        found: &SegmentRange,
         timestamp: i64,
         now: Millis,
-    ) -> Answer<(Option<Bytes>, Offset)> {
-        let Found { segment, offsets } = found;
+    ) -> CachePoll<(Option<Bytes>, Offset)> {
+        let SegmentRange { segment, offsets } = found;
         let layout = ready!(self.layout(segment, now))?;
         let mut numbers = self.chunks_from(&layout, offsets.start, now);
         numbers.start = numbers.start.max(layout.indexes.chunk_of_time(timestamp));

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use ottla_storage_core::Lineage;
-use ottla_tiered_core::{Found, RemoteSegment, Segments};
+use ottla_tiered_core::{PartitionSegments, RemoteSegment, SegmentRange};
 use ottla_types::Offset;
 
 use super::cache::MIN_ENTRY_BYTES;
@@ -18,7 +18,7 @@ const MAX_SEGMENTS: usize = 128;
 
 /// Consecutive segments before the local log start, without the empty ones.
 pub(super) struct Chain {
-    pub(super) found: Vec<Found>,
+    pub(super) segments: Vec<SegmentRange>,
     /// The offset after the last of these segments.
     pub(super) end: Offset,
     /// The missing offsets, if the chain ends at a gap.
@@ -33,10 +33,10 @@ pub(super) fn weight(segment: &RemoteSegment) -> u64 {
 /// Iterates over the catalog's segments from `from` to the local log start. At a gap, it yields the missing
 /// offsets as an error and ends.
 fn until_gap<'a>(
-    segments: &'a Segments,
+    segments: &'a PartitionSegments,
     log: &'a Lineage,
     from: Offset,
-) -> impl Iterator<Item = Result<Found, Range<Offset>>> + 'a {
+) -> impl Iterator<Item = Result<SegmentRange, Range<Offset>>> + 'a {
     let mut chain = segments.chain(log, from);
     let mut next = from;
     std::iter::from_fn(move || {
@@ -59,19 +59,19 @@ fn until_gap<'a>(
 /// # Errors
 /// The missing offsets, if there is a gap before that segment.
 pub(super) fn next_segment(
-    segments: &Segments,
+    segments: &PartitionSegments,
     log: &Lineage,
     from: Offset,
     is_wanted: impl Fn(&RemoteSegment) -> bool,
-) -> Result<Option<Found>, Range<Offset>> {
-    let is_skipped = |found: &Found| !is_wanted(&found.segment);
+) -> Result<Option<SegmentRange>, Range<Offset>> {
+    let is_skipped = |found: &SegmentRange| !is_wanted(&found.segment);
     until_gap(segments, log, from).find(|step| !step.as_ref().is_ok_and(is_skipped)).transpose()
 }
 
 impl Chain {
     /// Returns the chain that begins at `from`.
-    pub(super) fn new(segments: &Segments, log: &Lineage, from: Offset) -> Self {
-        let mut chain = Self { found: Vec::new(), end: from, gap: None };
+    pub(super) fn new(segments: &PartitionSegments, log: &Lineage, from: Offset) -> Self {
+        let mut chain = Self { segments: Vec::new(), end: from, gap: None };
         let mut bytes = 0;
         for step in until_gap(segments, log, from) {
             let found = match step {
@@ -80,10 +80,10 @@ impl Chain {
             };
             chain.end = found.offsets.end;
             if found.segment.size > 0 {
-                bytes += if chain.found.len() < 2 { 0 } else { weight(&found.segment) };
-                chain.found.push(found);
+                bytes += if chain.segments.len() < 2 { 0 } else { weight(&found.segment) };
+                chain.segments.push(found);
             }
-            if bytes >= MAX_BYTES || chain.found.len() >= MAX_SEGMENTS {
+            if bytes >= MAX_BYTES || chain.segments.len() >= MAX_SEGMENTS {
                 break;
             }
         }

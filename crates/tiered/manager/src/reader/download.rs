@@ -12,31 +12,36 @@ use ottla_tiered_core::{
 };
 
 use super::{
-    CHUNK_BYTES, MAX_SPAN_BYTES, Reader, Subject,
-    cache::Failure,
-    objects::{Batches, Layout, Span},
+    CHUNK_BYTES, MAX_SPAN_BYTES, ProblemKey, Reader,
+    cache::DownloadFailure,
+    objects::{Batches, SegmentLayout, Span},
 };
 
 /// A failed download, with the message to log.
-struct Failed(Failure, String);
+struct DownloadError(DownloadFailure, String);
 
-impl From<BucketError> for Failed {
+impl From<BucketError> for DownloadError {
     fn from(error: BucketError) -> Self {
-        let is_damage = error.is_missing() || error.has_wrong_size();
-        Self(if is_damage { Failure::Damage } else { Failure::Store }, error.to_string())
+        let is_corruption = error.is_missing() || error.has_wrong_size();
+        Self(
+            if is_corruption { DownloadFailure::Corruption } else { DownloadFailure::Store },
+            error.to_string(),
+        )
     }
 }
 
-fn damaged(name: &str, error: &FormatError) -> Failed {
-    Failed(Failure::Damage, format!("the object {name} cannot be used: {error}"))
+fn corrupt(name: &str, error: &FormatError) -> DownloadError {
+    DownloadError(DownloadFailure::Corruption, format!("the object {name} cannot be used: {error}"))
 }
 
 /// Runs a verification on a blocking thread, so that it does not stall the async workers.
-async fn checking<T: Send + 'static>(
-    check: impl FnOnce() -> Result<T, Failed> + Send + 'static,
-) -> Result<T, Failed> {
+async fn verify_blocking<T: Send + 'static>(
+    check: impl FnOnce() -> Result<T, DownloadError> + Send + 'static,
+) -> Result<T, DownloadError> {
     let checked = tokio::task::spawn_blocking(check).await;
-    checked.unwrap_or_else(|error| Err(Failed(Failure::Store, format!("verification was aborted: {error}"))))
+    checked.unwrap_or_else(|error| {
+        Err(DownloadError(DownloadFailure::Store, format!("verification was aborted: {error}")))
+    })
 }
 
 impl Reader {
@@ -49,47 +54,51 @@ impl Reader {
     }
 
     /// Loads a span of chunks into the cache.
-    pub(super) async fn download_span(self: Arc<Self>, layout: Arc<Layout>, span: Span) {
+    pub(super) async fn download_span(self: Arc<Self>, layout: Arc<SegmentLayout>, span: Span) {
         let result =
             self.load_span(&layout, span).await.map_err(|failed| self.report(&layout.segment, failed));
         self.with_caches(|caches, now| caches.finish_span(&layout, span, result, now));
     }
 
-    fn names(&self, segment: &RemoteSegment) -> Result<ObjectNames, Failed> {
-        ObjectNames::of(self.bucket.prefix(), segment)
-            .map_err(|error| Failed(Failure::Damage, format!("its objects have no valid names: {error}")))
+    fn names(&self, segment: &RemoteSegment) -> Result<ObjectNames, DownloadError> {
+        ObjectNames::of(self.bucket.prefix(), segment).map_err(|error| {
+            DownloadError(DownloadFailure::Corruption, format!("its objects have no valid names: {error}"))
+        })
     }
 
-    async fn load_layout(&self, segment: &Arc<RemoteSegment>) -> Result<Layout, Failed> {
+    async fn load_layout(&self, segment: &Arc<RemoteSegment>) -> Result<SegmentLayout, DownloadError> {
         let names = self.names(segment)?;
         let segment = Arc::clone(segment);
         let (manifest, indexes) = tokio::try_join!(
             self.bucket.get(&names.manifest, MAX_MANIFEST_BYTES),
             self.bucket.get(&names.indexes, MAX_INDEXES_BYTES)
         )?;
-        checking(move || {
-            let manifest = Manifest::decode(&manifest).map_err(|error| damaged(&names.manifest, &error))?;
+        verify_blocking(move || {
+            let manifest = Manifest::decode(&manifest).map_err(|error| corrupt(&names.manifest, &error))?;
             // A compressed segment can only be downloaded in whole blocks of several megabytes, so its chunks
             // are larger.
             let chunk_bytes = if manifest.is_compressed() { MAX_SPAN_BYTES } else { CHUNK_BYTES };
             let indexes = Indexes::decode(&segment, &manifest, &indexes, chunk_bytes)
-                .map_err(|error| damaged(&names.indexes, &error))?;
-            Ok(Layout { segment, manifest, indexes })
+                .map_err(|error| corrupt(&names.indexes, &error))?;
+            Ok(SegmentLayout { segment, manifest, indexes })
         })
         .await
     }
 
-    async fn load_span(&self, layout: &Arc<Layout>, span: Span) -> Result<Batches, Failed> {
+    async fn load_span(&self, layout: &Arc<SegmentLayout>, span: Span) -> Result<Batches, DownloadError> {
         let name = self.names(&layout.segment)?.log;
         let layout = Arc::clone(layout);
         let range = layout.manifest.stored_range(layout.indexes.chunks.join(span.numbers()).bytes);
         let bytes = range.end.saturating_sub(range.start);
         // Compression never makes a segment much larger, so such a range means that the manifest is corrupt.
         if bytes > 2 * u64::from(layout.segment.size) + MAX_SPAN_BYTES {
-            return Err(damaged(&name, &FormatError(format!("its manifest has a chunk of {bytes} bytes"))));
+            return Err(corrupt(&name, &FormatError(format!("its manifest has a chunk of {bytes} bytes"))));
         }
         let stored = self.bucket.read_pooled(&name, range, &self.buffers).await?;
-        checking(move || Batches::verify(&layout, span, stored).map_err(|error| damaged(&name, &error))).await
+        verify_blocking(move || {
+            Batches::verify(&layout, span, stored).map_err(|error| corrupt(&name, &error))
+        })
+        .await
     }
 
     /// True if no reader can need the segment any more, in which case its objects may already be deleted.
@@ -100,24 +109,28 @@ impl Reader {
     }
 
     /// Counts and logs a failed download.
-    fn report(&self, segment: &RemoteSegment, Failed(failure, text): Failed) -> Failure {
+    fn report(
+        &self,
+        segment: &RemoteSegment,
+        DownloadError(failure, text): DownloadError,
+    ) -> DownloadFailure {
         if self.has_expired(segment) {
             // The reader retries, and then sees the new log start offset.
-            return Failure::Store;
+            return DownloadFailure::Store;
         }
         self.counts.of(&segment.topic).fetch_errors.add(1);
-        if failure == Failure::Damage {
-            self.report_damage(segment, &text);
-        } else if self.is_news(Subject::Store) {
+        if failure == DownloadFailure::Corruption {
+            self.report_corruption(segment, &text);
+        } else if self.should_log(ProblemKey::Store) {
             tracing::warn!("A remote read failed, so consumers wait while the broker retries: {text}.");
         }
         failure
     }
 
     /// Counts and logs a corrupt segment, once while the problem persists.
-    pub(super) fn report_damage(&self, segment: &RemoteSegment, text: &str) {
-        if self.is_news(Subject::Segment(segment.id)) {
-            self.counts.damaged.add(1);
+    pub(super) fn report_corruption(&self, segment: &RemoteSegment, text: &str) {
+        if self.should_log(ProblemKey::Segment(segment.id)) {
+            self.counts.corrupt.add(1);
             tracing::error!(
                 "The remote segment of {}-{} at offset {} is corrupt: {text}. Restore its objects, or delete \
                  the records before offset {}.",

@@ -8,16 +8,16 @@ use std::{
 
 use ottla_replica_manager::{RemoteRead, RemoteRecords};
 use ottla_storage_core::Lineage;
-use ottla_tiered_core::{Found, Segments};
+use ottla_tiered_core::{PartitionSegments, SegmentRange};
 use ottla_types::{Millis, Offset};
 
 use super::{
     CHUNK_BYTES,
     aborted::has_later_aborts,
     cache::MIN_ENTRY_BYTES,
-    caches::{Answer, Caches, Gathered, LAST_CHUNK, Unreadable, layout_job, version},
+    caches::{CachePoll, Caches, GatheredBatches, LAST_CHUNK, RemoteReadError, latest_epoch, layout_job},
     chain::{Chain, weight},
-    objects::Layout,
+    objects::SegmentLayout,
     spans::next_span,
 };
 
@@ -25,13 +25,14 @@ impl Caches {
     /// Serves a read if its first batch is in memory, and starts read-ahead.
     pub(super) fn read(
         &mut self,
-        segments: &Segments,
+        segments: &PartitionSegments,
         log: &Lineage,
         read: &RemoteRead,
         now: Millis,
-    ) -> Answer<RemoteRecords> {
+    ) -> CachePoll<RemoteRecords> {
         let chain = Chain::new(segments, log, read.offsets.start);
-        let id = chain.found.first().map(|first| (first.segment.id, version(log), read.offsets.start));
+        let id =
+            chain.segments.first().map(|first| (first.segment.id, latest_epoch(log), read.offsets.start));
         if read.wants_aborted
             && let Some(id) = id
         {
@@ -49,9 +50,9 @@ impl Caches {
     }
 
     /// Collects the consecutive batches that are in memory. Demands the first one if it is not.
-    fn gather(&mut self, chain: &Chain, read: &RemoteRead, now: Millis) -> Answer<Gathered> {
-        let mut out = Gathered::default();
-        for Found { segment, offsets } in &chain.found {
+    fn gather(&mut self, chain: &Chain, read: &RemoteRead, now: Millis) -> CachePoll<GatheredBatches> {
+        let mut out = GatheredBatches::default();
+        for SegmentRange { segment, offsets } in &chain.segments {
             if offsets.start >= read.offsets.end {
                 break;
             }
@@ -74,7 +75,7 @@ impl Caches {
         } else if let Some(gap) = chain.gap.clone()
             && out.bytes == 0
         {
-            return Poll::Ready(Err(Unreadable::Gap(gap)));
+            return Poll::Ready(Err(RemoteReadError::Gap(gap)));
         }
         Poll::Ready(Ok(out))
     }
@@ -83,12 +84,12 @@ impl Caches {
     /// that the read wants.
     fn gather_in(
         &mut self,
-        layout: &Arc<Layout>,
+        layout: &Arc<SegmentLayout>,
         offsets: &Range<Offset>,
         read: &RemoteRead,
-        out: &mut Gathered,
+        out: &mut GatheredBatches,
         now: Millis,
-    ) -> Answer<bool> {
+    ) -> CachePoll<bool> {
         // A new reader may be the first of hundreds, so its first download is small.
         let continues = self.streams.continues(layout.segment.partition, read.offsets.start);
         let span_bytes =
@@ -110,12 +111,12 @@ impl Caches {
                 out.spans.push((span, run.end >= batches.end().min(offsets.end)));
             } else if batches.end() <= offsets.start {
                 self.chunks.set_spent(span, true, now);
-            } else if is_first && run.is_cut {
+            } else if is_first && run.has_more {
                 // Other partitions have filled the response, so the reader will come back for this span.
                 self.chunks.protect(span, now);
             }
-            if run.is_cut || batches.end() >= offsets.end.min(read.offsets.end) {
-                return Poll::Ready(Ok(!run.is_cut));
+            if run.has_more || batches.end() >= offsets.end.min(read.offsets.end) {
+                return Poll::Ready(Ok(!run.has_more));
             }
         }
         Poll::Ready(Ok(true))
@@ -123,8 +124,8 @@ impl Caches {
 
     /// Records that a read at `from` was answered with `served`, or is still waiting, and starts the next
     /// downloads.
-    fn read_ahead(&mut self, chain: &Chain, from: Offset, served: Option<&Gathered>, now: Millis) {
-        let Some(first) = chain.found.first() else { return };
+    fn read_ahead(&mut self, chain: &Chain, from: Offset, served: Option<&GatheredBatches>, now: Millis) {
+        let Some(first) = chain.segments.first() else { return };
         let continues = self.streams.continues(first.segment.partition, from);
         // Spans are handled in reverse, because marking one as spent starts downloads, which could evict the
         // last span before it is protected.
@@ -137,8 +138,13 @@ impl Caches {
         }
         let (next, bytes) =
             served.map_or((from, 0), |served| (served.records.end.max(from), served.bytes as u64));
-        let window =
-            self.streams.note(first.segment.partition, (from, next), bytes, self.chunks.limits.bytes, now);
+        let window = self.streams.record_read(
+            first.segment.partition,
+            (from, next),
+            bytes,
+            self.chunks.limits.bytes,
+            now,
+        );
         self.fill_window(chain, next, window, now);
     }
 
@@ -148,7 +154,9 @@ impl Caches {
         let mut distance = 0;
         let mut may_start = true;
         // Chunks can only be requested once their layout is cached, so layouts are read twice as far ahead.
-        for Found { segment, offsets } in chain.found.iter().filter(|found| found.offsets.end > next) {
+        for SegmentRange { segment, offsets } in
+            chain.segments.iter().filter(|found| found.offsets.end > next)
+        {
             if distance > 2 * window || !self.layouts.read_ahead(segment.id, layout_job(segment), now) {
                 return;
             }

@@ -22,7 +22,7 @@ impl Span {
 }
 
 /// The manifest and the indexes of a segment.
-pub(super) struct Layout {
+pub(super) struct SegmentLayout {
     pub(super) segment: Arc<RemoteSegment>,
     pub(super) manifest: Manifest,
     pub(super) indexes: Indexes,
@@ -31,11 +31,11 @@ pub(super) struct Layout {
 /// The batches of a span.
 pub(super) struct Batches {
     bytes: Bytes,
-    marks: Vec<Mark>,
+    marks: Vec<BatchInfo>,
 }
 
 /// The metadata of one batch.
-struct Mark {
+struct BatchInfo {
     offsets: Range<Offset>,
     max_timestamp: i64,
     /// Position of its first byte in the span.
@@ -44,16 +44,16 @@ struct Mark {
 }
 
 /// Consecutive batches of a span. There may be none.
-pub(super) struct Run {
+pub(super) struct BatchRun {
     pub(super) bytes: Bytes,
     /// The offset after the last batch, or 0 if there are no batches.
     pub(super) end: Offset,
     pub(super) is_transactional: bool,
     /// True if further wanted batches of the span did not fit.
-    pub(super) is_cut: bool,
+    pub(super) has_more: bool,
 }
 
-impl Layout {
+impl SegmentLayout {
     /// Returns the size of a span in bytes.
     pub(super) fn span_bytes(&self, span: Span) -> u64 {
         let bytes = self.indexes.chunks.join(span.numbers()).bytes;
@@ -64,12 +64,12 @@ impl Layout {
 impl Batches {
     /// Decompresses and verifies the downloaded bytes of a span. This reads every byte, so it must not run on
     /// an async worker.
-    pub(super) fn verify(layout: &Layout, span: Span, stored: Bytes) -> Result<Self, FormatError> {
+    pub(super) fn verify(layout: &SegmentLayout, span: Span, stored: Bytes) -> Result<Self, FormatError> {
         let chunk = layout.indexes.chunks.join(span.numbers());
         let bytes = layout.manifest.unpack(chunk.bytes.clone(), stored)?;
         let mut marks = Vec::new();
         chunk.verify(&layout.segment, &bytes, |position, header| {
-            marks.push(Mark {
+            marks.push(BatchInfo {
                 offsets: header.base_offset..header.next_offset(),
                 max_timestamp: header.max_timestamp,
                 // The cast is safe because a segment's size fits into 32 bits.
@@ -99,7 +99,7 @@ impl Batches {
     /// Returns the numbers of the batches that end in `offsets`, and begin before `before`.
     fn select(&self, offsets: &Range<Offset>, before: Offset) -> Range<usize> {
         let first = self.marks.partition_point(|mark| mark.offsets.end <= offsets.start);
-        let is_wanted = |mark: &Mark| mark.offsets.start < before && mark.offsets.end <= offsets.end;
+        let is_wanted = |mark: &BatchInfo| mark.offsets.start < before && mark.offsets.end <= offsets.end;
         first..first + self.marks[first..].partition_point(is_wanted)
     }
 
@@ -111,7 +111,7 @@ impl Batches {
         before: Offset,
         max_bytes: usize,
         at_least_one: bool,
-    ) -> Run {
+    ) -> BatchRun {
         let wanted = self.select(offsets, before);
         let start = self.position(wanted.start);
         let fits = |batch: &usize| {
@@ -119,11 +119,11 @@ impl Batches {
         };
         let end = wanted.clone().find(|batch| !fits(batch)).unwrap_or(wanted.end);
         let marks = &self.marks[wanted.start..end];
-        Run {
+        BatchRun {
             bytes: self.bytes.slice(start..self.position(end)),
             end: marks.last().map_or(0, |mark| mark.offsets.end),
             is_transactional: marks.iter().any(|mark| mark.is_transactional),
-            is_cut: end < wanted.end,
+            has_more: end < wanted.end,
         }
     }
 

@@ -8,7 +8,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{
     Reader,
-    caches::{Answer, Unreadable},
+    caches::{CachePoll, RemoteReadError},
     memo::Memo,
 };
 
@@ -24,24 +24,24 @@ const GAP_PATIENCE_MS: i64 = 10_000;
 
 /// A problem that is logged once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Subject {
+pub(super) enum ProblemKey {
     Store,
     Segment(SegmentId),
     /// No segment has the records just before this offset.
     Gap(TopicPartitionId, Offset),
     /// A follower's catalog lacks the remote segment after which its local log must start.
-    Head(TopicPartitionId),
+    MissingPrefix(TopicPartitionId),
 }
 
 /// The recent problems, each with the monotonic time at which it began and a flag that is true once it has
 /// been logged.
 #[derive(Default)]
-pub(super) struct Problems(Memo<Subject, (Millis, bool)>);
+pub(super) struct Problems(Memo<ProblemKey, (Millis, bool)>);
 
 impl Problems {
     /// Records an occurrence of a problem. Returns true exactly once, when the problem has persisted for
     /// `patience_ms`.
-    fn note(&mut self, subject: Subject, patience_ms: i64, now: Millis) -> bool {
+    fn note(&mut self, subject: ProblemKey, patience_ms: i64, now: Millis) -> bool {
         let (since, is_logged) = self.0.get(subject, now).copied().unwrap_or((now, false));
         let is_due = now.since(since) >= patience_ms;
         self.0.insert(subject, (since, is_logged || is_due), now);
@@ -49,7 +49,7 @@ impl Problems {
     }
 
     /// Forgets a problem that is solved.
-    pub(super) fn end(&mut self, subject: Subject) {
+    pub(super) fn end(&mut self, subject: ProblemKey) {
         self.0.remove(subject);
     }
 
@@ -62,7 +62,7 @@ impl Problems {
 impl Reader {
     /// Records an occurrence of a problem, and returns true if it has not occurred recently and should be
     /// logged.
-    pub(super) fn is_news(&self, subject: Subject) -> bool {
+    pub(super) fn should_log(&self, subject: ProblemKey) -> bool {
         self.problems.lock().note(subject, 0, self.clock.ticks())
     }
 
@@ -72,17 +72,21 @@ impl Reader {
     }
 
     /// Converts the cache's result into the one that the replica expects, and reports missing offsets.
-    pub(super) fn answer<T>(&self, replica: &Replica, answer: Answer<T>) -> Poll<Result<T, ErrorCode>> {
-        if let Poll::Ready(Err(Unreadable::Gap(gap))) = &answer {
+    pub(super) fn to_replica_result<T>(
+        &self,
+        replica: &Replica,
+        answer: CachePoll<T>,
+    ) -> Poll<Result<T, ErrorCode>> {
+        if let Poll::Ready(Err(RemoteReadError::Gap(gap))) = &answer {
             if self.starts_after(replica.id(), gap.start) {
                 // The caller retries, and then sees the new log start offset.
                 self.wake(vec![replica.id()]);
                 return Poll::Pending;
             }
             self.counts.of(&replica.name().topic).fetch_errors.add(1);
-            let subject = Subject::Gap(replica.id(), gap.end);
+            let subject = ProblemKey::Gap(replica.id(), gap.end);
             if self.problems.lock().note(subject, GAP_PATIENCE_MS, self.clock.ticks()) {
-                self.counts.damaged.add(1);
+                self.counts.corrupt.add(1);
                 tracing::error!(
                     "No remote segment of {} has the offsets {} to {}. The leader looks for their manifests. \
                      If they are lost, restore the objects, or delete the records before offset {}.",
@@ -99,7 +103,11 @@ impl Reader {
     /// Records that a follower finds no remote segment with the record of `epoch` at `offset`, and logs a
     /// warning if this persists.
     pub(super) fn report_no_head(&self, replica: &Replica, offset: Offset, epoch: LeaderEpoch) {
-        if self.problems.lock().note(Subject::Head(replica.id()), HEAD_PATIENCE_MS, self.clock.ticks()) {
+        if self.problems.lock().note(
+            ProblemKey::MissingPrefix(replica.id()),
+            HEAD_PATIENCE_MS,
+            self.clock.ticks(),
+        ) {
             tracing::warn!(
                 "The replica of {} cannot follow its leader: this broker knows no remote segment with offset \
                  {offset} of leader epoch {epoch}. Check that __remote_log_metadata is online and complete. \
@@ -118,10 +126,10 @@ mod tests {
     #[test]
     fn logs_once_when_problem_outlasts_the_patience() {
         let mut problems = Problems::default();
-        let logged = [0, 9, 10, 11].map(|at| problems.note(Subject::Store, 10, Millis(at)));
+        let logged = [0, 9, 10, 11].map(|at| problems.note(ProblemKey::Store, 10, Millis(at)));
         assert_eq!(logged, [false, false, true, false]);
-        problems.end(Subject::Store);
-        assert!(!problems.note(Subject::Store, 10, Millis(12)));
-        assert!(problems.note(Subject::Store, 10, Millis(22)));
+        problems.end(ProblemKey::Store);
+        assert!(!problems.note(ProblemKey::Store, 10, Millis(12)));
+        assert!(problems.note(ProblemKey::Store, 10, Millis(22)));
     }
 }

@@ -2,14 +2,14 @@
 
 use std::task::{Poll, ready};
 
-use ottla_records::{Batch, Room};
-use ottla_replica_manager::FoundOffset;
+use ottla_records::{Batch, ReserveMemory};
+use ottla_replica_manager::TimestampAndOffset;
 use ottla_storage_core::Lineage;
 use ottla_types::{Offset, TopicPartitionId};
 
 use super::{
     Reader,
-    caches::{Answer, Unreadable},
+    caches::{CachePoll, RemoteReadError},
     chain::next_segment,
 };
 
@@ -22,12 +22,12 @@ impl Reader {
         log: &Lineage,
         timestamp: i64,
         from: &mut Offset,
-        room: &mut Room<'_>,
-    ) -> Answer<Option<FoundOffset>> {
+        room: &mut ReserveMemory<'_>,
+    ) -> CachePoll<Option<TimestampAndOffset>> {
         loop {
             let found = ready!(self.with_segments(id, |segments| {
                 let next = next_segment(segments, log, *from, |segment| segment.max_timestamp >= timestamp);
-                Poll::Ready(next.map_err(Unreadable::Gap))
+                Poll::Ready(next.map_err(RemoteReadError::Gap))
             }))?;
             let Some(found) = found else { return Poll::Ready(Ok(None)) };
             let (batch, next) =
@@ -35,18 +35,18 @@ impl Reader {
             if let Some(bytes) = batch {
                 let hit = Batch::parse(&bytes, 0).and_then(|batch| {
                     let entry = batch.first_at(timestamp, found.offsets.start, room)?;
-                    Ok(entry.map(|(offset, timestamp)| FoundOffset {
+                    Ok(entry.map(|(offset, timestamp)| TimestampAndOffset {
                         offset,
                         timestamp,
                         leader_epoch: batch.header.partition_leader_epoch,
                     }))
                 });
                 let hit = hit.map_err(|error| {
-                    self.report_damage(
+                    self.report_corruption(
                         &found.segment,
                         &format!("a record before offset {next} is malformed: {error}"),
                     );
-                    Unreadable::Damaged
+                    RemoteReadError::Corrupt
                 })?;
                 if let Some(hit) = hit {
                     return Poll::Ready(Ok((hit.offset < log.local_start).then_some(hit)));

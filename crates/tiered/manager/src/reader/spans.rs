@@ -5,18 +5,18 @@ use std::{ops::Range, sync::Arc};
 
 use super::{
     cache::Cache,
-    objects::{Batches, Layout, Span},
+    objects::{Batches, SegmentLayout, Span},
 };
 
 /// The cache of downloaded spans.
-pub(super) type Chunks = Cache<Span, Arc<Batches>, Arc<Layout>>;
+pub(super) type Chunks = Cache<Span, Arc<Batches>, Arc<SegmentLayout>>;
 
 /// Returns the span that contains the first chunk in `numbers`, and advances `numbers` past it. A span that
 /// the cache already has is preferred. A new span has at least one chunk and up to about `bytes`, and
 /// overlaps no other span.
 pub(super) fn next_span(
     chunks: &Chunks,
-    layout: &Layout,
+    layout: &SegmentLayout,
     numbers: &mut Range<usize>,
     bytes: u64,
 ) -> Option<Span> {

@@ -40,7 +40,7 @@ impl Streams {
     /// Records a read that started at `from`, and whose response has `bytes` and ends at `end`. Returns the
     /// read-ahead window, which is the number of bytes to keep ready after `end`. All streams together get
     /// half of `cache_bytes`.
-    pub(super) fn note(
+    pub(super) fn record_read(
         &mut self,
         partition: TopicPartitionId,
         (from, end): (Offset, Offset),
@@ -100,7 +100,7 @@ mod tests {
     /// Reads 1 MiB with ten records, and returns the window in MiB.
     fn read(streams: &mut Streams, partition: i32, from: Offset, now: i64) -> u64 {
         let partition = TopicPartitionId { topic: TopicId::default(), partition };
-        streams.note(partition, (from, from + 10), 1 << 20, 256 << 20, Millis(now)) >> 20
+        streams.record_read(partition, (from, from + 10), 1 << 20, 256 << 20, Millis(now)) >> 20
     }
 
     #[test]

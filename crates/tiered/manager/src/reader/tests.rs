@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_records::{Batch, BatchBuilder, Producer, batches};
 use ottla_storage_core::{AbortedTransaction, ProducerTable};
 use ottla_tiered_core::{
-    Catalog, Record, RemoteSegment, SegmentId, SegmentState,
+    Catalog, RemoteSegment, SegmentId, SegmentRecord, SegmentState,
     indexes::{IndexBuilder, Indexes},
     manifest::Manifest,
 };
@@ -14,8 +14,8 @@ use ottla_types::TopicId;
 use uuid::Uuid;
 
 use super::{
-    caches::Unreadable,
-    objects::{Batches, Layout},
+    caches::RemoteReadError,
+    objects::{Batches, SegmentLayout},
     *,
 };
 
@@ -29,7 +29,7 @@ struct World {
     caches: Caches,
     catalog: Catalog,
     log: Lineage,
-    objects: HashMap<SegmentId, (Arc<Layout>, Bytes)>,
+    objects: HashMap<SegmentId, (Arc<SegmentLayout>, Bytes)>,
     /// The log's aborted transactions. With any, all batches are transactional.
     aborted: Vec<AbortedTransaction>,
     downloaded_chunks: usize,
@@ -86,9 +86,9 @@ impl World {
         };
         let manifest = Manifest::decode(&Manifest::encode(&segment, &encoded, None)).expect("a manifest");
         let indexes = Indexes::decode(&segment, &manifest, &encoded.bytes, 128 << 10).expect("indexes");
-        self.catalog.apply(Record::Added(segment.clone()));
-        self.catalog.apply(Record::change(&segment, SegmentState::CopyFinished, 1, Millis(0)));
-        let layout = Arc::new(Layout { segment: Arc::new(segment), manifest, indexes });
+        self.catalog.apply(SegmentRecord::Added(segment.clone()));
+        self.catalog.apply(SegmentRecord::change(&segment, SegmentState::CopyFinished, 1, Millis(0)));
+        let layout = Arc::new(SegmentLayout { segment: Arc::new(segment), manifest, indexes });
         self.objects.insert(layout.segment.id, (layout, log.into()));
     }
 
@@ -112,13 +112,13 @@ impl World {
         }
     }
 
-    fn poll(&mut self, from: Offset, max_bytes: usize) -> Answer<RemoteRecords> {
+    fn poll(&mut self, from: Offset, max_bytes: usize) -> CachePoll<RemoteRecords> {
         let offsets = from..self.log.local_start;
         let read = RemoteRead { offsets, max_bytes, at_least_one_batch: true, wants_aborted: true };
         self.caches.read(self.catalog.of(PARTITION), &self.log, &read, self.now)
     }
 
-    fn wait<T>(&mut self, mut ask: impl FnMut(&mut Self) -> Answer<T>) -> Result<T, Unreadable> {
+    fn wait<T>(&mut self, mut ask: impl FnMut(&mut Self) -> CachePoll<T>) -> Result<T, RemoteReadError> {
         for _ in 0..100 {
             if let Poll::Ready(answer) = ask(self) {
                 return answer;
@@ -128,7 +128,7 @@ impl World {
         panic!("the request makes no progress");
     }
 
-    fn read(&mut self, from: Offset, max_bytes: usize) -> Result<RemoteRecords, Unreadable> {
+    fn read(&mut self, from: Offset, max_bytes: usize) -> Result<RemoteRecords, RemoteReadError> {
         self.wait(|world| world.poll(from, max_bytes))
     }
 
@@ -202,7 +202,7 @@ fn fails_at_the_gap_when_segment_is_missing() {
     let mut world = World::new(30, 64 << 20);
     [0..10, 20..30].into_iter().for_each(|offsets| world.add(offsets));
     assert_eq!(world.read(0, usize::MAX).expect("records").end, 10);
-    assert_eq!(world.read(10, usize::MAX).err(), Some(Unreadable::Gap(10..20)));
+    assert_eq!(world.read(10, usize::MAX).err(), Some(RemoteReadError::Gap(10..20)));
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn stops_at_shared_end_when_leader_was_replaced() {
     world.log.epochs = LeaderEpochs::new([(0, 0), (1, 6)]);
     world.add(0..10);
     assert_eq!(offsets(&world.read(0, usize::MAX).expect("records")), Vec::from_iter(0..6));
-    assert_eq!(world.read(6, usize::MAX).err(), Some(Unreadable::Gap(6..10)));
+    assert_eq!(world.read(6, usize::MAX).err(), Some(RemoteReadError::Gap(6..10)));
 }
 
 #[test]
@@ -263,7 +263,7 @@ fn fails_only_when_open_transaction_reaches_a_gap() {
     world.aborted = vec![aborted(2, 9, 10)];
     [0..4, 8..12].into_iter().for_each(|offsets| world.add(offsets));
     assert!(world.read(1, 1).expect("records").aborted.is_empty());
-    assert_eq!(world.read(2, 1).err(), Some(Unreadable::Gap(4..8)));
+    assert_eq!(world.read(2, 1).err(), Some(RemoteReadError::Gap(4..8)));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;
-use ottla_replica_manager::Held;
+use ottla_replica_manager::PendingLeader;
 use ottla_tiered_core::owner::History;
 use ottla_types::LeaderEpoch;
 
@@ -14,23 +14,27 @@ use crate::shared::JobContext;
 /// states the cause and the remedy.
 pub trait CompactedBackups: Send + Sync + 'static {
     /// True if a single listing shows that the backup is newer than the log, so that the replica needs
-    /// [`refill`](Self::refill).
-    fn look_newer<'a>(&'a self, bucket: &'a Bucket, held: &'a Held) -> BoxFuture<'a, Result<bool, String>>;
+    /// [`restore_records`](Self::restore_records).
+    fn has_newer_backup<'a>(
+        &'a self,
+        bucket: &'a Bucket,
+        pending_leader: &'a PendingLeader,
+    ) -> BoxFuture<'a, Result<bool, String>>;
 
     /// Replaces the log with the backup, if the backup has newer records and belongs to `history`.
-    fn refill<'a>(
+    fn restore_records<'a>(
         &'a self,
         bucket: &'a Bucket,
         history: &'a History,
-        held: &'a Held,
-    ) -> BoxFuture<'a, Result<Refill, String>>;
+        pending_leader: &'a PendingLeader,
+    ) -> BoxFuture<'a, Result<RestoreOutcome, String>>;
 }
 
-/// The result of [`CompactedBackups::refill`].
+/// The result of [`CompactedBackups::restore_records`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refill {
+pub enum RestoreOutcome {
     /// The log is not behind the backup.
-    Needless,
+    NotNeeded,
     /// The replica first needs a leader epoch above this one.
     SkipEpochs(LeaderEpoch),
     /// The log now has the records of the backup.
@@ -42,15 +46,17 @@ pub enum Refill {
 pub(super) async fn catch_up(
     shared: &JobContext,
     backups: &dyn CompactedBackups,
-    held: &Held,
+    pending_leader: &PendingLeader,
 ) -> Result<bool, String> {
     // Reading the history requires `__remote_log_metadata`, which outdated cluster metadata may lack.
     shared.metadata.want_topic();
     let history = shared.owner.history().await?;
-    match backups.refill(&shared.bucket, &history, held).await? {
-        Refill::Needless => {}
-        Refill::SkipEpochs(used) => return skip_epochs(shared, held, used).await.map(|()| false),
-        Refill::Done => shared.counts.resumed_partitions.add(1),
+    match backups.restore_records(&shared.bucket, &history, pending_leader).await? {
+        RestoreOutcome::NotNeeded => {}
+        RestoreOutcome::SkipEpochs(used) => {
+            return skip_epochs(shared, pending_leader, used).await.map(|()| false);
+        }
+        RestoreOutcome::Done => shared.counts.resumed_partitions.add(1),
     }
     Ok(true)
 }

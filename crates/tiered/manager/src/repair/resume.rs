@@ -8,65 +8,71 @@ use ottla_codec::messages::{
 };
 use ottla_net::blocking::block_in_place;
 use ottla_replica_core::{NO_BROKER_EPOCH, election::USED_EPOCH_TAG};
-use ottla_replica_manager::{ControllerLink as _, Held, filler};
-use ottla_storage_core::{Lineage, RemoteHead};
+use ottla_replica_manager::{ControllerClient as _, PendingLeader, placeholder_batches};
+use ottla_storage_core::{Lineage, RemotePrefix};
 use ottla_tiered_core::{
-    RemoteSegment, Segments,
-    repair::{Step, drop_late_copies, is_behind, plan, resumed_head},
-    scan::Chain,
+    PartitionSegments, RemoteSegment,
+    repair::{PendingLeaderStep, drop_late_copies, is_behind, plan, resumed_head},
+    scan::RecoveredLog,
 };
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
 use tracing::warn;
 
-use super::survey;
+use super::inventory;
 use crate::{
     scan,
     shared::{JobContext, NO_DISK},
 };
 
 /// The remedy that is logged if the newest remote segment is corrupt.
-const MEND_OBJECTS: &str = "Restore the segment's objects, or delete them to discard its records";
+const REPAIR_OBJECTS: &str = "Restore the segment's objects, or delete them to discard its records";
 
 /// Brings the log up to date with the bucket. Returns false if the replica must wait for its next leader
 /// epoch.
 ///
 /// # Errors
 /// A message that states the cause and the remedy.
-pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, String> {
+pub(super) async fn catch_up(shared: &JobContext, pending_leader: &PendingLeader) -> Result<bool, String> {
     // Reading the history requires `__remote_log_metadata`, which outdated cluster metadata may lack.
     shared.metadata.want_topic();
-    let known = shared.metadata.with(held.replica.id(), Segments::clone).unwrap_or_default();
-    let survey = survey(shared, &held.replica, &known).await?;
-    let state = block_in_place(|| held.log()).ok_or(NO_DISK)?;
+    let known =
+        shared.metadata.with(pending_leader.replica.id(), PartitionSegments::clone).unwrap_or_default();
+    let inventory = inventory(shared, &pending_leader.replica, &known).await?;
+    let state = block_in_place(|| pending_leader.log()).ok_or(NO_DISK)?;
     let log = &state.lineage;
-    if known.finished().any(|segment| survey.lacks(&segment) && is_behind(log, &segment)) {
+    if known.finished().any(|segment| inventory.lacks(&segment) && is_behind(log, &segment)) {
         // The objects may have expired, or this broker may be connected to the wrong bucket.
         shared.owner.confirm().await?;
     }
-    let mut whole =
-        survey.whole(&known, held.active_base()).map_err(|damage| format!("{damage}. {MEND_OBJECTS}"))?;
-    drop_late_copies(&state, held.leader_epoch, &mut whole);
-    let deleted_end = survey.deleted_end(&known);
-    let head = match plan(&state, held.leader_epoch, &whole, deleted_end) {
-        Step::SkipEpochs(used) => return skip_epochs(shared, held, used).await.map(|()| false),
-        Step::ContinueAfter(last) => {
+    let mut whole = inventory
+        .intact_segments(&known, pending_leader.active_base())
+        .map_err(|corruption| format!("{corruption}. {REPAIR_OBJECTS}"))?;
+    drop_late_copies(&state, pending_leader.leader_epoch, &mut whole);
+    let deleted_end = inventory.deleted_end(&known);
+    let head = match plan(&state, pending_leader.leader_epoch, &whole, deleted_end) {
+        PendingLeaderStep::SkipEpochs(used) => {
+            return skip_epochs(shared, pending_leader, used).await.map(|()| false);
+        }
+        PendingLeaderStep::ContinueAfter(last) => {
             let end = last.offsets.end;
             read_head(shared, log, whole, end, (&known, deleted_end)).await?
         }
-        Step::StartAt(start) => RemoteHead::empty_at(start),
-        Step::AttachHead(last) => return attach_head(shared, held, log, last, &whole).await.map(|()| true),
-        Step::AdvanceStart(to) => return advance_start(held, to).map(|()| true),
-        Step::Lead => return Ok(true),
+        PendingLeaderStep::StartAt(start) => RemotePrefix::empty_at(start),
+        PendingLeaderStep::AttachRemotePrefix(last) => {
+            return attach_head(shared, pending_leader, log, last, &whole).await.map(|()| true);
+        }
+        PendingLeaderStep::AdvanceStart(to) => return advance_start(pending_leader, to).map(|()| true),
+        PendingLeaderStep::Lead => return Ok(true),
     };
     let end = head.local_start;
-    if !block_in_place(|| held.continue_after(head)) {
+    if !block_in_place(|| pending_leader.continue_after(head)) {
         return Err(NO_DISK.to_owned());
     }
     shared.counts.resumed_partitions.add(1);
     warn!(
         "{} was behind the bucket: its log ended at offset {}. It continues at offset {end}, after the \
          last uploaded segment. Later records that were not uploaded are lost",
-        held.replica.name(),
+        pending_leader.replica.name(),
         log.log_end
     );
     Ok(true)
@@ -74,14 +80,14 @@ pub(super) async fn catch_up(shared: &JobContext, held: &Held) -> Result<bool, S
 
 /// Advances the log start offset past the lost oldest segments, when the bucket no longer has any earlier
 /// records.
-fn advance_start(held: &Held, to: Offset) -> Result<(), String> {
-    if !block_in_place(|| held.advance_start(to)) {
+fn advance_start(pending_leader: &PendingLeader, to: Offset) -> Result<(), String> {
+    if !block_in_place(|| pending_leader.advance_start(to)) {
         return Err(NO_DISK.to_owned());
     }
     warn!(
         "{} has lost its oldest local segments, and its remote segments are deleted. It now starts at offset \
          {to}",
-        held.replica.name()
+        pending_leader.replica.name()
     );
     Ok(())
 }
@@ -89,28 +95,29 @@ fn advance_start(held: &Held, to: Offset) -> Result<(), String> {
 /// Serves the lost oldest segments of a log from the bucket.
 async fn attach_head(
     shared: &JobContext,
-    held: &Held,
+    pending_leader: &PendingLeader,
     log: &Lineage,
     last: &RemoteSegment,
     whole: &[RemoteSegment],
 ) -> Result<(), String> {
     let read = scan::indexes(&shared.bucket, last).await.map_err(|error| error.to_string())?;
-    let indexes = read.map_err(|damage| format!("{damage}. {MEND_OBJECTS}"))?;
+    let indexes = read.map_err(|corruption| format!("{corruption}. {REPAIR_OBJECTS}"))?;
     let end = last.offsets.end.min(log.local_start);
-    let log_start = held.replica.view().log_start;
-    let head = Chain::head_of(log, log_start, whole, last, &indexes.epochs, indexes.producers_before(end));
+    let log_start = pending_leader.replica.view().log_start;
+    let head =
+        RecoveredLog::head_of(log, log_start, whole, last, &indexes.epochs, indexes.producers_before(end));
     if head.has_records() {
-        let filler = filler(&head, log.local_start, Millis(last.max_timestamp)).ok_or_else(|| {
+        let placeholder_batches = placeholder_batches(&head, log.local_start, Millis(last.max_timestamp)).ok_or_else(|| {
             format!(
                 "its files with the offsets {end} to {} are lost, and no empty segment can replace them. Restore \
                  the files, or stop the broker and move the partition's directory away",
                 log.local_start - 1
             )
         })?;
-        block_in_place(|| held.attach_head(&head, &filler)).ok_or(NO_DISK)?;
+        block_in_place(|| pending_leader.attach_head(&head, &placeholder_batches)).ok_or(NO_DISK)?;
         warn!(
             "{} has lost its oldest local segments. It serves the offsets {} to {} from the bucket",
-            held.replica.name(),
+            pending_leader.replica.name(),
             head.log_start,
             head.local_start - 1
         );
@@ -124,13 +131,13 @@ async fn read_head(
     log: &Lineage,
     whole: Vec<RemoteSegment>,
     end: Offset,
-    (known, deleted_end): (&Segments, Offset),
-) -> Result<RemoteHead, String> {
+    (known, deleted_end): (&PartitionSegments, Offset),
+) -> Result<RemotePrefix, String> {
     let read = scan::chain(&shared.bucket, whole, log.log_start..log.local_start).await;
     let (chain, problems) = read.map_err(|error| error.to_string())?;
     if chain.head.local_start != end {
-        let damage = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);
-        return Err(format!("{damage}. {MEND_OBJECTS}"));
+        let corruption = problems.first().map_or("the last segment has wrong leader epochs", String::as_str);
+        return Err(format!("{corruption}. {REPAIR_OBJECTS}"));
     }
     resumed_head(log, chain, known, deleted_end).map_err(|gap| {
         format!(
@@ -143,8 +150,12 @@ async fn read_head(
 }
 
 /// Asks the controller for a leader epoch above `used`.
-pub(super) async fn skip_epochs(shared: &JobContext, held: &Held, used: LeaderEpoch) -> Result<(), String> {
-    let request = epoch_request(shared, held, used).ok_or("the partition or the broker is gone")?;
+pub(super) async fn skip_epochs(
+    shared: &JobContext,
+    pending_leader: &PendingLeader,
+    used: LeaderEpoch,
+) -> Result<(), String> {
+    let request = epoch_request(shared, pending_leader, used).ok_or("the partition or the broker is gone")?;
     let response = shared.controller.alter_partition(request).await;
     let response = response.map_err(|error| format!("the request to the controller failed: {error}"))?;
     let answer = response.topics.first().and_then(|topic| topic.partitions.first());
@@ -158,7 +169,7 @@ pub(super) async fn skip_epochs(shared: &JobContext, held: &Held, used: LeaderEp
     warn!(
         "The metadata of {} is older than its records, which have leader epoch {used}. The partition \
          continues with epoch {}",
-        held.replica.name(),
+        pending_leader.replica.name(),
         answer.leader_epoch
     );
     Ok(())
@@ -166,16 +177,20 @@ pub(super) async fn skip_epochs(shared: &JobContext, held: &Held, used: LeaderEp
 
 /// Returns an AlterPartition request that reports `used` in Ottla's own tagged field. A controller that
 /// ignores this field changes nothing.
-fn epoch_request(shared: &JobContext, held: &Held, used: LeaderEpoch) -> Option<AlterPartitionRequest> {
+fn epoch_request(
+    shared: &JobContext,
+    pending_leader: &PendingLeader,
+    used: LeaderEpoch,
+) -> Option<AlterPartitionRequest> {
     let image = shared.replicas.image();
-    let id = held.replica.id();
+    let id = pending_leader.replica.id();
     let assigned = image.partition_by_id(id.topic, id.partition)?;
     let broker = image.broker(shared.replicas.node())?;
     let member =
         |node| BrokerState::default().with_broker_id(BrokerId(node)).with_broker_epoch(NO_BROKER_EPOCH);
     let mut partition = PartitionData::default()
         .with_partition_index(id.partition)
-        .with_leader_epoch(held.leader_epoch)
+        .with_leader_epoch(pending_leader.leader_epoch)
         .with_partition_epoch(assigned.partition_epoch)
         .with_new_isr_with_epochs(assigned.isr.iter().copied().map(member).collect())
         .with_leader_recovery_state(assigned.leader_recovery_state.value());

@@ -9,13 +9,13 @@ use ottla_net::blocking::block_in_place;
 use ottla_replica_manager::LeaderLog;
 use ottla_storage_core::Lineage;
 use ottla_tiered_core::{
-    Record, RemoteSegment, SegmentState, Segments,
-    repair::{Basis, Remedy, Schedule},
+    PartitionSegments, RemoteSegment, SegmentRecord, SegmentState,
+    repair::{GapCheckKey, Remedy, ScrubSchedule},
 };
 use ottla_types::{Millis, REMOTE_METADATA_TOPIC, TopicPartitionId};
 use tracing::{error, warn};
 
-use super::{Survey, survey};
+use super::{PartitionInventory, inventory};
 use crate::{
     copy::{Purpose, copy},
     metadata::NOT_READY,
@@ -29,14 +29,14 @@ const RECORDS_PER_WRITE: usize = 500;
 pub(crate) fn schedule(
     shared: &JobContext,
     id: TopicPartitionId,
-    segments: &Segments,
+    segments: &PartitionSegments,
     log: &LeaderLog,
     now: Millis,
-) -> Schedule {
-    let basis = Basis { leader_epoch: log.leader_epoch, resets: shared.metadata.resets() };
+) -> ScrubSchedule {
+    let basis = GapCheckKey { leader_epoch: log.leader_epoch, resets: shared.metadata.resets() };
     let mut schedules = shared.scrubs.0.lock();
-    let schedule = schedules.entry(id).or_insert_with(|| Schedule::new(now, shared.random()));
-    schedule.look(basis, || segments.remote_gap(&log.lineage).is_some());
+    let schedule = schedules.entry(id).or_insert_with(|| ScrubSchedule::new(now, shared.random()));
+    schedule.check_for_gap(basis, || segments.remote_gap(&log.lineage).is_some());
     *schedule
 }
 
@@ -46,22 +46,23 @@ pub(crate) fn schedule(
 /// A message that states the cause and the remedy.
 pub(crate) async fn scrub(leadership: &Leadership) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
-    let basis = Basis { leader_epoch: *epoch, resets: shared.metadata.resets() };
+    let basis = GapCheckKey { leader_epoch: *epoch, resets: shared.metadata.resets() };
     let before = decide(leadership, |segments, _| segments.clone())?;
-    let survey = survey(shared, replica, &before).await?;
-    enter_found(leadership, &survey).await?;
-    let absent = before.finished().filter(|segment| survey.lacks(segment)).collect();
+    let inventory = inventory(shared, replica, &before).await?;
+    add_missing_to_catalog(leadership, &inventory).await?;
+    let absent = before.finished().filter(|segment| inventory.lacks(segment)).collect();
     let lost = copy_again(leadership, absent).await?;
-    report(leadership, basis, &survey, &lost)?;
-    retire_unused(leadership, &survey).await
+    report(leadership, basis, &inventory, &lost)?;
+    retire_unused(leadership, &inventory).await
 }
 
 /// Adds objects without a usable manifest to the catalog as started deletions, because expiry only deletes
 /// segments that are in the catalog.
-async fn retire_unused(leadership: &Leadership, survey: &Survey) -> Result<(), String> {
+async fn retire_unused(leadership: &Leadership, inventory: &PartitionInventory) -> Result<(), String> {
     let Leadership { shared, replica, epoch, .. } = leadership;
     let Some(old) = shared.owner.store_now().map(|now| shared.abandoned_before(now)) else { return Ok(()) };
-    let unused = decide(leadership, |segments, log| segments.unused(log, &survey.listed, &survey.scan, old))?;
+    let unused =
+        decide(leadership, |segments, log| segments.unused(log, &inventory.listed, &inventory.scan, old))?;
     if !unused.is_empty() {
         shared.owner.confirm().await?;
     }
@@ -80,20 +81,24 @@ async fn retire_unused(leadership: &Leadership, survey: &Survey) -> Result<(), S
             broker: shared.replicas.node(),
             started: shared.clock.wall(),
         };
-        let deletion = Record::change(&segment, SegmentState::DeleteStarted, segment.broker, segment.started);
-        write(leadership, &[Record::Added(segment), deletion]).await?;
+        let deletion =
+            SegmentRecord::change(&segment, SegmentState::DeleteStarted, segment.broker, segment.started);
+        write(leadership, &[SegmentRecord::Added(segment), deletion]).await?;
     }
     Ok(())
 }
 
 /// Evaluates `rule` on the current catalog and log.
-fn decide<T>(leadership: &Leadership, rule: impl FnOnce(&Segments, &Lineage) -> T) -> Result<T, String> {
+fn decide<T>(
+    leadership: &Leadership,
+    rule: impl FnOnce(&PartitionSegments, &Lineage) -> T,
+) -> Result<T, String> {
     let Leadership { shared, replica, .. } = leadership;
     let log = replica.lineage();
     shared.metadata.with(replica.id(), |segments| rule(segments, &log)).ok_or_else(|| NOT_READY.to_owned())
 }
 
-async fn write(leadership: &Leadership, records: &[Record]) -> Result<(), String> {
+async fn write(leadership: &Leadership, records: &[SegmentRecord]) -> Result<(), String> {
     for batch in records.chunks(RECORDS_PER_WRITE) {
         leadership.shared.metadata.write(batch, &|| false).await?;
     }
@@ -101,15 +106,17 @@ async fn write(leadership: &Leadership, records: &[Record]) -> Result<(), String
 }
 
 /// Adds the segments that are in the bucket but missing from the catalog.
-async fn enter_found(leadership: &Leadership, survey: &Survey) -> Result<(), String> {
+async fn add_missing_to_catalog(
+    leadership: &Leadership,
+    inventory: &PartitionInventory,
+) -> Result<(), String> {
     let Leadership { shared, replica, .. } = leadership;
     let node = shared.replicas.node();
     let records = decide(leadership, |segments, log| {
-        segments.missing_records(log, &survey.scan, node, shared.clock.wall())
+        segments.missing_records(log, &inventory.scan, node, shared.clock.wall())
     })?;
     write(leadership, &records).await?;
-    let finishes =
-        |record: &&Record| matches!(record, Record::Changed(it) if it.state == SegmentState::CopyFinished);
+    let finishes = |record: &&SegmentRecord| matches!(record, SegmentRecord::Changed(it) if it.state == SegmentState::CopyFinished);
     let count = records.iter().filter(finishes).count();
     if count > 0 {
         shared.counts.repaired_segments.add(count as u64);
@@ -134,7 +141,7 @@ async fn copy_again(
         shared.owner.confirm().await?;
     }
     for segment in absent {
-        let copies = replica.tiering().is_some_and(|tiering| tiering.copies);
+        let copies = replica.tiering().is_some_and(|tiering| tiering.uploads_enabled);
         let log = block_in_place(|| leadership.log())?;
         match decide(leadership, |segments, _| segments.remedy(&local(&log), &segment))? {
             Remedy::Ignore => {}
@@ -142,7 +149,7 @@ async fn copy_again(
                 for base in bases {
                     Box::pin(copy(leadership, base, Purpose::Again)).await?;
                 }
-                write(leadership, &[Record::retirement(&segment, shared.clock.wall())]).await?;
+                write(leadership, &[SegmentRecord::retirement(&segment, shared.clock.wall())]).await?;
                 shared.counts.repaired_segments.add(1);
                 warn!(
                     "The bucket has lost objects of {} at offset {}. The segment was uploaded again. Check \
@@ -161,8 +168,8 @@ async fn copy_again(
 /// changed.
 fn report(
     leadership: &Leadership,
-    basis: Basis,
-    survey: &Survey,
+    basis: GapCheckKey,
+    inventory: &PartitionInventory,
     lost: &[Arc<RemoteSegment>],
 ) -> Result<(), String> {
     let Leadership { shared, replica, .. } = leadership;
@@ -174,14 +181,14 @@ fn report(
     schedule.scrubbed(basis, missing.len(), shared.clock.ticks());
     drop(schedules);
     if is_news && let Some(first) = missing.iter().min_by_key(|offsets| offsets.start) {
-        let damage = survey.scan.damaged.iter().find(|(objects, _)| first.contains(&objects.base));
+        let corruption = inventory.scan.corrupt.iter().find(|(objects, _)| first.contains(&objects.base));
         error!(
             "The bucket lacks the offsets {} to {} of {}: {}. Restore the objects, or delete the records before \
              offset {}",
             first.start,
             first.end - 1,
             replica.name(),
-            damage.map_or("their objects are missing", |(_, damage)| damage.as_str()),
+            corruption.map_or("their objects are missing", |(_, corruption)| corruption.as_str()),
             first.end
         );
     }

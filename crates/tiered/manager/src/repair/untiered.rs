@@ -12,7 +12,7 @@ use tracing::warn;
 
 use crate::{descriptions, shared::JobContext};
 
-const SWITCH: &str = "remote.storage.enable";
+const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 /// Maximum wait for the listing during startup. After that, untiered topics lead without a check.
 const START_PATIENCE: Duration = Duration::from_secs(2);
 
@@ -25,12 +25,12 @@ fn is_on(text: &str) -> bool {
 pub(crate) async fn described(shared: &JobContext, image: &Image) -> BTreeSet<TopicId> {
     let is_untiered_here = |topic: &Topic| {
         !is_protected_topic(&topic.name)
-            && !image.configs.topic_value(&topic.name, SWITCH).is_some_and(|text| is_on(text))
+            && !image.configs.topic_value(&topic.name, REMOTE_STORAGE_ENABLE).is_some_and(|text| is_on(text))
             && topic.partitions.iter().any(|one| one.is_replica(shared.replicas.node()))
     };
     let untiered: BTreeSet<_> =
         image.topics.iter().filter(|it| is_untiered_here(it)).map(|it| it.id).collect();
-    if untiered.is_empty() || shared.owner.is_drill() {
+    if untiered.is_empty() || shared.owner.is_restore_test() {
         return BTreeSet::new();
     }
     let reason = match timeout(START_PATIENCE, descriptions::list(&shared.bucket)).await {
@@ -45,5 +45,7 @@ pub(crate) async fn described(shared: &JobContext, image: &Image) -> BTreeSet<To
 /// True if the bucket has an intact description of the topic that shows it as tiered.
 pub(super) async fn is_described_as_tiered(shared: &JobContext, id: TopicId) -> Result<bool, String> {
     let stored = descriptions::read(&shared.bucket, id).await.map_err(|error| error.to_string())?;
-    Ok(stored.and_then(Result::ok).is_some_and(|it| it.own.get(SWITCH).is_some_and(|text| is_on(text))))
+    Ok(stored
+        .and_then(Result::ok)
+        .is_some_and(|it| it.own.get(REMOTE_STORAGE_ENABLE).is_some_and(|text| is_on(text))))
 }

@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 
 /// The topics whose descriptions this broker has checked, with the monotonic time of each check.
 #[derive(Default)]
-pub(crate) struct Descriptions(pub(crate) Mutex<HashMap<TopicId, (Inputs, Millis)>>);
+pub(crate) struct Descriptions(pub(crate) Mutex<HashMap<TopicId, (DescriptionInputs, Millis)>>);
 
 /// The inputs from which a description is built, in a form that is cheap to compare.
-pub(crate) struct Inputs {
+pub(crate) struct DescriptionInputs {
     pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) own: Arc<ottla_config::Overrides>,
+    pub(crate) overrides: Arc<ottla_config::Overrides>,
     pub(crate) partitions: i32,
     pub(crate) replicas: i16,
     pub(crate) is_first_leader: bool,

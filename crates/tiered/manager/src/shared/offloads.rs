@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use ottla_storage_core::Lineage;
-use ottla_tiered_core::{RemoteSegment, SegmentId, Segments};
+use ottla_tiered_core::{PartitionSegments, RemoteSegment, SegmentId};
 use ottla_types::{Millis, Offset, TopicPartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -28,7 +28,7 @@ impl Offloads {
     /// verification of the other segments before `wanted`.
     pub(crate) fn verified_end(
         &self,
-        segments: &Segments,
+        segments: &PartitionSegments,
         log: &Lineage,
         wanted: Offset,
         now: Millis,

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
-use ottla_tiered_core::repair::Schedule;
+use ottla_tiered_core::repair::ScrubSchedule;
 use ottla_types::TopicPartitionId;
 use parking_lot::Mutex;
 
 /// The schedules of the tiered partitions that this broker leads.
 #[derive(Default)]
-pub(crate) struct Scrubs(pub(crate) Mutex<HashMap<TopicPartitionId, Schedule>>);
+pub(crate) struct Scrubs(pub(crate) Mutex<HashMap<TopicPartitionId, ScrubSchedule>>);
 
 impl Scrubs {
     /// Forgets a partition that this broker does not lead any more.
@@ -18,6 +18,6 @@ impl Scrubs {
 
     /// Returns the number of segments that the latest scrubs found to be missing.
     pub(crate) fn missing(&self) -> usize {
-        self.0.lock().values().map(Schedule::missing).sum()
+        self.0.lock().values().map(ScrubSchedule::missing).sum()
     }
 }

@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use ottla_bucket::BucketError;
 use ottla_tiered_core::{
-    Segments, description, names,
+    PartitionSegments, description, names,
     sweep::{MAX_SEGMENTS, NoticeKind},
 };
 use ottla_types::{REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
@@ -25,18 +25,19 @@ pub(super) async fn purge(shared: &JobContext, topic: TopicId) -> Result<(), Str
     let is_ready = catalog.is_some_and(|id| shared.metadata.is_read(id));
     let mut partitions = shared.metadata.partitions();
     partitions.retain(|id| id.topic == topic);
-    run_all(shared, partitions.iter().map(|id| delete_first(shared, *id).boxed()).collect()).await?;
+    run_all(shared, partitions.iter().map(|id| delete_oldest_segments(shared, *id).boxed()).collect())
+        .await?;
     if !is_ready {
         return Err(NOT_READY.to_owned());
     }
-    if partitions.iter().all(|id| shared.metadata.with(*id, Segments::is_empty) == Some(true)) {
+    if partitions.iter().all(|id| shared.metadata.with(*id, PartitionSegments::is_empty) == Some(true)) {
         delete_rest(shared, topic).await?;
         info!("Deleted the last objects of the deleted topic with the id {topic}");
     }
     Ok(())
 }
 
-async fn delete_first(shared: &JobContext, id: TopicPartitionId) -> Result<(), String> {
+async fn delete_oldest_segments(shared: &JobContext, id: TopicPartitionId) -> Result<(), String> {
     let abandoned_before = shared.abandoned_before(shared.clock.earliest());
     let segments = shared.metadata.with(id, |all| all.next_purged(abandoned_before)).unwrap_or_default();
     let Some(first) = segments.first() else { return Ok(()) };

@@ -10,7 +10,7 @@ use ottla_bucket::BucketError;
 use ottla_net::blocking::TimeSlice;
 use ottla_tiered_core::{
     SegmentState, metadata_partition,
-    sweep::{Fate, NoticeKind, Presence},
+    sweep::{NoticeKind, Presence, TopicCleanupAction},
 };
 use ottla_types::{Millis, NodeId, REMOTE_METADATA_TOPIC, TopicId, TopicPartitionId};
 use tracing::{info, warn};
@@ -27,7 +27,7 @@ const STATES: [SegmentState; 3] =
 
 /// The state whose change triggers a new listing of the bucket.
 #[derive(Default, PartialEq, Eq)]
-struct Occasion {
+struct ListingTrigger {
     removals: u64,
     /// Leaders of the catalog's partitions.
     leaders: Vec<NodeId>,
@@ -37,23 +37,23 @@ struct Occasion {
 
 /// State that is carried from one sweep to the next.
 #[derive(Default)]
-pub(super) struct Topics {
-    occasion: Occasion,
+pub(super) struct MissingTopicSweep {
+    occasion: ListingTrigger,
     /// Monotonic time at which the bucket is listed again even if `occasion` has not changed.
     next_listing: Millis,
     /// The last decision about each topic that is not in use.
-    decided: BTreeMap<TopicId, (Presence, Fate)>,
+    decided: BTreeMap<TopicId, (Presence, TopicCleanupAction)>,
 }
 
-impl Topics {
+impl MissingTopicSweep {
     /// Returns the number of topics in their grace period.
     pub(super) fn deleted(&self) -> usize {
-        self.decided.values().filter(|(_, fate)| matches!(fate, Fate::Wait(_))).count()
+        self.decided.values().filter(|(_, fate)| matches!(fate, TopicCleanupAction::Wait(_))).count()
     }
 
     /// Returns the number of topics that are missing without evidence of a deletion.
     pub(super) fn orphaned(&self) -> usize {
-        self.decided.values().filter(|(_, fate)| *fate == Fate::Orphaned).count()
+        self.decided.values().filter(|(_, fate)| *fate == TopicCleanupAction::Orphaned).count()
     }
 
     /// True if objects are waiting for their grace period to end, or for an operator.
@@ -124,9 +124,9 @@ impl Topics {
         for _ in 0..MAX_STEPS {
             let notices = notices::read(&shared.bucket, id).await?;
             let presence = presence(shared, id);
-            let fate = notices.fate(presence, shared.grace());
+            let fate = notices.next_action(presence, shared.grace());
             let is_new = self.decided.get(&id) != Some(&(presence, fate));
-            if is_new && !is_current && notices.witnessed(presence).is_none() {
+            if is_new && !is_current && notices.applied_deletion(presence).is_none() {
                 return Ok(false);
             }
             self.decided.insert(id, (presence, fate));
@@ -134,7 +134,7 @@ impl Topics {
                 report(shared, id, fate);
             }
             perform(shared, id, fate).await?;
-            if !matches!(fate, Fate::Write(..)) {
+            if !matches!(fate, TopicCleanupAction::Write(..)) {
                 break;
             }
         }
@@ -163,28 +163,28 @@ async fn add_late_uploads(shared: &JobContext, listed: &mut notices::Listing) ->
     Ok(())
 }
 
-async fn perform(shared: &JobContext, id: TopicId, fate: Fate) -> Result<(), String> {
+async fn perform(shared: &JobContext, id: TopicId, fate: TopicCleanupAction) -> Result<(), String> {
     match fate {
-        Fate::Keep | Fate::Orphaned | Fate::Wait(_) => Ok(()),
-        Fate::Withdraw => {
+        TopicCleanupAction::Keep | TopicCleanupAction::Orphaned | TopicCleanupAction::Wait(_) => Ok(()),
+        TopicCleanupAction::RemoveNotices => {
             shared.owner.confirm().await?;
             notices::remove(&shared.bucket, id, &[NoticeKind::Purged, NoticeKind::Deleted]).await
         }
-        Fate::Write(kind, epoch) => {
+        TopicCleanupAction::Write(kind, epoch) => {
             shared.owner.confirm_deletions().await?;
             notices::write(&shared.bucket, id, kind, epoch).await
         }
-        Fate::Purge => purge(shared, id).await,
+        TopicCleanupAction::Purge => purge(shared, id).await,
     }
 }
 
-fn report(shared: &JobContext, id: TopicId, fate: Fate) {
+fn report(shared: &JobContext, id: TopicId, fate: TopicCleanupAction) {
     match fate {
-        Fate::Orphaned => warn!(
+        TopicCleanupAction::Orphaned => warn!(
             "The bucket has objects of the topic with the id {id}. The metadata has neither that topic nor its \
              deletion, so the objects stay. See ottla remote list, then run ottla remote undelete or purge"
         ),
-        Fate::Wait(_) => info!(
+        TopicCleanupAction::Wait(_) => info!(
             "The objects of the deleted topic with the id {id} stay for {} s after its deletion. Until then, \
              ottla remote undelete can restore the topic if it was tiered",
             shared.grace().ms / 1000
@@ -193,9 +193,9 @@ fn report(shared: &JobContext, id: TopicId, fate: Fate) {
     }
 }
 
-/// Computes the [`Occasion`] from the image and the catalog, and forgets the partitions that are gone from
+/// Computes the [`ListingTrigger`] from the image and the catalog, and forgets the partitions that are gone from
 /// both.
-fn occasion(shared: &JobContext) -> Occasion {
+fn occasion(shared: &JobContext) -> ListingTrigger {
     let image = shared.image.get();
     let mut missing = BTreeMap::new();
     TimeSlice::begin().for_each(shared.metadata.partitions(), |id| {
@@ -209,7 +209,7 @@ fn occasion(shared: &JobContext) -> Occasion {
     });
     let homes = image.topic(REMOTE_METADATA_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
     let leaders = homes.map(|partition| partition.leader).collect();
-    Occasion { removals: image.removed_topics.removals(), leaders, missing }
+    ListingTrigger { removals: image.removed_topics.removals(), leaders, missing }
 }
 
 fn is_responsible(shared: &JobContext, topic: TopicId) -> bool {

@@ -9,8 +9,8 @@ use futures::FutureExt;
 use ottla_net::blocking::{TimeSlice, block_in_place};
 use ottla_replica_manager::Replica;
 use ottla_tiered_core::{
-    RemoteSegment, SegmentState, Segments,
-    sweep::{Leftovers, MAX_SEGMENTS},
+    PartitionSegments, RemoteSegment, SegmentState,
+    sweep::{MAX_SEGMENTS, UntieredCleanup},
 };
 use ottla_types::TopicPartitionId;
 use tracing::warn;
@@ -24,21 +24,21 @@ use crate::{
 /// The segments to delete in one partition. If there are none, only the log start offset advances.
 struct Deletion {
     replica: Arc<Replica>,
-    /// See [`Leftovers::is_by_consent`].
+    /// See [`UntieredCleanup::is_by_consent`].
     is_by_consent: bool,
     segments: Vec<Arc<RemoteSegment>>,
 }
 
 /// State that is carried from one sweep to the next.
 #[derive(Default)]
-pub(super) struct Untiered {
+pub(super) struct UntieredSweep {
     /// Topics whose remote records are kept because they have not consented to the deletion.
     kept: BTreeSet<Arc<str>>,
     /// True if an untiered partition has segments in any state.
     pub(super) has_work: bool,
 }
 
-impl Untiered {
+impl UntieredSweep {
     /// Returns the number of topics whose remote records are kept because they have not consented to the
     /// deletion.
     pub(super) fn orphaned(&self) -> usize {
@@ -76,11 +76,11 @@ impl Untiered {
         shared: &JobContext,
         replica: Arc<Replica>,
         has_consent: bool,
-        all: &Segments,
+        all: &PartitionSegments,
     ) -> Option<Deletion> {
         self.has_work |= !all.is_empty();
         let log = replica.lineage();
-        let Leftovers { is_by_consent, are_kept, obsolete: mut segments } =
+        let UntieredCleanup { is_by_consent, are_kept, obsolete: mut segments } =
             expiry::decide(shared, all, replica.view().leader_epoch, |sweep| {
                 sweep.leftovers(&log, has_consent)
             });
@@ -103,7 +103,8 @@ fn led_untiered(shared: &JobContext, id: TopicPartitionId) -> Option<(Arc<Replic
     // A replica on a hung disk keeps its old role and settings, so both are checked against the image.
     let leads = partition.leader == shared.replicas.node() && partition.leader_epoch == view.leader_epoch;
     let settings = shared.replicas.config().topic(image.topic_config(&replica.name().topic));
-    (view.is_leader && leads && settings.tiering.is_none()).then_some((replica, settings.drops_remote))
+    (view.is_leader && leads && settings.tiering.is_none())
+        .then_some((replica, settings.deletes_remote_on_disable))
 }
 
 async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
@@ -120,7 +121,7 @@ async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
         let checked = if is_by_consent {
             Ok(())
         } else {
-            abandoned::spare_whole(shared, &replica, &mut segments).await
+            abandoned::keep_intact_uploads(shared, &replica, &mut segments).await
         };
         if !is_wanted() {
             return Ok(());

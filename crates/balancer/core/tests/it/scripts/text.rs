@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_balancer_core::{Actions, Cluster, OutageStarts, Progress, Report, Resource};
+use ottla_balancer_core::{Actions, Cluster, OutageStarts, Progress, Resource, StepReport};
 
 use crate::world::MIB;
 
@@ -55,9 +55,9 @@ fn outages(starts: &OutageStarts) -> String {
 }
 
 /// Returns the decisions of the continuous balancer, without its requests.
-pub(super) fn report(report: &Report) -> Vec<String> {
+pub(super) fn report(report: &StepReport) -> Vec<String> {
     let mut lines = Vec::new();
-    lines.extend((!report.given_up.is_empty()).then(|| format!("given up: {:?}", report.given_up)));
+    lines.extend((!report.lost_brokers.is_empty()).then(|| format!("given up: {:?}", report.lost_brokers)));
     lines
         .extend((!report.failed_dirs.is_empty()).then(|| format!("dirs given up: {:?}", report.failed_dirs)));
     lines.extend(report.outages.iter().map(|it| format!("store outages: {}", outages(it))));

@@ -5,8 +5,8 @@
 //! controller would otherwise elect.
 
 use ottla_metadata::{LeaderRecoveryState, Partition};
-use ottla_replica_core::{Brokers, Event, IsrAnswer, IsrProposal, LeaderTerm, NO_BROKER_EPOCH};
-use ottla_storage_core::recovery::Loss;
+use ottla_replica_core::{Brokers, Event, IsrProposal, IsrResponse, LeaderTerm, NO_BROKER_EPOCH};
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{LeaderEpoch, NodeId, Offset, TopicId};
 use uuid::Uuid;
 
@@ -15,8 +15,8 @@ use super::{
     node::{Log, Node},
 };
 use crate::{
-    leadership::{Change, Rules},
-    recovery::choice::{Ballot, Presence},
+    leadership::{ElectionConfig, PartitionChangeBuilder},
+    recovery::choice::{Candidates, ReplicaStatus},
 };
 
 const NODES: [NodeId; 3] = [0, 1, 2];
@@ -32,7 +32,7 @@ pub(super) enum Step {
         receives: bool,
     },
     /// A broker applies the current metadata.
-    Learn(NodeId),
+    ApplyMetadata(NodeId),
     /// The controller decides about the ISR that a broker has proposed.
     AlterPartition(NodeId),
     /// The controller removes a follower from the ISR.
@@ -40,7 +40,7 @@ pub(super) enum Step {
     Fence(NodeId),
     Unfence(NodeId),
     Kill(NodeId),
-    PowerCut {
+    PowerFailure {
         node: NodeId,
         keeps: Offset,
     },
@@ -56,7 +56,7 @@ impl Step {
     fn is_fault(self) -> bool {
         matches!(
             self,
-            Self::Shrink(_) | Self::Fence(_) | Self::Kill(_) | Self::PowerCut { .. } | Self::NewDisk(_)
+            Self::Shrink(_) | Self::Fence(_) | Self::Kill(_) | Self::PowerFailure { .. } | Self::NewDisk(_)
         )
     }
 }
@@ -134,7 +134,7 @@ impl Cluster {
         let has_leader = self.leader_of(id).is_some();
         let possible = [
             (Step::Unfence(id), self.fenced[id as usize]),
-            (Step::Learn(id), !self.is_current(id)),
+            (Step::ApplyMetadata(id), !self.is_current(id)),
             (Step::Write(id), leads && self.writes < scenario.writes),
             (Step::Delete(id), leads && scenario.deletes_records && log.start < replica.high_watermark()),
             (Step::AlterPartition(id), replica.pending_isr().is_some()),
@@ -158,7 +158,7 @@ impl Cluster {
         out.extend(possible.into_iter().filter_map(|(step, is_possible)| is_possible.then_some(step)));
         let log = &self.node(id).log;
         if may_lose {
-            out.extend((log.start..log.end()).map(|keeps| Step::PowerCut { node: id, keeps }));
+            out.extend((log.start..log.end()).map(|keeps| Step::PowerFailure { node: id, keeps }));
         }
     }
 
@@ -177,7 +177,7 @@ impl Cluster {
                 let [follower, leader] = next.nodes.get_disjoint_mut(pair).ok()?;
                 follower.fetch_from(leader, receives);
             }
-            Step::Learn(id) => next.learn(id),
+            Step::ApplyMetadata(id) => next.learn(id),
             Step::AlterPartition(id) => next.alter_partition(id)?,
             Step::Shrink(id) => next.change(|change| change.isr.retain(|other| *other != id)),
             Step::Fence(id) | Step::Unfence(id) => {
@@ -185,7 +185,7 @@ impl Cluster {
                 next.change(|change| change.isr.retain(|other| *other != id));
             }
             Step::Kill(id) => next.restart(id, self.node(id).replica.loss()),
-            Step::PowerCut { node, keeps } => {
+            Step::PowerFailure { node, keeps } => {
                 next.lossy[node as usize] = true;
                 next.nodes[node as usize].log.truncate(keeps);
                 next.restart(node, self.node(node).replica.loss());
@@ -193,7 +193,7 @@ impl Cluster {
             Step::NewDisk(id) => {
                 next.lossy[id as usize] = true;
                 next.nodes[id as usize].log = Log::default();
-                next.restart(id, Some(Loss::End));
+                next.restart(id, Some(LogLoss::End));
             }
             Step::Recover { has_timed_out } => {
                 let winner = self.winner(scenario, has_timed_out)?;
@@ -251,13 +251,14 @@ impl Cluster {
             *node = Node::start(id, node.broker_epoch, Log::default(), None);
             return;
         }
-        let rules = ottla_replica_core::Rules { min_insync_replicas: self.min_isr, ..Default::default() };
+        let rules =
+            ottla_replica_core::PartitionSettings { min_insync_replicas: self.min_isr, ..Default::default() };
         let term = LeaderTerm::of(&self.partition, Brokers::default(), rules);
         node.on(if leader == id { Event::Lead(term) } else { Event::Follow { leader, leader_epoch } });
         node.seen = Some((partition_epoch, self.min_isr));
     }
 
-    fn restart(&mut self, id: NodeId, loss: Option<Loss>) {
+    fn restart(&mut self, id: NodeId, loss: Option<LogLoss>) {
         let old = &mut self.nodes[id as usize];
         *old = Node::start(id, old.broker_epoch + 1, std::mem::take(&mut old.log), loss);
         self.fenced[id as usize] = true;
@@ -269,15 +270,16 @@ impl Cluster {
 
     // ---- the controller
 
-    fn rules(&self) -> Rules {
+    fn rules(&self) -> ElectionConfig {
         // At this level, leaders keep their epochs when the ISR shrinks, and partitions have no log dirs.
         let level = crate::releases::levels::ISR_SHRINK_KEEPS_EPOCH;
-        Rules { min_isr: self.min_isr, unclean_election: false, elr_enabled: true, level }
+        ElectionConfig { min_isr: self.min_isr, unclean_election: false, elr_enabled: true, level }
     }
 
-    fn change(&mut self, intent: impl FnOnce(&mut Change<'_>)) {
+    fn change(&mut self, intent: impl FnOnce(&mut PartitionChangeBuilder<'_>)) {
         let may_lead = |id: NodeId| !self.fenced[id as usize];
-        let mut change = Change::new(&self.partition, self.rules(), &may_lead, &|_| Uuid::nil());
+        let mut change =
+            PartitionChangeBuilder::new(&self.partition, self.rules(), &may_lead, &|_| Uuid::nil());
         change.waits_for_reports = true;
         intent(&mut change);
         if let Some(record) = change.record(TopicId::ZERO, 0) {
@@ -302,13 +304,13 @@ impl Cluster {
                 change.recovery = LeaderRecoveryState::Recovered;
             });
         } else {
-            self.nodes[id as usize].on(Event::IsrAnswered { asked, answer: IsrAnswer::Refused });
+            self.nodes[id as usize].on(Event::IsrAnswered { proposal: asked, answer: IsrResponse::Refused });
         }
         Some(())
     }
 
     fn set_minimum(&mut self, min_isr: usize) {
-        let (elr, last_known_elr) = self.rules().after_new_minimum(&self.partition);
+        let (elr, last_known_elr) = self.rules().elr_after_min_isr_change(&self.partition);
         self.partition.partition_epoch += i32::from(!elr.is_empty() || !last_known_elr.is_empty());
         self.partition.elr = elr;
         self.partition.last_known_elr = last_known_elr;
@@ -332,7 +334,7 @@ impl Cluster {
         let reports =
             NODES.map(|id| if self.has_reported(id) { self.node(id).replica.report() } else { None });
         let presence =
-            |id: NodeId| reports[id as usize].as_ref().map_or(Presence::Absent, Presence::Reported);
+            |id: NodeId| reports[id as usize].as_ref().map_or(ReplicaStatus::Absent, ReplicaStatus::Reported);
         let last = self.partition.last_known_leader()?;
         let mut members = self.rules().members(&self.partition);
         let mut partition = self.partition.clone();
@@ -347,7 +349,7 @@ impl Cluster {
             Some(Bug::TimeoutSkipsMembers) => {}
             Some(Bug::OthersAreIgnored) => partition.replicas.clone_from(&members),
         }
-        Ballot::new(&partition, members, presence).automatic_winner(has_timed_out)
+        Candidates::new(&partition, members, presence).automatic_winner(has_timed_out)
     }
 
     // ---- the properties

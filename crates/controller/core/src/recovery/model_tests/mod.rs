@@ -143,10 +143,10 @@ const RIVALS: &[Step] = &[
     Step::Write(0),
     Step::Fetch { follower: 2, receives: true },
     Step::Kill(0),
-    Step::Learn(1),
+    Step::ApplyMetadata(1),
     Step::Write(1),
     Step::Kill(1),
-    Step::Learn(2),
+    Step::ApplyMetadata(2),
 ];
 
 /// Broker 2 has the first record, and has left the ISR before its commit.

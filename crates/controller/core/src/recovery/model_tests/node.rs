@@ -1,7 +1,9 @@
 //! One broker of the model: the real rules of a replica, and a log in memory.
 
-use ottla_replica_core::{Effects, Event, FetchPosition, FollowerFetch, Partition, ReplicaLog, Rules, View};
-use ottla_storage_core::{BatchInfo, LeaderEpochs, Origin, ProducerTable, RemoteHead, recovery::Loss};
+use ottla_replica_core::{
+    Effects, Event, FetchPosition, FollowerFetch, Partition, PartitionSettings, PartitionView, ReplicaLog,
+};
+use ottla_storage_core::{BatchInfo, LeaderEpochs, Origin, ProducerTable, RemotePrefix, recovery::LogLoss};
 use ottla_types::{LeaderEpoch, Millis, NO_PRODUCER_ID, NodeId, Offset};
 
 /// The clock never advances. Lag timeouts are not needed, because the model lets the controller remove any
@@ -36,12 +38,12 @@ impl ReplicaLog for Log {
         Some(ProducerTable::default())
     }
 
-    fn start_over_at(&mut self, _: &Partition, at: Offset) -> Option<()> {
+    fn reset_to(&mut self, _: &Partition, at: Offset) -> Option<()> {
         *self = Self { start: at, records: Vec::new() };
         Some(())
     }
 
-    fn start_from(&mut self, _: &Partition, _: &RemoteHead) -> Option<()> {
+    fn start_from(&mut self, _: &Partition, _: &RemotePrefix) -> Option<()> {
         unreachable!("the model has no tiered storage")
     }
 
@@ -55,7 +57,7 @@ impl ReplicaLog for Log {
 
     fn store_loss(&mut self, _: &Partition) {}
 
-    fn set_aside(&mut self, _: &Partition) -> Option<()> {
+    fn move_to_stray(&mut self, _: &Partition) -> Option<()> {
         unreachable!("a closed log acts like a new disk")
     }
 
@@ -75,10 +77,11 @@ pub(super) struct Node {
 
 impl Node {
     /// Starts a broker after a crash, in which it has also lost its high watermark.
-    pub(super) fn start(id: NodeId, broker_epoch: i64, log: Log, loss: Option<Loss>) -> Self {
+    pub(super) fn start(id: NodeId, broker_epoch: i64, log: Log, loss: Option<LogLoss>) -> Self {
         let epochs = LeaderEpochs::new(log.records.iter().copied().zip(log.start..));
         let offsets = (log.start, log.end());
-        let replica = Partition::new(id, Rules::default(), offsets, log.start, epochs, Default::default());
+        let replica =
+            Partition::new(id, PartitionSettings::default(), offsets, log.start, epochs, Default::default());
         Self { log, replica: replica.after_restart(true, loss), broker_epoch, seen: None }
     }
 
@@ -111,7 +114,9 @@ impl Node {
             last_fetched_epoch: own.last_epoch,
             leader_only: true,
         };
-        match View::of(&leader.replica).check_fetch(&position, || leader.replica.divergence(&position)) {
+        match PartitionView::of(&leader.replica)
+            .check_fetch(&position, || leader.replica.divergence(&position))
+        {
             Ok(Some(end)) => self.on(Event::Diverged(end)),
             Err(_) => {
                 self.on(Event::OutOfRange { leader_start: leader.log.start, leader_end: leader.log.end() })

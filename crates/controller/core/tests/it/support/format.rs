@@ -7,8 +7,8 @@ use ottla_codec::{
     messages::BrokerId,
     persisted::metadata::{MetadataRecord, client_quota_record},
 };
-use ottla_controller_core::{Answer, State};
-use ottla_metadata::Fact;
+use ottla_controller_core::{CommandResponse, State};
+use ottla_metadata::MetadataEntry;
 use ottla_types::{ErrorCode, TopicId};
 use uuid::Uuid;
 
@@ -17,8 +17,8 @@ fn topic_name(state: &State, id: Uuid) -> String {
 }
 
 /// Formats a record as one line.
-pub(crate) fn format_record(state: &State, fact: &Fact) -> String {
-    let Fact::Record(record, version) = fact else { return format!("{fact:?}") };
+pub(crate) fn format_record(state: &State, entry: &MetadataEntry) -> String {
+    let MetadataEntry::Record(record, version) = entry else { return format!("{entry:?}") };
     let what = match record {
         MetadataRecord::Topic(it) => it.name.to_string(),
         MetadataRecord::Partition(it) => format!(
@@ -135,22 +135,22 @@ fn error(code: i16, message: Option<&StrBytes>) -> String {
 }
 
 /// Formats a response, with one line for each of its entries.
-pub(crate) fn format_answer(answer: &Answer) -> String {
+pub(crate) fn format_answer(answer: &CommandResponse) -> String {
     let mut out = String::new();
     let mut line = |name: &str, code, message: Option<&StrBytes>, more: String| {
         let _ = writeln!(out, "=> {}", format!("{name} {} {more}", error(code, message)).trim());
     };
     match answer {
-        Answer::RegisterBroker(it) => {
+        CommandResponse::RegisterBroker(it) => {
             line("registered", it.error_code, None, format!("epoch={}", it.broker_epoch))
         }
-        Answer::UnregisterController(it) => {
+        CommandResponse::UnregisterController(it) => {
             line("", it.error_code, it.error_message.as_ref(), String::new());
         }
-        Answer::AlterConfigs(it) => it.responses.iter().for_each(|it| {
+        CommandResponse::AlterConfigs(it) => it.responses.iter().for_each(|it| {
             line(&it.resource_name, it.error_code, it.error_message.as_ref(), String::new());
         }),
-        Answer::ElectLeaders(it) => {
+        CommandResponse::ElectLeaders(it) => {
             line("", it.error_code, None, String::new());
             for topic in &it.replica_election_results {
                 for at in &topic.partition_result {
@@ -159,7 +159,7 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
                 }
             }
         }
-        Answer::AlterPartitionReassignments(it) => {
+        CommandResponse::AlterPartitionReassignments(it) => {
             line("", it.error_code, it.error_message.as_ref(), String::new());
             for topic in &it.responses {
                 for at in &topic.partitions {
@@ -168,7 +168,7 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
                 }
             }
         }
-        Answer::ListPartitionReassignments(it) => {
+        CommandResponse::ListPartitionReassignments(it) => {
             line("", it.error_code, it.error_message.as_ref(), String::new());
             let ids = |list: &[BrokerId]| list.iter().map(|id| id.0).collect::<Vec<_>>();
             for topic in &it.topics {
@@ -181,13 +181,13 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
                 }
             }
         }
-        Answer::UpdateFeatures(it) => {
+        CommandResponse::UpdateFeatures(it) => {
             line("", it.error_code, it.error_message.as_ref(), String::new());
             for at in &it.results {
                 line(&at.feature, at.error_code, at.error_message.as_ref(), String::new());
             }
         }
-        Answer::AssignReplicasToDirs(it) => {
+        CommandResponse::AssignReplicasToDirs(it) => {
             line("", it.error_code, None, String::new());
             for dir in &it.directories {
                 for topic in &dir.topics {
@@ -202,9 +202,13 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
                 }
             }
         }
-        Answer::UnregisterBroker(it) => line("", it.error_code, it.error_message.as_ref(), String::new()),
-        Answer::RegisterController(it) => line("", it.error_code, it.error_message.as_ref(), String::new()),
-        Answer::BrokerHeartbeat(it) => line(
+        CommandResponse::UnregisterBroker(it) => {
+            line("", it.error_code, it.error_message.as_ref(), String::new())
+        }
+        CommandResponse::RegisterController(it) => {
+            line("", it.error_code, it.error_message.as_ref(), String::new())
+        }
+        CommandResponse::BrokerHeartbeat(it) => line(
             "",
             it.error_code,
             None,
@@ -213,11 +217,11 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
                 it.is_caught_up, it.is_fenced, it.should_shut_down
             ),
         ),
-        Answer::CreateTopics(it) if it.throttle_time_ms > 0 => it.topics.iter().for_each(|topic| {
+        CommandResponse::CreateTopics(it) if it.throttle_time_ms > 0 => it.topics.iter().for_each(|topic| {
             let more = format!("throttled={}", it.throttle_time_ms);
             line(&topic.name, topic.error_code, topic.error_message.as_ref(), more);
         }),
-        Answer::CreateTopics(it) => it.topics.iter().for_each(|it| {
+        CommandResponse::CreateTopics(it) => it.topics.iter().for_each(|it| {
             line(
                 &it.name,
                 it.error_code,
@@ -230,33 +234,37 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
                 ),
             )
         }),
-        Answer::DeleteTopics(it) => it.responses.iter().for_each(|it| {
+        CommandResponse::DeleteTopics(it) => it.responses.iter().for_each(|it| {
             let name = it.name.as_ref().map_or("-", |name| name.as_str());
             line(name, it.error_code, it.error_message.as_ref(), String::new());
         }),
-        Answer::CreatePartitions(it) => it.results.iter().for_each(|it| {
+        CommandResponse::CreatePartitions(it) => it.results.iter().for_each(|it| {
             line(&it.name, it.error_code, it.error_message.as_ref(), String::new());
         }),
-        Answer::IncrementalAlterConfigs(it) => it.responses.iter().for_each(|it| {
+        CommandResponse::IncrementalAlterConfigs(it) => it.responses.iter().for_each(|it| {
             line(&it.resource_name, it.error_code, it.error_message.as_ref(), String::new());
         }),
-        Answer::AlterPartition(it) if it.error_code != 0 => line("", it.error_code, None, String::new()),
-        Answer::AlterPartition(it) => it.topics.iter().flat_map(|topic| &topic.partitions).for_each(|it| {
-            let isr: Vec<i32> = it.isr.iter().map(|id| id.0).collect();
-            line(
-                "",
-                it.error_code,
-                None,
-                format!(
-                    "leader={} isr={isr:?} epochs={}/{}",
-                    it.leader_id.0, it.leader_epoch, it.partition_epoch
-                ),
-            );
-        }),
-        Answer::CreateAcls(it) => it.results.iter().for_each(|it| {
+        CommandResponse::AlterPartition(it) if it.error_code != 0 => {
+            line("", it.error_code, None, String::new())
+        }
+        CommandResponse::AlterPartition(it) => {
+            it.topics.iter().flat_map(|topic| &topic.partitions).for_each(|it| {
+                let isr: Vec<i32> = it.isr.iter().map(|id| id.0).collect();
+                line(
+                    "",
+                    it.error_code,
+                    None,
+                    format!(
+                        "leader={} isr={isr:?} epochs={}/{}",
+                        it.leader_id.0, it.leader_epoch, it.partition_epoch
+                    ),
+                );
+            })
+        }
+        CommandResponse::CreateAcls(it) => it.results.iter().for_each(|it| {
             line("", it.error_code, it.error_message.as_ref(), String::new());
         }),
-        Answer::DeleteAcls(it) => it.filter_results.iter().for_each(|it| {
+        CommandResponse::DeleteAcls(it) => it.filter_results.iter().for_each(|it| {
             let deleted = it.matching_acls.iter().map(|acl| {
                 format!("{}:{} {}", acl.resource_type, acl.resource_name.as_str(), acl.principal.as_str())
             });
@@ -264,25 +272,25 @@ pub(crate) fn format_answer(answer: &Answer) -> String {
             deleted.sort();
             line("", it.error_code, it.error_message.as_ref(), format!("{deleted:?}"));
         }),
-        Answer::AlterScramCredentials(it) => it.results.iter().for_each(|it| {
+        CommandResponse::AlterScramCredentials(it) => it.results.iter().for_each(|it| {
             line(&it.user, it.error_code, it.error_message.as_ref(), String::new());
         }),
-        Answer::AlterClientQuotas(it) => it.entries.iter().for_each(|it| {
+        CommandResponse::AlterClientQuotas(it) => it.entries.iter().for_each(|it| {
             line("", it.error_code, it.error_message.as_ref(), String::new());
         }),
-        Answer::AlterMirror(it) => {
+        CommandResponse::AlterMirror(it) => {
             line("", it.error_code, None, String::from_utf8_lossy(&it.error_message).into_owned());
         }
-        Answer::CreateToken(it) => {
+        CommandResponse::CreateToken(it) => {
             line(&it.principal_name, it.error_code, None, format!("expires={}", it.expiry_timestamp_ms));
         }
-        Answer::RenewToken(it) => {
+        CommandResponse::RenewToken(it) => {
             line("", it.error_code, None, format!("expires={}", it.expiry_timestamp_ms));
         }
-        Answer::ExpireToken(it) => {
+        CommandResponse::ExpireToken(it) => {
             line("", it.error_code, None, format!("expires={}", it.expiry_timestamp_ms));
         }
-        Answer::AllocateProducerIds(it) => {
+        CommandResponse::AllocateProducerIds(it) => {
             line("", it.error_code, None, format!("{}+{}", it.producer_id_start.0, it.producer_id_len));
         }
     }

@@ -4,8 +4,8 @@ use std::error::Error;
 
 use goldenscript::{ArgumentConsumer, Command as Line};
 use ottla_codec::{StrBytes, messages::*};
-use ottla_config::state::Write;
-use ottla_controller_core::{Command, Evidence, State, state_request, supported_features};
+use ottla_config::state::StateWrite;
+use ottla_controller_core::{BrokerLossEvidence, Command, State, state_request, supported_features};
 use ottla_security_core::{Principal, token};
 use ottla_types::Millis;
 use uuid::Uuid;
@@ -55,8 +55,8 @@ pub(crate) fn parse_command(
             let epoch = state.image.broker(id).map_or(-1, |broker| broker.epoch);
             let since = Millis(now.0 - key(args, "ago", 0i64)?);
             let evidence = match args.next_pos() {
-                Some("refused") => Evidence::RefusedConnection,
-                _ => Evidence::Restart,
+                Some("refused") => BrokerLossEvidence::RefusedConnection,
+                _ => BrokerLossEvidence::Restart,
             };
             Command::BrokerLost { id, epoch: key(args, "epoch", epoch)?, since, evidence }
         }
@@ -69,10 +69,11 @@ pub(crate) fn parse_command(
         "state" => {
             // The key, the expected value and the new one. An empty text stands for no value.
             let mut next = || args.next_pos().filter(|word| !word.is_empty()).map(Into::into);
-            let write = Write { key: next().ok_or("a key is missing")?, expected: next(), value: next() };
+            let write =
+                StateWrite { key: next().ok_or("a key is missing")?, expected: next(), value: next() };
             Command::IncrementalAlterConfigs(state_request(&[write]))
         }
-        "balance" => Command::Balance,
+        "balance" => Command::ElectPreferredLeaders,
         "elect" => elect(args)?,
         "reassign" => reassign(args)?,
         "reassignments" => {

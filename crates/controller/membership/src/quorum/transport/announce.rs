@@ -83,10 +83,10 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
             // A leader reacts by sending raft messages. The response itself only shows whether this node is
             // refused.
             requests.push(async move {
-                let answer = peer.ask::<OttlaRaftRequest>(0..=0, |_| request).await;
+                let answer = peer.request::<OttlaRaftRequest>(0..=0, |_| request).await;
                 // No controller has helped so far, so another node may have taken over this address.
                 // Reporting that makes the peer reconnect eventually.
-                peer.refused();
+                peer.suspect_wrong_node();
                 (address, answer.ok().map(|(_, answer)| ErrorCode(answer.error_code)))
             });
         }
@@ -102,7 +102,7 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
             .map(|(address, code)| format!("{}: {}", name(address), explain(code)));
         let refusals = refusals.collect::<Vec<_>>().join("; ");
         if refusals.is_empty() {
-            warnings.ends();
+            warnings.resolve();
         } else {
             warn_once!(warnings, "Other controllers refused this one: {refusals}");
         }

@@ -38,7 +38,7 @@ pub(super) fn is_snapshot(message: &Message) -> bool {
 
 /// What has been observed about a link since it last delivered a payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Link {
+enum LinkState {
     /// There is no sign of a problem.
     #[default]
     Healthy,
@@ -51,7 +51,7 @@ enum Link {
 
 /// The state of this node's outgoing requests to a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Requests {
+enum RequestState {
     /// The member responded to the last request, perhaps with a refusal.
     #[default]
     Answered,
@@ -66,8 +66,8 @@ enum Requests {
 pub(super) struct Backlog {
     /// Size of each payload in bytes.
     sizes: HashMap<Payload, usize>,
-    link: Link,
-    requests: Requests,
+    link: LinkState,
+    requests: RequestState,
     /// True if the member has polled since its last response.
     is_polled: bool,
 }
@@ -85,8 +85,8 @@ impl Backlog {
 
     fn lane(&self, message: &Message) -> Lane {
         let keeps_order = message.msg_type == MessageType::MsgAppend as i32 || payload(message).is_some();
-        let may_overtake = !keeps_order && self.link != Link::Stuck;
-        if self.is_polled && (may_overtake || self.requests == Requests::Failed) {
+        let may_overtake = !keeps_order && self.link != LinkState::Stuck;
+        if self.is_polled && (may_overtake || self.requests == RequestState::Failed) {
             Lane::Poll
         } else if may_overtake && self.is_long() {
             Lane::Bypass
@@ -101,35 +101,36 @@ impl Backlog {
 
     /// Records that the member has answered on [`Lane::Bypass`].
     pub(super) fn overtaken(&mut self) {
-        if self.link == Link::Healthy && self.is_long() {
-            self.link = Link::Slow;
+        if self.link == LinkState::Healthy && self.is_long() {
+            self.link = LinkState::Slow;
         }
     }
 
     /// Records the start of an outgoing request.
     pub(super) fn asked(&mut self) {
-        if self.requests == Requests::Answered {
-            self.requests = Requests::Waiting;
+        if self.requests == RequestState::Answered {
+            self.requests = RequestState::Waiting;
         }
     }
 
     /// Records a response to an outgoing request. A refusal counts too, so that polling cannot bypass it.
     pub(super) fn answered(&mut self) {
-        self.requests = Requests::Answered;
+        self.requests = RequestState::Answered;
         self.is_polled = false;
     }
 
     /// Records that an outgoing request got no response.
     pub(super) fn failed(&mut self) {
-        self.requests = Requests::Failed;
+        self.requests = RequestState::Failed;
     }
 
     /// Records a poll. It has no effect while outgoing requests get responses, because the member then polled
     /// only because this node was late.
     pub(super) fn polled(&mut self) {
-        self.is_polled = self.requests != Requests::Answered;
-        if self.requests == Requests::Waiting && self.link == Link::Healthy && !self.sizes.is_empty() {
-            self.link = Link::Slow;
+        self.is_polled = self.requests != RequestState::Answered;
+        if self.requests == RequestState::Waiting && self.link == LinkState::Healthy && !self.sizes.is_empty()
+        {
+            self.link = LinkState::Slow;
         }
     }
 
@@ -137,9 +138,9 @@ impl Backlog {
     pub(super) fn remove(&mut self, payload: Payload, delivered: bool) {
         self.sizes.remove(&payload);
         if delivered {
-            self.link = Link::Healthy;
-        } else if self.link == Link::Slow {
-            self.link = Link::Stuck;
+            self.link = LinkState::Healthy;
+        } else if self.link == LinkState::Slow {
+            self.link = LinkState::Stuck;
         }
     }
 }

@@ -33,7 +33,7 @@ const POLLED: u64 = u64::MAX;
 
 /// The last request that this node received from the leader.
 #[derive(Clone, Copy)]
-pub(super) struct Heard {
+pub(super) struct LastLeaderRequest {
     raft_id: u64,
     /// When to start polling, unless another request arrives first.
     poll_from: Instant,
@@ -54,7 +54,7 @@ impl Sender {
             // At least two heartbeats are due within this delay, and an election takes at least twice as long
             // to begin.
             let poll_from = Instant::now() + sender.identity.timeout / 4;
-            *sender.heard.lock() = Some(Heard { raft_id: from, poll_from });
+            *sender.heard.lock() = Some(LastLeaderRequest { raft_id: from, poll_from });
         }
         if !request.unknown_tagged_fields.contains_key(&POLL_TAG)
             || sender.leader() != Some(sender.identity.node_id)
@@ -96,7 +96,7 @@ impl Inner {
     pub(super) fn deliver_polled(&self, leader: u64, mut field: Bytes) {
         let Some(quorum) = self.quorum.get() else { return };
         if self.leader().is_none() {
-            *self.heard.lock() = Some(Heard { raft_id: leader, poll_from: Instant::now() });
+            *self.heard.lock() = Some(LastLeaderRequest { raft_id: leader, poll_from: Instant::now() });
         }
         let request = decode::<OttlaRaftRequest>(api::OTTLA_RAFT, 0, &mut field).ok().filter(|request| {
             *request.cluster_id == *self.identity.cluster_id

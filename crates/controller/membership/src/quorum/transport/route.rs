@@ -100,12 +100,12 @@ impl Member {
             self.backlog.lock().asked();
             let answer = self.ask(&sender, lane, encoded).await.map(|answer| ErrorCode(answer.error_code));
             match answer {
-                Ok(_) | Err(PeerError::Refused(_)) => self.end_polls(&sender),
+                Ok(_) | Err(PeerError::AuthenticationFailed(_)) => self.end_polls(&sender),
                 Err(_) => self.backlog.lock().failed(),
             }
             let delivered = matches!(answer, Ok(ErrorCode::NONE));
             match answer {
-                Ok(ErrorCode::NONE) => _ = self.warnings.ends(),
+                Ok(ErrorCode::NONE) => _ = self.warnings.resolve(),
                 Ok(code) => {
                     let why = explain(code);
                     warn_once!(
@@ -167,9 +167,9 @@ impl Member {
         if is_poll {
             request.unknown_tagged_fields.insert(POLL_TAG, Bytes::new());
         }
-        let (_, mut answer) = peer.ask::<OttlaRaftRequest>(0..=0, |_| request).await?;
+        let (_, mut answer) = peer.request::<OttlaRaftRequest>(0..=0, |_| request).await?;
         if answer.error_code != 0 {
-            peer.refused();
+            peer.suspect_wrong_node();
         }
         if let Some(quorum) = sender.quorum.get()
             && !answer.directory_id.is_nil()

@@ -17,13 +17,14 @@ use ottla_codec::{
     persisted::metadata::MetadataRecord,
 };
 use ottla_controller_core::{
-    Answer, Command, Controller, Settings, State, bootstrap_features, supported_features,
+    Command, CommandResponse, Controller, Settings, State, bootstrap_features, supported_features,
 };
-use ottla_metadata::{Fact, Image, ImageCell, records};
+use ottla_metadata::{Image, ImageCell, MetadataEntry, records};
 use ottla_raft::{
-    Codec, InitialVoters, MemoryLog, Message, MetadataLog, Options, Parts, RaftError, Running, Voter,
+    Codec, DriverContext, InitialVoters, MemoryLog, Message, MetadataLog, Options, RaftError, RunningDriver,
+    Voter,
 };
-use ottla_records::{Batch, Stamped};
+use ottla_records::{Batch, StampedBatch};
 use ottla_storage::Store;
 use ottla_types::{NodeId, Offset, SystemClock};
 use uuid::Uuid;
@@ -39,7 +40,7 @@ impl MetadataLog for Disk {
     fn end(&self) -> Offset {
         self.0.lock().expect("no panic").end()
     }
-    fn append(&mut self, batches: &[Stamped]) -> Result<(), RaftError> {
+    fn append(&mut self, batches: &[StampedBatch]) -> Result<(), RaftError> {
         self.0.lock().expect("no panic").append(batches)
     }
     fn sync(&mut self) -> Result<(), RaftError> {
@@ -88,17 +89,17 @@ pub fn codec() -> Codec<Controller> {
     Codec {
         encode: records::encode,
         decode: records::decode,
-        stamp: Fact::batch,
+        stamp: MetadataEntry::batch,
         snapshot: State::snapshot,
         forced_snapshots: State::forced_snapshots,
         empty: State::emptied,
-        place: State::place,
+        set_position: State::set_snapshot_position,
     }
 }
 
 pub struct Node {
     pub id: NodeId,
-    pub running: Running<Controller>,
+    pub running: RunningDriver<Controller>,
     pub cell: Arc<ImageCell>,
 }
 
@@ -150,7 +151,7 @@ impl Setup {
         };
         let cell = Arc::new(ImageCell::default());
         let mut seed = u64::from(self.id.unsigned_abs());
-        let parts = Parts {
+        let parts = DriverContext {
             codec: codec(),
             initial: State::new(Arc::new(Settings {
                 bootstrap_records: self.bootstrap_records,
@@ -183,7 +184,7 @@ impl Setup {
 }
 
 impl Node {
-    pub fn ask(&self, command: Command) -> Answer {
+    pub fn ask(&self, command: Command) -> CommandResponse {
         block_on(self.running.handle.submit(command)).expect("this node leads")
     }
 
@@ -193,13 +194,13 @@ impl Node {
 
     /// Registers broker 1, unfences it, and returns its epoch.
     pub fn join(&self, previous_epoch: i64) -> i64 {
-        let Answer::RegisterBroker(registered) =
+        let CommandResponse::RegisterBroker(registered) =
             self.ask(Command::RegisterBroker(registration(previous_epoch)))
         else {
             panic!("unexpected answer")
         };
         assert_eq!(registered.error_code, 0);
-        let Answer::BrokerHeartbeat(beat) = self.ask(heartbeat(registered.broker_epoch)) else {
+        let CommandResponse::BrokerHeartbeat(beat) = self.ask(heartbeat(registered.broker_epoch)) else {
             panic!("unexpected answer")
         };
         assert!(!beat.is_fenced);
@@ -207,7 +208,7 @@ impl Node {
     }
 
     pub fn create(&self, name: &str, partitions: i32) {
-        let Answer::CreateTopics(answer) = self.ask(create(name, partitions)) else {
+        let CommandResponse::CreateTopics(answer) = self.ask(create(name, partitions)) else {
             panic!("unexpected answer")
         };
         assert_eq!((answer.topics[0].error_code, &answer.topics[0].error_message), (0, &None));

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ottla_controller_core::{Answer, Command, Controller, State};
+use ottla_controller_core::{Command, CommandResponse, Controller, State};
 use ottla_raft::{
     Core, InitialVoters, MemoryDisk, Message, MessageType, MetadataLog, Options, Output, PeerInfo, RaftError,
     SubmitError, Voter, VoterChange, VoterEndpoint, node_of,
 };
-use ottla_state_machine::{Ctx, Token};
+use ottla_state_machine::{Ctx, RequestToken};
 use ottla_types::{ApiError, Millis, NodeId};
 use uuid::Uuid;
 
@@ -20,8 +20,8 @@ pub struct Member {
     pub initial_voters: InitialVoters,
     pub core: Option<Core<Controller>>,
     /// Raft ids whose address this member knows.
-    places: BTreeSet<u64>,
-    pub faults: Vec<RaftError>,
+    known_addresses: BTreeSet<u64>,
+    pub errors: Vec<RaftError>,
 }
 
 pub struct World {
@@ -29,7 +29,7 @@ pub struct World {
     pub members: BTreeMap<NodeId, Member>,
     pub net: VecDeque<Message>,
     /// Pairs of sender and receiver whose messages are lost.
-    pub cut: BTreeSet<(NodeId, NodeId)>,
+    pub dropped_links: BTreeSet<(NodeId, NodeId)>,
     /// If true, a message is delivered only when its sender knows the receiver's address. Members learn
     /// addresses from the messages that they receive, and a member without a leader announces itself to all
     /// others.
@@ -37,7 +37,7 @@ pub struct World {
     /// Members whose threads do not run, and the messages that wait for them.
     stalled: BTreeSet<NodeId>,
     held: Vec<Message>,
-    pub answers: BTreeMap<u64, Result<Answer, SubmitError>>,
+    pub answers: BTreeMap<u64, Result<CommandResponse, SubmitError>>,
     pub changed: BTreeMap<u64, Result<(), ApiError>>,
     pub max_entries: u64,
     pub retention_bytes: i64,
@@ -74,7 +74,7 @@ impl World {
             now: 1000,
             members: BTreeMap::new(),
             net: VecDeque::new(),
-            cut: BTreeSet::new(),
+            dropped_links: BTreeSet::new(),
             by_address: false,
             stalled: BTreeSet::new(),
             held: Vec::new(),
@@ -95,8 +95,11 @@ impl World {
     pub fn add_in(&mut self, id: NodeId, directory: Uuid, initial_voters: InitialVoters) {
         let disk = MemoryDisk::default();
         let places = BTreeSet::new();
-        let faults = Vec::new();
-        self.members.insert(id, Member { disk, directory, initial_voters, core: None, places, faults });
+        let errors = Vec::new();
+        self.members.insert(
+            id,
+            Member { disk, directory, initial_voters, core: None, known_addresses: places, errors },
+        );
         self.start(id);
     }
 
@@ -119,7 +122,7 @@ impl World {
         let initial = State::new(support::settings(id));
         let core = Core::open(options, support::codec(), initial, member.disk.open(), &mut ctx);
         member.core = Some(core?);
-        member.places.clear();
+        member.known_addresses.clear();
         Ok(())
     }
 
@@ -130,13 +133,13 @@ impl World {
         if power {
             member.disk.crash();
         } else {
-            member.disk.keep();
+            member.disk.restart_without_data_loss();
         }
     }
 
     pub fn isolate(&mut self, id: NodeId) {
         let others: Vec<_> = self.members.keys().copied().filter(|other| *other != id).collect();
-        self.cut.extend(others.iter().flat_map(|other| [(id, *other), (*other, id)]));
+        self.dropped_links.extend(others.iter().flat_map(|other| [(id, *other), (*other, id)]));
     }
 
     /// Calls `act` with a running member's core.
@@ -154,7 +157,7 @@ impl World {
 
     pub fn process(&mut self, id: NodeId) {
         let Some(member) = self.members.get_mut(&id) else { return };
-        let (Some(core), places) = (member.core.as_mut(), &mut member.places) else { return };
+        let (Some(core), places) = (member.core.as_mut(), &mut member.known_addresses) else { return };
         let mut rng = || next(&mut self.seed);
         let mut ctx =
             Ctx { now: Millis(self.now), wall: Millis(self.now), earliest: Millis(self.now), rng: &mut rng };
@@ -164,19 +167,19 @@ impl World {
         let settled = core.process(&mut ctx, &mut |output| match output {
             Output::Send(messages) => net.extend(messages),
             Output::Answer(token, answer) => drop(answers.insert(token.0, answer)),
-            Output::Changed(token, answer) => drop(changed.insert(token.0, answer)),
+            Output::VoterChangeResult(token, answer) => drop(changed.insert(token.0, answer)),
             Output::Addresses(known) => *places = known.into_iter().map(|(name, _)| name).collect(),
             Output::Committed(_) | Output::Audited(_) => {}
         });
-        if let Err(fault) = settled {
+        if let Err(error) = settled {
             let member = self.members.get_mut(&id).expect("a member");
-            member.faults.push(fault);
+            member.errors.push(error);
             member.core = None;
         }
     }
 
     /// Advances time by one millisecond.
-    pub fn pass(&mut self) {
+    pub fn tick(&mut self) {
         self.now += 1;
         let arriving: Vec<Message> = self.net.drain(..).collect();
         for message in arriving {
@@ -189,16 +192,16 @@ impl World {
             let name = message.to;
             let sender_raft_id = message.from;
             let snapshot = message.msg_type == MessageType::MsgSnapshot as i32;
-            let placed = !self.by_address || self.members[&from].places.contains(&name);
+            let placed = !self.by_address || self.members[&from].known_addresses.contains(&name);
             let arrives = placed
-                && !self.cut.contains(&(from, to))
+                && !self.dropped_links.contains(&(from, to))
                 && self.with(to, |core, ctx| core.step(message, ctx)).is_some();
             if snapshot {
                 self.with(from, |core, _| core.snapshot_sent(name, arrives));
             }
             if self.by_address && arrives {
                 let seen = self.seen(from);
-                self.with(to, |core, _| core.seen(seen, Some(sender_raft_id)));
+                self.with(to, |core, _| core.record_peer(seen, Some(sender_raft_id)));
             }
         }
         for id in self.members.keys().copied().collect::<Vec<_>>() {
@@ -223,14 +226,14 @@ impl World {
     }
 
     pub fn run(&mut self, ms: i64) {
-        (0..ms).for_each(|_| self.pass());
+        (0..ms).for_each(|_| self.tick());
     }
 
     /// Advances time quickly, in steps that are still short enough for elections to work.
     pub fn skip(&mut self, ms: i64) {
         for _ in 0..ms / 20 {
             self.now += 19;
-            self.pass();
+            self.tick();
         }
     }
 
@@ -239,7 +242,7 @@ impl World {
             if holds(self) {
                 return;
             }
-            self.pass();
+            self.tick();
         }
         let states: Vec<_> =
             self.members.iter().map(|(id, one)| (id, one.core.as_ref().map(Core::status))).collect();
@@ -263,7 +266,7 @@ impl World {
     pub fn submit(&mut self, id: NodeId, command: Command) -> u64 {
         self.next += 1;
         let token = self.next;
-        self.with(id, |core, ctx| core.command(Token(token), command, ctx)).expect("runs");
+        self.with(id, |core, ctx| core.command(RequestToken(token), command, ctx)).expect("runs");
         token
     }
 
@@ -276,7 +279,7 @@ impl World {
                 if self.answers.contains_key(&token) || self.leader() != Some(leader) {
                     break;
                 }
-                self.pass();
+                self.tick();
             }
             self.run(5);
             match self.answers.get(&token) {
@@ -292,7 +295,9 @@ impl World {
         let leader = self.elected();
         let token = self.submit(leader, Command::RegisterBroker(support::registration(-1)));
         self.until(1000, |world| world.answers.contains_key(&token));
-        let Some(Ok(Answer::RegisterBroker(answer))) = self.answers.get(&token) else { panic!("no answer") };
+        let Some(Ok(CommandResponse::RegisterBroker(answer))) = self.answers.get(&token) else {
+            panic!("no answer")
+        };
         let beat = support::heartbeat(answer.broker_epoch);
         let token = self.submit(leader, beat);
         self.until(1000, |world| world.answers.contains_key(&token));
@@ -301,7 +306,7 @@ impl World {
     pub fn change(&mut self, id: NodeId, change: VoterChange) -> u64 {
         self.next += 1;
         let token = self.next;
-        self.with(id, |core, ctx| core.change_voters(Token(token), change, ctx)).expect("runs");
+        self.with(id, |core, ctx| core.change_voters(RequestToken(token), change, ctx)).expect("runs");
         self.process(id);
         token
     }
@@ -323,12 +328,12 @@ impl World {
         let name = self.members[&id].core.as_ref().map(Core::raft_id);
         for other in self.members.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
             let seen = seen.clone();
-            self.with(other, |core, _| core.seen(seen, name));
+            self.with(other, |core, _| core.record_peer(seen, name));
         }
     }
 
     /// Waits until all running members have applied the same records, and compares their logs byte for byte.
-    pub fn agree(&mut self) {
+    pub fn wait_for_convergence(&mut self) {
         self.until(20_000, |world| {
             let ends: BTreeSet<_> = world
                 .members

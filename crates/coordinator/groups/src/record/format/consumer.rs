@@ -20,13 +20,13 @@ use super::{Encoded, member_state, text, with_epochs};
 use crate::{
     Protocol, Record,
     types::{
-        consumer::{ClassicDetails, Consumer, ConsumerFact, ResolvedRegex, Subscription},
-        modern::{Current, GroupEpoch, ModernRecord, Profile, TargetEpoch},
+        consumer::{ClassicDetails, Consumer, ConsumerGroupRecord, ResolvedRegex, Subscription},
+        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord, TargetEpoch},
     },
 };
 
-pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Consumer>) -> Encoded {
-    let stored = match fact {
+pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encoded {
+    let stored = match record {
         ModernRecord::Epoch(value) => Stored::ConsumerGroupMetadata(
             ConsumerGroupMetadataKey::default().with_group_id(group),
             (value.as_ref()).map(|it| {
@@ -59,13 +59,15 @@ pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Consumer>) -> Encoded 
             ConsumerGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        ModernRecord::Own(ConsumerFact::Regex(regex, value)) => Stored::ConsumerGroupRegularExpression(
-            ConsumerGroupRegularExpressionKey::default()
-                .with_group_id(group)
-                .with_regular_expression(wire(regex)),
-            value.as_deref().map(encode_regex),
-        ),
-        ModernRecord::Own(ConsumerFact::OldTopics(value)) => {
+        ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, value)) => {
+            Stored::ConsumerGroupRegularExpression(
+                ConsumerGroupRegularExpressionKey::default()
+                    .with_group_id(group)
+                    .with_regular_expression(wire(regex)),
+                value.as_deref().map(encode_regex),
+            )
+        }
+        ModernRecord::Specific(ConsumerGroupRecord::LegacyPartitionMetadata(value)) => {
             return Ok((
                 encode_key(&ConsumerGroupPartitionMetadataKey::default().with_group_id(group))?,
                 value.clone(),
@@ -77,7 +79,7 @@ pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Consumer>) -> Encoded 
 
 /// Returns `None` for records of other types. `raw` is the encoded value.
 pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
-    let (group, fact) = match stored {
+    let (group, record) = match stored {
         Stored::ConsumerGroupMetadata(key, value) => {
             let epoch = value.as_ref().map(|it| GroupEpoch {
                 epoch: it.epoch,
@@ -118,15 +120,21 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
             });
             (
                 &key.group_id,
-                ModernRecord::Own(ConsumerFact::Regex(text(&key.regular_expression), resolved.map(Arc::new))),
+                ModernRecord::Specific(ConsumerGroupRecord::Regex(
+                    text(&key.regular_expression),
+                    resolved.map(Arc::new),
+                )),
             )
         }
-        Stored::ConsumerGroupPartitionMetadata(key, _) => {
-            (&key.group_id, ModernRecord::Own(ConsumerFact::OldTopics(raw.map(Bytes::copy_from_slice))))
-        }
+        Stored::ConsumerGroupPartitionMetadata(key, _) => (
+            &key.group_id,
+            ModernRecord::Specific(ConsumerGroupRecord::LegacyPartitionMetadata(
+                raw.map(Bytes::copy_from_slice),
+            )),
+        ),
         _ => return None,
     };
-    Some(Record::Consumer(text(group), fact))
+    Some(Record::Consumer(text(group), record))
 }
 
 fn tp(topic: uuid::Uuid, partition: i32) -> TopicPartitionId {
@@ -146,7 +154,7 @@ fn by_topic<'a>(tps: impl Iterator<Item = (&'a TopicPartitionId, &'a i32)>) -> V
     tps.chunk_by(|(a, _), (b, _)| a.topic == b.topic).map(of_topic).collect()
 }
 
-fn encode_current(current: &Current<Consumer>) -> ConsumerGroupCurrentMemberAssignmentValue {
+fn encode_current(current: &CurrentAssignment<Consumer>) -> ConsumerGroupCurrentMemberAssignmentValue {
     ConsumerGroupCurrentMemberAssignmentValue::default()
         .with_member_epoch(current.epoch)
         .with_previous_member_epoch(current.previous_epoch)
@@ -155,7 +163,7 @@ fn encode_current(current: &Current<Consumer>) -> ConsumerGroupCurrentMemberAssi
         .with_partitions_pending_revocation(by_topic(current.revoking.iter()))
 }
 
-fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current<Consumer> {
+fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment<Consumer> {
     let tps = |topics: &[TopicPartitions]| {
         let mut tps = BTreeMap::new();
         for topic in topics {
@@ -165,7 +173,7 @@ fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current<
         }
         tps
     };
-    Current {
+    CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: member_state(value.state, 0),
@@ -174,7 +182,7 @@ fn decode_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> Current<
     }
 }
 
-fn encode_member(profile: &Profile<Consumer>) -> ConsumerGroupMemberMetadataValue {
+fn encode_member(profile: &MemberMetadata<Consumer>) -> ConsumerGroupMemberMetadataValue {
     let protocol = |it: &Protocol| {
         ClassicProtocol::default().with_name(wire(&it.name)).with_metadata(it.metadata.clone())
     };
@@ -195,13 +203,13 @@ fn encode_member(profile: &Profile<Consumer>) -> ConsumerGroupMemberMetadataValu
         .with_classic_member_metadata(classic)
 }
 
-fn decode_member(value: &ConsumerGroupMemberMetadataValue) -> Profile<Consumer> {
+fn decode_member(value: &ConsumerGroupMemberMetadataValue) -> MemberMetadata<Consumer> {
     let protocol = |it: &ClassicProtocol| Protocol { name: text(&it.name), metadata: it.metadata.clone() };
     let classic = value.classic_member_metadata.as_ref().map(|classic| ClassicDetails {
         session_timeout_ms: classic.session_timeout_ms,
         protocols: classic.supported_protocols.iter().map(protocol).collect(),
     });
-    Profile {
+    MemberMetadata {
         instance_id: value.instance_id.as_ref().map(text),
         rack_id: value.rack_id.as_ref().map(text),
         client_id: text(&value.client_id),

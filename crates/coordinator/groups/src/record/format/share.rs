@@ -20,13 +20,13 @@ use super::{Encoded, text};
 use crate::{
     Record,
     types::{
-        modern::{Current, GroupEpoch, ModernRecord, Profile, TargetEpoch},
+        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord, TargetEpoch},
         share::{Share, StatePartitions, StateTopic},
     },
 };
 
-pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Share>) -> Encoded {
-    let stored = match fact {
+pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
+    let stored = match record {
         ModernRecord::Epoch(value) => Stored::ShareGroupMetadata(
             ShareGroupMetadataKey::default().with_group_id(group),
             (value.as_ref()).map(|it| {
@@ -58,7 +58,7 @@ pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Share>) -> Encoded {
             ShareGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        ModernRecord::Own(value) => Stored::ShareGroupStatePartitionMetadata(
+        ModernRecord::Specific(value) => Stored::ShareGroupStatePartitionMetadata(
             ShareGroupStatePartitionMetadataKey::default().with_group_id(group),
             value.as_deref().map(encode_partitions),
         ),
@@ -68,7 +68,7 @@ pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Share>) -> Encoded {
 
 /// Returns `None` for records of other types.
 pub(super) fn decode(stored: &Stored) -> Option<Record> {
-    let (group, fact): (_, ModernRecord<Share>) = match stored {
+    let (group, record): (_, ModernRecord<Share>) = match stored {
         Stored::ShareGroupMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| GroupEpoch {
                 epoch: it.epoch,
@@ -101,11 +101,11 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
             ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
         ),
         Stored::ShareGroupStatePartitionMetadata(key, value) => {
-            (&key.group_id, ModernRecord::Own(value.as_ref().map(decode_partitions).map(Arc::new)))
+            (&key.group_id, ModernRecord::Specific(value.as_ref().map(decode_partitions).map(Arc::new)))
         }
         _ => return None,
     };
-    Some(Record::Share(text(group), fact))
+    Some(Record::Share(text(group), record))
 }
 
 fn tps(topic: Uuid, partitions: &[i32]) -> impl Iterator<Item = TopicPartitionId> {
@@ -118,7 +118,7 @@ fn by_topic<'a>(tps: impl Iterator<Item = &'a TopicPartitionId>) -> BTreeMap<Uui
     topics
 }
 
-fn encode_member(profile: &Profile<Share>) -> ShareGroupMemberMetadataValue {
+fn encode_member(profile: &MemberMetadata<Share>) -> ShareGroupMemberMetadataValue {
     ShareGroupMemberMetadataValue::default()
         .with_rack_id(profile.rack_id.as_deref().map(wire))
         .with_client_id(wire(&profile.client_id))
@@ -126,17 +126,17 @@ fn encode_member(profile: &Profile<Share>) -> ShareGroupMemberMetadataValue {
         .with_subscribed_topic_names(profile.details.iter().map(|topic| wire(topic)).collect())
 }
 
-fn decode_member(value: &ShareGroupMemberMetadataValue) -> Profile<Share> {
-    Profile {
+fn decode_member(value: &ShareGroupMemberMetadataValue) -> MemberMetadata<Share> {
+    MemberMetadata {
         rack_id: value.rack_id.as_ref().map(text),
         client_id: text(&value.client_id),
         client_host: text(&value.client_host),
         details: Arc::new(value.subscribed_topic_names.iter().map(text).collect()),
-        ..Profile::default()
+        ..MemberMetadata::default()
     }
 }
 
-fn encode_current(current: &Current<Share>) -> ShareGroupCurrentMemberAssignmentValue {
+fn encode_current(current: &CurrentAssignment<Share>) -> ShareGroupCurrentMemberAssignmentValue {
     let topics = by_topic(current.assigned.keys()).into_iter();
     let topics = topics.map(|(id, it)| TopicPartitions::default().with_topic_id(id).with_partitions(it));
     ShareGroupCurrentMemberAssignmentValue::default()
@@ -147,13 +147,13 @@ fn encode_current(current: &Current<Share>) -> ShareGroupCurrentMemberAssignment
 }
 
 /// Decodes a current assignment as stable, which is the only state that members of share groups have.
-fn decode_current(value: &ShareGroupCurrentMemberAssignmentValue) -> Current<Share> {
+fn decode_current(value: &ShareGroupCurrentMemberAssignmentValue) -> CurrentAssignment<Share> {
     let assigned = value.assigned_partitions.iter().flat_map(|it| tps(it.topic_id, &it.partitions));
-    Current {
+    CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         assigned: assigned.map(|tp| (tp, 0)).collect_tree(),
-        ..Current::default()
+        ..CurrentAssignment::default()
     }
 }
 

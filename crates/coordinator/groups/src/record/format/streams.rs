@@ -20,7 +20,7 @@ use super::{Encoded, member_state, text, with_epochs};
 use crate::{
     Record,
     types::{
-        modern::{Current, GroupEpoch, ModernRecord, Profile, TargetEpoch},
+        modern::{CurrentAssignment, GroupEpoch, MemberMetadata, ModernRecord, TargetEpoch},
         streams::{
             AssignorSettings, CopartitionGroup, Endpoint, Process, Role, Streams, StreamsMetadata,
             Subtopology, Task, TopicInfo, Topology,
@@ -34,8 +34,8 @@ const FIRST_STATE: i8 = 1;
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 
-pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Streams>) -> Encoded {
-    let stored = match fact {
+pub(super) fn encode(group: StrBytes, record: &ModernRecord<Streams>) -> Encoded {
+    let stored = match record {
         ModernRecord::Epoch(value) => Stored::StreamsGroupMetadata(
             StreamsGroupMetadataKey::default().with_group_id(group),
             value.as_ref().map(encode_epoch),
@@ -60,7 +60,7 @@ pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Streams>) -> Encoded {
             StreamsGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        ModernRecord::Own(value) => Stored::StreamsGroupTopology(
+        ModernRecord::Specific(value) => Stored::StreamsGroupTopology(
             StreamsGroupTopologyKey::default().with_group_id(group),
             value.as_deref().map(encode_topology),
         ),
@@ -70,7 +70,7 @@ pub(super) fn encode(group: StrBytes, fact: &ModernRecord<Streams>) -> Encoded {
 
 /// Returns `None` for records of other types.
 pub(super) fn decode(stored: &Stored) -> Option<Record> {
-    let (group, fact) = match stored {
+    let (group, record) = match stored {
         Stored::StreamsGroupMetadata(key, value) => {
             (&key.group_id, ModernRecord::Epoch(value.as_ref().map(decode_epoch)))
         }
@@ -94,11 +94,11 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
             ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
         ),
         Stored::StreamsGroupTopology(key, value) => {
-            (&key.group_id, ModernRecord::Own(value.as_ref().map(decode_topology).map(Arc::new)))
+            (&key.group_id, ModernRecord::Specific(value.as_ref().map(decode_topology).map(Arc::new)))
         }
         _ => return None,
     };
-    Some(Record::Streams(text(group), fact))
+    Some(Record::Streams(text(group), record))
 }
 
 /// The record always says that no topology description is stored, so that Kafka, too, requests the
@@ -133,7 +133,7 @@ fn decode_epoch(value: &StreamsGroupMetadataValue) -> GroupEpoch<Streams> {
     GroupEpoch { epoch: value.epoch, topics_hash: value.metadata_hash, metadata }
 }
 
-fn encode_member(profile: &Profile<Streams>) -> StreamsGroupMemberMetadataValue {
+fn encode_member(profile: &MemberMetadata<Streams>) -> StreamsGroupMemberMetadataValue {
     let process = &profile.details;
     let endpoint = process
         .endpoint
@@ -154,8 +154,8 @@ fn encode_member(profile: &Profile<Streams>) -> StreamsGroupMemberMetadataValue 
         .with_client_tags(tags.collect())
 }
 
-fn decode_member(value: &StreamsGroupMemberMetadataValue) -> Profile<Streams> {
-    Profile {
+fn decode_member(value: &StreamsGroupMemberMetadataValue) -> MemberMetadata<Streams> {
+    MemberMetadata {
         instance_id: value.instance_id.as_ref().map(text),
         rack_id: value.rack_id.as_ref().map(text),
         client_id: text(&value.client_id),
@@ -218,7 +218,7 @@ fn decode_target(value: &StreamsGroupTargetAssignmentMemberValue) -> BTreeSet<Ta
     tasks
 }
 
-fn encode_current(current: &Current<Streams>) -> StreamsGroupCurrentMemberAssignmentValue {
+fn encode_current(current: &CurrentAssignment<Streams>) -> StreamsGroupCurrentMemberAssignmentValue {
     StreamsGroupCurrentMemberAssignmentValue::default()
         .with_member_epoch(current.epoch)
         .with_previous_member_epoch(current.previous_epoch)
@@ -231,7 +231,7 @@ fn encode_current(current: &Current<Streams>) -> StreamsGroupCurrentMemberAssign
         .with_warmup_tasks_pending_revocation(of_role(current.revoking.iter(), Role::Warmup))
 }
 
-fn decode_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> Current<Streams> {
+fn decode_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> CurrentAssignment<Streams> {
     let tasks = |lists: [&Vec<TaskIds>; 3]| {
         let mut tasks = BTreeMap::new();
         for (role, ids) in
@@ -247,7 +247,7 @@ fn decode_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> Current<S
         }
         tasks
     };
-    Current {
+    CurrentAssignment {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: member_state(value.state, FIRST_STATE),

@@ -71,7 +71,7 @@ fn encodes_offsets_as_kafka() {
         metadata: "meta\0".into(),
         commit_timestamp_ms: 0x01a2_04d7_6757,
         expire_timestamp_ms: None,
-        is_copied: false,
+        is_mirrored: false,
         topic_id,
     };
     golden(
@@ -97,7 +97,7 @@ fn writes_version_1_when_an_offset_has_an_expiry_time() {
         metadata: "".into(),
         commit_timestamp_ms: 1,
         expire_timestamp_ms: Some(2),
-        is_copied: false,
+        is_mirrored: false,
         topic_id: TopicId::ZERO,
     };
     golden(

@@ -18,8 +18,8 @@ fn run(counts: &[i32], subscriptions: &[u8], previous: &[Partitions]) -> Vec<Par
         (topic(number), (0..*count).map(|partition| tp(number, partition)).collect::<Vec<_>>())
     };
     let none = Partitions::new();
-    let readers: Vec<Reader<'_>> = (subscriptions.iter().enumerate())
-        .map(|(index, bits)| Reader {
+    let readers: Vec<Subscriber<'_>> = (subscriptions.iter().enumerate())
+        .map(|(index, bits)| Subscriber {
             topics: (0..counts.len()).filter(|bit| bits & (1 << bit) != 0).map(topic).collect(),
             previous: previous.get(index).unwrap_or(&none),
         })

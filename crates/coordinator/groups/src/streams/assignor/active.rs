@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use ottla_types::SharedSort;
 
-use super::{Loads, Placement, Source};
+use super::{HolderKind, Loads, Placement};
 
 /// The number of tasks that members end up with, which differs by at most one between any two members.
 struct Quota {
@@ -43,7 +43,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
     // The number of tasks that each member has above its quota. The steps below choose which ones move.
     let mut surplus = vec![0_usize; loads.all().len()];
     for task in tasks.iter_mut() {
-        if let Some(hint) = task.hints.first().filter(|hint| hint.source == Source::LastActive) {
+        if let Some(hint) = task.hints.first().filter(|hint| hint.source == HolderKind::LastActive) {
             task.copies.push(hint.member);
             surplus[hint.member] += usize::from(!quota.take(loads, hint.member));
         }
@@ -56,7 +56,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
     for &index in &order {
         let task = &mut tasks[index];
         if task.copies.first().is_none_or(|&owner| surplus[owner] > 0)
-            && let Some(member) = take_near_state(task, &mut quota, loads)
+            && let Some(member) = assign_to_process_with_state(task, &mut quota, loads)
         {
             if let Some(owner) = task.copies.pop() {
                 surplus[owner] -= 1;
@@ -79,9 +79,9 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads) {
 
 /// Finds a member that is below its quota and whose process has the task's state, adds the task to its load,
 /// and returns it.
-fn take_near_state(task: &Placement<'_>, quota: &mut Quota, loads: &mut Loads) -> Option<usize> {
+fn assign_to_process_with_state(task: &Placement<'_>, quota: &mut Quota, loads: &mut Loads) -> Option<usize> {
     task.hints.iter().find_map(|hint| {
-        let members = [hint.member, loads.least_loaded_beside(hint.member)];
+        let members = [hint.member, loads.least_loaded_in_process_of(hint.member)];
         members.into_iter().find(|&member| quota.take(loads, member))
     })
 }

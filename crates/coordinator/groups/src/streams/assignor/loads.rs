@@ -130,12 +130,12 @@ impl Loads {
     }
 
     /// Returns the member with the lowest load in the process of `member`.
-    pub(super) fn least_loaded_beside(&self, member: usize) -> usize {
+    pub(super) fn least_loaded_in_process_of(&self, member: usize) -> usize {
         self.processes[self.process_of[member]].members.first().map_or(member, |load| load.member)
     }
 
     /// True if none of the members in `copies` runs in the same process as `member`.
-    pub(super) fn is_apart(&self, member: usize, copies: &[usize]) -> bool {
+    pub(super) fn process_has_no_copy(&self, member: usize, copies: &[usize]) -> bool {
         copies.iter().all(|&copy| self.process_of[copy] != self.process_of[member])
     }
 
@@ -169,7 +169,7 @@ impl Loads {
                 break;
             }
             let mut processes = self.zone(lowest.member).processes.iter();
-            if let Some(&load) = processes.find(|load| self.is_apart(load.member, copies)) {
+            if let Some(&load) = processes.find(|load| self.process_has_no_copy(load.member, copies)) {
                 let candidate = Candidate { shared_tags: self.shared_tags(load.member, copies), load };
                 best = Some(best.map_or(candidate, |best| best.min(candidate)));
             }

@@ -6,7 +6,7 @@
 
 use std::collections::BinaryHeap;
 
-use super::{Loads, Placement, Source};
+use super::{HolderKind, Loads, Placement};
 
 /// Maximum number of rounds, each of which visits every standby copy. Loads may remain uneven if the limit is
 /// reached.
@@ -25,7 +25,7 @@ pub(super) fn place(tasks: &mut [Placement<'_>], loads: &mut Loads, replicas: us
     let copies = loads.process_count().min(replicas + 1);
     let held = vec![Vec::new(); loads.all().len()];
     let mut standbys = Standbys { tasks, loads, held };
-    for source in [Source::LastStandby, Source::LastActive, Source::State] {
+    for source in [HolderKind::LastStandby, HolderKind::LastActive, HolderKind::State] {
         standbys.follow_hints(source, copies);
     }
     standbys.fill(copies);
@@ -44,12 +44,14 @@ impl Standbys<'_, '_> {
     }
 
     /// Gives copies to the members whose hint has this `source`, until each task has `copies` copies.
-    fn follow_hints(&mut self, source: Source, copies: usize) {
+    fn follow_hints(&mut self, source: HolderKind, copies: usize) {
         for task in 0..self.tasks.len() {
             for at in 0..self.tasks[task].hints.len() {
                 let hint = self.tasks[task].hints[at];
                 let placed = &self.tasks[task].copies;
-                if hint.source == source && placed.len() < copies && self.loads.is_apart(hint.member, placed)
+                if hint.source == source
+                    && placed.len() < copies
+                    && self.loads.process_has_no_copy(hint.member, placed)
                 {
                     self.add(task, hint.member);
                 }

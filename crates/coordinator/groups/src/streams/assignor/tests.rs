@@ -9,7 +9,7 @@ use proptest::{collection::vec, prelude::*};
 
 use super::assign;
 use crate::{
-    modern::{MemberView, Profile},
+    modern::{MemberMetadata, MemberView},
     streams::{
         AssignorSettings, ConfiguredSubtopology, ConfiguredTopology, OffsetsByTask, Process, Role, Streams,
         Subtopology, Task, TaskOffsets, TopicInfo,
@@ -50,7 +50,7 @@ fn member(number: usize, process: usize) -> MemberView<Streams> {
     let tag = |key: &str, value: usize| -> (Arc<str>, Arc<str>) { (key.into(), value.to_string().into()) };
     let tags = Arc::new(BTreeMap::from([tag("zone", process % 3), tag("site", process % 2)]));
     let details = Process { process_id: process.to_string().into(), tags, ..Process::default() };
-    let profile = Arc::new(Profile::<Streams> { details, ..Profile::default() });
+    let profile = Arc::new(MemberMetadata::<Streams> { details, ..MemberMetadata::default() });
     MemberView { id: format!("{number:04}").into(), profile, current: Arc::default(), target: Arc::default() }
 }
 

@@ -6,13 +6,13 @@ use ottla_metadata::Image;
 use ottla_types::CollectTree;
 
 use super::{ConfiguredTopology, Endpoint, Role, Streams, Subtopology, Task};
-use crate::types::modern::Current;
+use crate::types::modern::CurrentAssignment;
 
 /// A snapshot of the members that have an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoints {
     pub(crate) topology: Arc<ConfiguredTopology>,
-    pub(crate) members: Vec<(Endpoint, Arc<Current<Streams>>)>,
+    pub(crate) members: Vec<(Endpoint, Arc<CurrentAssignment<Streams>>)>,
 }
 
 /// The partitions of one member's tasks, by topic.
@@ -32,7 +32,7 @@ impl Endpoints {
         let subtopologies = self.topology.subtopologies.iter();
         let inputs: Inputs<'_> =
             subtopologies.map(|(id, it)| (id, inputs_of(&it.topics, image))).collect_tree();
-        let describe = |(endpoint, current): &(Endpoint, Arc<Current<Streams>>)| {
+        let describe = |(endpoint, current): &(Endpoint, Arc<CurrentAssignment<Streams>>)| {
             let tasks = || current.assigned.keys();
             EndpointPartitions {
                 endpoint: endpoint.clone(),

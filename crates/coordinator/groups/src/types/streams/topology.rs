@@ -113,10 +113,10 @@ impl Topology {
         check::check_form(self)?;
         match configure::configure(self, image) {
             Ok(configured) => Ok(configured),
-            Err(Obstacle::Topics(status)) => {
+            Err(ConfigureError::Topics(status)) => {
                 Ok(ConfiguredTopology { problem: Some(status), ..Default::default() })
             }
-            Err(Obstacle::Topology(error)) => Err(error),
+            Err(ConfigureError::Topology(error)) => Err(error),
         }
     }
 }
@@ -137,14 +137,14 @@ impl Subtopology {
 }
 
 /// The reason why the partition counts of a topology cannot be derived.
-enum Obstacle {
+enum ConfigureError {
     /// Topics are missing from the cluster or have incompatible partition counts.
     Topics(Status),
     /// The topology is invalid, no matter which topics exist.
     Topology(ApiError),
 }
 
-impl Obstacle {
+impl ConfigureError {
     fn wrong_partitions(detail: String) -> Self {
         Self::Topics(Status { code: StatusCode::IncorrectlyPartitionedTopics, detail: detail.into() })
     }
@@ -155,7 +155,7 @@ fn invalid(message: impl Into<Cow<'static, str>>) -> ApiError {
 }
 
 /// Truncates a name for use in a message. Valid topic names are never truncated.
-fn short(name: &str) -> &str {
+fn truncate_name(name: &str) -> &str {
     &name[..name.floor_char_boundary(MAX_TOPIC_NAME)]
 }
 

@@ -10,11 +10,12 @@ use std::{collections::BTreeMap, error::Error, sync::Arc};
 use bytes::Bytes;
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
 use ottla_groups::{
-    Answer, Command, CommitPartition, CommitTopic, DeleteGroup, DescribeGroup, EndTransaction, FetchTopic,
-    Groups, GroupsConfig, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups, OffsetCommit,
-    OffsetDelete, OffsetDeleteTopic, OffsetFetch, Protocol, Record, SyncGroup, TxnOffsetCommit, Work,
+    Command, CommitPartition, CommitTopic, DeleteGroup, DescribeGroup, EndTransaction, FetchTopic,
+    GroupResponse, Groups, GroupsConfig, Heartbeat, JoinGroup, LeaveGroup, LeavingMember, ListGroups,
+    OffsetCommit, OffsetDelete, OffsetDeleteTopic, OffsetFetch, Protocol, Record, SyncGroup, TxnOffsetCommit,
+    Work,
 };
-use ottla_state_machine::{Ask, Coordinator, Core, Ctx, Decision, Marker, Token};
+use ottla_state_machine::{Coordinator, Core, CoreRequest, Ctx, Decision, Marker, RequestToken};
 use ottla_types::{ErrorCode, Millis, TopicId};
 
 use crate::cluster::{self, Cluster};
@@ -25,7 +26,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const EPOCH_MS: i64 = 1_000_000;
 
 /// The token of events that no client waits for.
-const UNASKED: Token = Token(u64::MAX);
+const UNASKED: RequestToken = RequestToken(u64::MAX);
 
 /// One entry of the log.
 enum Entry {
@@ -38,7 +39,7 @@ impl From<Record> for Entry {
     /// Returns the entry as a new coordinator loads it.
     fn from(record: Record) -> Self {
         match record {
-            Record::Pending { producer, offset } => Self::Transactional(producer.0, *offset),
+            Record::TransactionalOffset { producer, offset } => Self::Transactional(producer.0, *offset),
             Record::TransactionEnd { producer, marker } => Self::Marker(producer.0, marker.commit),
             plain => Self::Plain(plain),
         }
@@ -47,7 +48,7 @@ impl From<Record> for Entry {
 
 /// A coordinator, its log, and the names that scripts use.
 #[derive(Default)]
-pub(crate) struct Conversation {
+pub(crate) struct ScriptRunner {
     config: GroupsConfig,
     groups: Option<Groups>,
     log: Vec<Entry>,
@@ -64,7 +65,7 @@ pub(crate) struct Conversation {
     is_quiet: bool,
 }
 
-impl goldenscript::Runner for Conversation {
+impl goldenscript::Runner for ScriptRunner {
     type Command = Line;
 
     fn run(&mut self, line: &Line, _: &Context) -> Result<String> {
@@ -148,17 +149,17 @@ fn list(value: Option<&str>) -> Vec<String> {
     value.map(|value| value.split(',').map(str::to_owned).collect()).unwrap_or_default()
 }
 
-impl Conversation {
+impl ScriptRunner {
     fn core(&mut self) -> &mut Groups {
         let config = Arc::new(self.config.clone());
         let image = self.cluster.image.clone();
         self.groups.get_or_insert_with(|| Groups::new(config, image))
     }
 
-    fn token(&mut self, name: &str) -> Token {
+    fn token(&mut self, name: &str) -> RequestToken {
         let token = self.tokens.len() as u64;
         self.tokens.insert(token, name.to_owned());
-        Token(token)
+        RequestToken(token)
     }
 
     fn set_config(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
@@ -213,12 +214,12 @@ impl Conversation {
             },
             "copy" => {
                 let since_ms = EPOCH_MS + number(args, "since", 0i64)?;
-                ottla_groups::CopyOffsets { commit: self.commit(group, args)?, since_ms }.command()
+                ottla_groups::CommitMirroredOffsets { commit: self.commit(group, args)?, since_ms }.command()
             }
             "lower" => {
                 let (topic, end) = parse_offset(required(args.next_pos(), "END")?)?;
                 let ends = [(ottla_types::TopicPartition::new(topic, end.partition), end.offset)];
-                ottla_groups::LowerOffsets { group_id: group, ends: Arc::new(ends.into()) }.command()
+                ottla_groups::CapMirroredOffsets { group_id: group, ends: Arc::new(ends.into()) }.command()
             }
             "fetch" => self.fetch(group, args)?.command(),
             "describe" => DescribeGroup(group).command(),
@@ -335,7 +336,7 @@ impl Conversation {
             metadata: partition.metadata,
             commit_timestamp_ms: EPOCH_MS + self.now,
             expire_timestamp_ms: None,
-            is_copied: false,
+            is_mirrored: false,
             topic_id: TopicId::ZERO,
         };
         let record = Record::Offset { group: group.clone(), topic, partition: partition.partition, value };
@@ -360,12 +361,12 @@ impl Conversation {
         result
     }
 
-    fn decide(&mut self, token: Token, command: Command) -> String {
+    fn decide(&mut self, token: RequestToken, command: Command) -> String {
         let decision = self.with_ctx(|groups, ctx| groups.decide(ctx, token, command));
         self.carry_out(decision)
     }
 
-    fn carry_out(&mut self, decision: Decision<Record, Answer>) -> String {
+    fn carry_out(&mut self, decision: Decision<Record, GroupResponse>) -> String {
         let mut decision = decision;
         if let Some(error) = self.refuse
             && !decision.records.is_empty()
@@ -373,8 +374,8 @@ impl Conversation {
             self.refuse = None;
             decision = self.with_ctx(|groups, ctx| groups.refused(ctx, decision, error));
         }
-        for (_, answer) in &decision.answers {
-            if let Answer::Join(join) = answer
+        for (_, answer) in &decision.responses {
+            if let GroupResponse::Join(join) = answer
                 && !join.member_id.is_empty()
                 && !self.members.iter().any(|known| **known == *join.member_id)
                 && matches!(join.error, ErrorCode::NONE | ErrorCode::MEMBER_ID_REQUIRED)
@@ -387,7 +388,7 @@ impl Conversation {
         self.work.extend(work);
         let shown = if self.is_quiet { &[][..] } else { &decision.records[..] };
         let mut out: String = shown.iter().map(|record| show::record(record, self)).collect();
-        for (token, answer) in &decision.answers {
+        for (token, answer) in &decision.responses {
             if *token == UNASKED {
                 continue;
             }

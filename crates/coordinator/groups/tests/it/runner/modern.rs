@@ -13,10 +13,10 @@ use ottla_groups::{
         UpdateDescription,
     },
 };
-use ottla_state_machine::Ask;
+use ottla_state_machine::CoreRequest;
 use ottla_types::TopicPartitionId;
 
-use super::{Conversation, Result, UNASKED, list, number, required, show};
+use super::{Result, ScriptRunner, UNASKED, list, number, required, show};
 
 pub(super) type Args<'a, 'b> = &'a mut ArgumentConsumer<'b>;
 
@@ -47,7 +47,7 @@ fn text(args: Args<'_, '_>, key: &str) -> Option<Arc<str>> {
     args.take_key(key).map(Into::into)
 }
 
-impl Conversation {
+impl ScriptRunner {
     /// Runs a script line that is not a client request.
     pub(super) fn event(&mut self, name: &str, args: Args<'_, '_>) -> Result<String> {
         let mut next = |what| required(args.next_pos(), what).map(str::to_owned);
@@ -109,7 +109,7 @@ impl Conversation {
         Ok(ConsumerHeartbeat {
             may_lack_member_id: number(args, "v", 1)? == 0,
             topics: topics.map(Arc::new),
-            regex_mistake: regex
+            regex_error: regex
                 .as_deref()
                 .filter(|regex| ottla_config::Pattern::new(regex).is_none())
                 .map(|_| "the caller's reason".into()),

@@ -10,17 +10,17 @@ use ottla_groups::{
         Share, ShareHeartbeat, StartOffsets, StateChange,
     },
 };
-use ottla_state_machine::Ask;
+use ottla_state_machine::CoreRequest;
 use ottla_types::{ApiError, ErrorCode, TopicId};
 
 use super::{
-    Conversation, Result, UNASKED,
+    Result, ScriptRunner, UNASKED,
     modern::{Args, member},
     parse_offset,
     show_modern::Show,
 };
 
-impl Conversation {
+impl ScriptRunner {
     pub(super) fn share_command(
         &self,
         name: &str,

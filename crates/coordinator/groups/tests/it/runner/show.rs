@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use ottla_groups::{Answer, JoinAnswer, Record};
+use ottla_groups::{GroupResponse, JoinResult, Record};
 use ottla_types::ErrorCode;
 
-use super::{Conversation, EPOCH_MS, Entry, show_modern};
+use super::{EPOCH_MS, Entry, ScriptRunner, show_modern};
 use crate::cluster;
 
-pub(super) fn entry(entry: &Entry, talk: &Conversation) -> String {
+pub(super) fn entry(entry: &Entry, talk: &ScriptRunner) -> String {
     match entry {
         Entry::Plain(plain) => record(plain, talk),
         Entry::Transactional(producer, written) => format!("txn {producer} {}", record(written, talk)),
@@ -16,7 +16,7 @@ pub(super) fn entry(entry: &Entry, talk: &Conversation) -> String {
     }
 }
 
-pub(super) fn record(record: &Record, talk: &Conversation) -> String {
+pub(super) fn record(record: &Record, talk: &ScriptRunner) -> String {
     let text = match record {
         Record::Offset { group, topic, partition, value } => {
             let mut text = format!("log offset {group} {topic}:{partition} = {}", value.offset);
@@ -50,16 +50,16 @@ pub(super) fn record(record: &Record, talk: &Conversation) -> String {
             text
         }
         Record::GroupTombstone { group } => format!("log group {group} gone"),
-        Record::Consumer(group, fact) => {
-            format!("log consumer {group} {}", show_modern::fact(fact, &talk.cluster.image))
+        Record::Consumer(group, record) => {
+            format!("log consumer {group} {}", show_modern::record(record, &talk.cluster.image))
         }
-        Record::Streams(group, fact) => {
-            format!("log streams {group} {}", show_modern::fact(fact, &talk.cluster.image))
+        Record::Streams(group, record) => {
+            format!("log streams {group} {}", show_modern::record(record, &talk.cluster.image))
         }
-        Record::Share(group, fact) => {
-            format!("log share {group} {}", show_modern::fact(fact, &talk.cluster.image))
+        Record::Share(group, record) => {
+            format!("log share {group} {}", show_modern::record(record, &talk.cluster.image))
         }
-        Record::Pending { producer: (id, epoch), offset } => {
+        Record::TransactionalOffset { producer: (id, epoch), offset } => {
             return format!("txn {id}/{epoch} {}", self::record(offset, talk));
         }
         Record::TransactionEnd { producer: (id, epoch), marker } => {
@@ -69,17 +69,17 @@ pub(super) fn record(record: &Record, talk: &Conversation) -> String {
     finish(text, &talk.members)
 }
 
-pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
+pub(super) fn answer(to: &str, answer: &GroupResponse, talk: &ScriptRunner) -> String {
     let text = match answer {
-        Answer::Join(join) => joined(join),
-        Answer::Sync(sync) if sync.error == ErrorCode::NONE => {
+        GroupResponse::Join(join) => joined(join),
+        GroupResponse::Sync(sync) if sync.error == ErrorCode::NONE => {
             let kind = or_none(&sync.protocol_type);
             let name = or_none(&sync.protocol_name);
             format!("sync {:?} type={kind} protocol={name}", assignment(&sync.assignment))
         }
-        Answer::Sync(sync) => format!("sync {}", sync.error.name()),
-        Answer::Heartbeat(error) => format!("heartbeat {}", error.name()),
-        Answer::Leave(leave) => {
+        GroupResponse::Sync(sync) => format!("sync {}", sync.error.name()),
+        GroupResponse::Heartbeat(error) => format!("heartbeat {}", error.name()),
+        GroupResponse::Leave(leave) => {
             let mut text = format!("leave {}", leave.error.name());
             for member in &leave.members {
                 let id = &member.member_id;
@@ -88,11 +88,11 @@ pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
             }
             text
         }
-        Answer::OffsetCommit(commit) => {
+        GroupResponse::OffsetCommit(commit) => {
             let errors: Vec<&str> = commit.topics.iter().flatten().map(|error| error.name()).collect();
             format!("commit {} {}", commit.error.name(), errors.join(" "))
         }
-        Answer::OffsetFetch(fetch) => {
+        GroupResponse::OffsetFetch(fetch) => {
             let mut text = format!("fetch {}", fetch.error.name());
             for topic in &fetch.topics {
                 for partition in &topic.partitions {
@@ -107,12 +107,12 @@ pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
             }
             text
         }
-        Answer::OffsetDelete(delete) => {
+        GroupResponse::OffsetDelete(delete) => {
             let errors: Vec<&str> = delete.topics.iter().map(|error| error.name()).collect();
             format!("delete-offsets {} {}", delete.error.name(), errors.join(" "))
         }
-        Answer::Describe(Err(_)) => "describe no such group".to_owned(),
-        Answer::Describe(Ok(group)) => {
+        GroupResponse::Describe(Err(_)) => "describe no such group".to_owned(),
+        GroupResponse::Describe(Ok(group)) => {
             let mut text = format!("describe {} type={:?}", group.state.name(), group.protocol_type);
             let _ = write!(text, " protocol={:?}", group.protocol);
             for member in &group.members {
@@ -123,7 +123,7 @@ pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
             }
             text
         }
-        Answer::List(groups) => {
+        GroupResponse::List(groups) => {
             let shown = groups.iter().map(|group| {
                 format!(
                     " {}:{}:{}:{}",
@@ -135,13 +135,13 @@ pub(super) fn answer(to: &str, answer: &Answer, talk: &Conversation) -> String {
             });
             format!("list{}", shown.collect::<String>())
         }
-        Answer::Done(error) => format!("done {}", error.name()),
+        GroupResponse::Done(error) => format!("done {}", error.name()),
         modern => show_modern::answer(modern, &talk.cluster.image),
     };
     finish(format!("{to} <- {text}"), &talk.members)
 }
 
-fn joined(join: &JoinAnswer) -> String {
+fn joined(join: &JoinResult) -> String {
     if join.error != ErrorCode::NONE {
         return format!("join {} member={:?}", join.error.name(), join.member_id);
     }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_groups::{
-    Answer,
-    consumer::{Consumer, ConsumerFact, Subscription},
-    modern::{Current, Described, GroupKind, MemberAnswer, ModernRecord},
+    GroupResponse,
+    consumer::{Consumer, ConsumerGroupRecord, Subscription},
+    modern::{CurrentAssignment, DescribedModernGroup, GroupKind, MemberHeartbeatResult, ModernRecord},
     share::{Share, StateTopic, TopicNames},
-    streams::{Process, Role, Streams, StreamsAnswer, Task},
+    streams::{Process, Role, Streams, StreamsHeartbeatResult, Task},
 };
 use ottla_metadata::Image;
 use ottla_types::{ApiError, TopicId, TopicPartitionId};
@@ -42,12 +42,12 @@ impl Show for Consumer {
         )
     }
 
-    fn own(own: &ConsumerFact) -> String {
+    fn own(own: &ConsumerGroupRecord) -> String {
         match own {
-            ConsumerFact::Regex(regex, it) => {
+            ConsumerGroupRecord::Regex(regex, it) => {
                 format!("regex {regex}{}", optional("topics", it.as_ref().map(|it| joined(&it.topics))))
             }
-            ConsumerFact::OldTopics(_) => "old topics".to_owned(),
+            ConsumerGroupRecord::LegacyPartitionMetadata(_) => "old topics".to_owned(),
         }
     }
 }
@@ -102,7 +102,7 @@ fn units<'a, K: Show>(units: impl IntoIterator<Item = &'a K::Assignable>, image:
     if units.len() > 20 { format!("[{} units]", units.len()) } else { format!("[{}]", joined(units)) }
 }
 
-fn current<K: Show>(it: &Current<K>, image: &Image) -> String {
+fn current<K: Show>(it: &CurrentAssignment<K>, image: &Image) -> String {
     let show = |units: &BTreeMap<K::Assignable, i32>| {
         joined(units.iter().map(|(unit, epoch)| format!("{}@{epoch}", K::item(unit, image))))
     };
@@ -110,8 +110,8 @@ fn current<K: Show>(it: &Current<K>, image: &Image) -> String {
     format!("epoch={}/{} {:?} [{}]{revoking}", it.epoch, it.previous_epoch, it.state, show(&it.assigned))
 }
 
-pub(super) fn fact<K: Show>(fact: &ModernRecord<K>, image: &Image) -> String {
-    let (key, value) = match fact {
+pub(super) fn record<K: Show>(record: &ModernRecord<K>, image: &Image) -> String {
+    let (key, value) = match record {
         ModernRecord::Epoch(it) => ("epoch".to_owned(), it.as_ref().map(|it| it.epoch.to_string())),
         ModernRecord::TargetEpoch(it) => ("target epoch".to_owned(), it.map(|it| it.epoch.to_string())),
         ModernRecord::Member(id, it) => {
@@ -124,12 +124,12 @@ pub(super) fn fact<K: Show>(fact: &ModernRecord<K>, image: &Image) -> String {
             (format!("target {id}"), it.as_ref().map(|it| units::<K>(&**it, image)))
         }
         ModernRecord::Current(id, it) => (format!("current {id}"), it.as_ref().map(|it| current(it, image))),
-        ModernRecord::Own(own) => return K::own(own) + if K::is_tombstone(own) { " gone" } else { "" },
+        ModernRecord::Specific(own) => return K::own(own) + if K::is_tombstone(own) { " gone" } else { "" },
     };
     format!("{key} {}", value.as_deref().unwrap_or("gone"))
 }
 
-fn member<K: Show>(it: &MemberAnswer<K>, image: &Image) -> String {
+fn member<K: Show>(it: &MemberHeartbeatResult<K>, image: &Image) -> String {
     let assignment = it.assignment.as_ref().map(|current| units::<K>(current.assigned.keys(), image));
     format!(
         "epoch={} next={}{}",
@@ -139,7 +139,7 @@ fn member<K: Show>(it: &MemberAnswer<K>, image: &Image) -> String {
     )
 }
 
-fn streams(it: &StreamsAnswer, image: &Image) -> String {
+fn streams(it: &StreamsHeartbeatResult, image: &Image) -> String {
     let mut text = member(&it.member, image);
     text.extend(it.status.iter().map(|status| format!(" {:?}", status.code)));
     text.extend(it.missing_topics.iter().map(|topic| format!(" create={}:{}", topic.name, topic.partitions)));
@@ -151,7 +151,7 @@ fn streams(it: &StreamsAnswer, image: &Image) -> String {
     text + if it.wants_description { " send-description" } else { "" }
 }
 
-fn described<K: Show>(it: &Described<K>, image: &Image) -> String {
+fn described<K: Show>(it: &DescribedModernGroup<K>, image: &Image) -> String {
     let members = it.members.iter().map(|it| {
         format!("\n    {} {} target={}", it.id, current(&it.current, image), units::<K>(&*it.target, image))
     });
@@ -164,27 +164,27 @@ fn described<K: Show>(it: &Described<K>, image: &Image) -> String {
     )
 }
 
-pub(super) fn answer(answer: &Answer, image: &Image) -> String {
+pub(super) fn answer(answer: &GroupResponse, image: &Image) -> String {
     let text = match answer {
-        Answer::ConsumerHeartbeat(it) => it.as_ref().map(|it| member(it, image)),
-        Answer::StreamsHeartbeat(it) => it.as_ref().map(|it| streams(it, image)),
-        Answer::ConsumerDescribe(it) => {
+        GroupResponse::ConsumerHeartbeat(it) => it.as_ref().map(|it| member(it, image)),
+        GroupResponse::StreamsHeartbeat(it) => it.as_ref().map(|it| streams(it, image)),
+        GroupResponse::ConsumerDescribe(it) => {
             it.as_ref().map(|it| format!("{} {}", it.assignor.name(), described(&it.group, image)))
         }
-        Answer::StreamsDescribe(it) => it.as_ref().map(|it| {
+        GroupResponse::StreamsDescribe(it) => it.as_ref().map(|it| {
             described(&it.group, image) + &optional("description", it.description.as_ref().map(|it| it.len()))
         }),
-        Answer::DescriptionUpdate(it) => it.as_ref().map(|()| "stored".to_owned()),
-        Answer::ShareHeartbeat(it) => it.as_ref().map(|it| member(it, image)),
-        Answer::ShareDescribe(it) => it.as_ref().map(|it| described(it, image)),
-        Answer::ShareMember(it) => Ok(format!("{it:?}")),
-        Answer::SharePartitions(it) => Ok(format!("[{}]", state_topics(it))),
-        Answer::ShareOffsetsAlter(it) => it.as_ref().map(|errors| {
+        GroupResponse::DescriptionUpdate(it) => it.as_ref().map(|()| "stored".to_owned()),
+        GroupResponse::ShareHeartbeat(it) => it.as_ref().map(|it| member(it, image)),
+        GroupResponse::ShareDescribe(it) => it.as_ref().map(|it| described(it, image)),
+        GroupResponse::ShareMember(it) => Ok(format!("{it:?}")),
+        GroupResponse::SharePartitions(it) => Ok(format!("[{}]", state_topics(it))),
+        GroupResponse::ShareOffsetsAlter(it) => it.as_ref().map(|errors| {
             let each =
                 errors.iter().map(|(unit, error)| format!("{} {}", Share::item(unit, image), refusal(error)));
             format!("altered failed=[{}]", joined(each))
         }),
-        Answer::ShareOffsetsDelete(it) => {
+        GroupResponse::ShareOffsetsDelete(it) => {
             it.as_ref().map(|errors| format!("deleted failed=[{}]", joined(errors.values().map(refusal))))
         }
         other => unreachable!("{other:?} is classic"),

@@ -67,7 +67,7 @@ impl goldenscript::Runner for Harness {
 fn elect(before: &Image, partition: i32) -> Arc<Image> {
     let change = PartitionChangeRecord::default().with_topic_id(TOPIC.0).with_partition_id(partition);
     let mut image = before.clone();
-    image.apply(&Fact::Record(MetadataRecord::PartitionChange(change.with_leader(1)), 0));
+    image.apply(&MetadataEntry::Record(MetadataRecord::PartitionChange(change.with_leader(1)), 0));
     Arc::new(image)
 }
 
@@ -89,7 +89,7 @@ fn request(line: &Line, key: ShareKey) -> Outcome<Command> {
     let start = named(line, "start", -1)?;
     let finished = named(line, "finished", -1)?;
     let epochs = named(line, "log", String::new())?;
-    let history = LogHistory::of(&epochs.split_whitespace().map(epoch).collect::<Outcome<Vec<_>>>()?);
+    let history = LeaderEpochHistory::of(&epochs.split_whitespace().map(epoch).collect::<Outcome<Vec<_>>>()?);
     Ok(match line.name.as_str() {
         "init" => Command::Initialize(Initialize { key, state_epoch, start }),
         "read" => Command::Read(Read { key, leader_epoch, history }),
@@ -135,15 +135,20 @@ fn show(event: &Event) -> String {
             format!("{offset}: tombstone {}", key.partition.partition)
         }
         Event::Pruned(before) => format!("pruned before {before}"),
-        Event::Answered(Answer::Done(Ok(()))) => "done".into(),
-        Event::Answered(Answer::State(Ok(StoredState { state_epoch, start, batches }))) => {
+        Event::Answered(Response::Done(Ok(()))) => "done".into(),
+        Event::Answered(Response::State(Ok(StoredState { state_epoch, start, batches }))) => {
             format!("state epoch={state_epoch} start={start} {}", show_batches(batches))
         }
-        Event::Answered(Answer::Summary(Ok(StateSummary { state_epoch, leader_epoch, start, finished }))) => {
+        Event::Answered(Response::Summary(Ok(StateSummary {
+            state_epoch,
+            leader_epoch,
+            start,
+            finished,
+        }))) => {
             format!("summary epoch={state_epoch} leader={leader_epoch} start={start} finished={finished}")
         }
         Event::Answered(
-            Answer::Done(Err(error)) | Answer::State(Err(error)) | Answer::Summary(Err(error)),
+            Response::Done(Err(error)) | Response::State(Err(error)) | Response::Summary(Err(error)),
         ) => {
             format!("{}: {}", error.code.name(), error.message.as_deref().unwrap_or("-"))
         }

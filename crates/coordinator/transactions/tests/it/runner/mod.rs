@@ -5,10 +5,10 @@ mod show;
 use std::{collections::BTreeMap, error::Error, sync::Arc};
 
 use goldenscript::{ArgumentConsumer, Command as Line, Context};
-use ottla_state_machine::{Coordinator, Core, Ctx, Decision, Token};
+use ottla_state_machine::{Coordinator, Core, Ctx, Decision, RequestToken};
 use ottla_transactions::{
-    AddPartitions, Answer, Command, EndTxn, InitProducerId, ListTransactions, Producer, ProducerIds, Record,
-    State, Transaction, Transactions, TransactionsConfig, VerifyPartitions,
+    AddPartitions, Command, EndTxn, InitProducerId, ListTransactions, Producer, ProducerIds, Record,
+    Response, State, Transaction, Transactions, TransactionsConfig, VerifyPartitions,
 };
 use ottla_types::{ErrorCode, Millis, TopicPartition};
 
@@ -18,7 +18,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const EPOCH_MS: i64 = 1_000_000;
 
 /// A coordinator, its log, and the names that scripts use.
-pub(crate) struct Conversation {
+pub(crate) struct ScriptRunner {
     config: TransactionsConfig,
     ids: Arc<ProducerIds>,
     version: i16,
@@ -31,7 +31,7 @@ pub(crate) struct Conversation {
     refuse: Option<ErrorCode>,
 }
 
-impl Default for Conversation {
+impl Default for ScriptRunner {
     fn default() -> Self {
         let ids = Arc::new(ProducerIds::default());
         ids.refill(7..1_000);
@@ -49,7 +49,7 @@ impl Default for Conversation {
     }
 }
 
-impl goldenscript::Runner for Conversation {
+impl goldenscript::Runner for ScriptRunner {
     type Command = Line;
 
     fn run(&mut self, line: &Line, _: &Context) -> Result<String> {
@@ -72,7 +72,7 @@ impl goldenscript::Runner for Conversation {
             }
             "version" => {
                 self.version = required(args.next_pos(), "LEVEL")?.parse()?;
-                self.decide(Token(u64::MAX), Command::SetVersion(self.version))
+                self.decide(RequestToken(u64::MAX), Command::SetVersion(self.version))
             }
             "tick" => {
                 let ms: i64 = required(args.next_pos(), "MS")?.parse()?;
@@ -99,7 +99,7 @@ impl goldenscript::Runner for Conversation {
             "written" => {
                 let producer = producer(&mut args)?;
                 let partitions = partitions(&mut args)?;
-                self.decide(Token(u64::MAX), Command::MarkersWritten { producer, partitions })
+                self.decide(RequestToken(u64::MAX), Command::MarkersWritten { producer, partitions })
             }
             name => {
                 let token = self.token(required(args.next_pos(), "TOKEN")?);
@@ -182,7 +182,7 @@ fn command(name: &str, args: &mut ArgumentConsumer<'_>) -> Result<Command> {
     })
 }
 
-impl Conversation {
+impl ScriptRunner {
     fn core(&mut self) -> &mut Transactions {
         let config = self.config;
         let ids = &self.ids;
@@ -190,10 +190,10 @@ impl Conversation {
         self.transactions.get_or_insert_with(|| Transactions::new(config, ids.clone(), version))
     }
 
-    fn token(&mut self, name: &str) -> Token {
+    fn token(&mut self, name: &str) -> RequestToken {
         let token = self.tokens.len() as u64;
         self.tokens.insert(token, name.to_owned());
-        Token(token)
+        RequestToken(token)
     }
 
     fn record(&self, args: &mut ArgumentConsumer<'_>) -> Result<Record> {
@@ -225,12 +225,12 @@ impl Conversation {
         work(self.core(), &mut Ctx { now: Millis(now), wall, earliest: wall, rng: &mut rng })
     }
 
-    fn decide(&mut self, token: Token, command: Command) -> String {
+    fn decide(&mut self, token: RequestToken, command: Command) -> String {
         let decision = self.with_ctx(|transactions, ctx| transactions.decide(ctx, token, command));
         self.carry_out(decision)
     }
 
-    fn carry_out(&mut self, decision: Decision<Record, Answer>) -> String {
+    fn carry_out(&mut self, decision: Decision<Record, Response>) -> String {
         let mut decision = decision;
         if let Some(error) = self.refuse
             && !decision.records.is_empty()
@@ -240,7 +240,7 @@ impl Conversation {
         }
         self.core().accept(&decision.records);
         let mut out: String = decision.records.iter().map(show::record).collect();
-        for (token, answer) in &decision.answers {
+        for (token, answer) in &decision.responses {
             out.push_str(&show::answer(&self.tokens[&token.0], answer));
         }
         out.extend(self.core().take_work().iter().map(show::markers));
@@ -255,7 +255,7 @@ impl Conversation {
             self.now = self.now.max(at.0);
             let now = Millis(self.now);
             for command in self.core().due(now) {
-                let output = self.decide(Token(u64::MAX), command);
+                let output = self.decide(RequestToken(u64::MAX), command);
                 out.extend(output.lines().map(|line| format!("@{} {line}\n", now.0)));
             }
         }

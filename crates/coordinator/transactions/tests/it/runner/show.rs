@@ -1,6 +1,6 @@
 //! Formats records, answers and markers as lines of text.
 
-use ottla_transactions::{Answer, Markers, Producer, Record, Transaction};
+use ottla_transactions::{Markers, Producer, Record, Response, Transaction};
 use ottla_types::{ErrorCode, TopicPartition};
 
 use super::EPOCH_MS;
@@ -44,16 +44,16 @@ pub(super) fn markers(markers: &Markers) -> String {
     )
 }
 
-pub(super) fn answer(to: &str, answer: &Answer) -> String {
+pub(super) fn answer(to: &str, answer: &Response) -> String {
     let text = match answer {
-        Answer::Producer(producer) if producer.error == ErrorCode::NONE => {
+        Response::Producer(producer) if producer.error == ErrorCode::NONE => {
             format!("{}/{}", producer.producer_id, producer.producer_epoch)
         }
-        Answer::Producer(producer) => producer.error.name().to_owned(),
-        Answer::Partitions(errors) => errors.iter().map(|error| error.name()).collect::<Vec<_>>().join(" "),
-        Answer::Described(None) => "no such id".to_owned(),
-        Answer::Described(Some(value)) => transaction(value),
-        Answer::Listed(listed) => listed
+        Response::Producer(producer) => producer.error.name().to_owned(),
+        Response::Partitions(errors) => errors.iter().map(|error| error.name()).collect::<Vec<_>>().join(" "),
+        Response::Described(None) => "no such id".to_owned(),
+        Response::Described(Some(value)) => transaction(value),
+        Response::Listed(listed) => listed
             .iter()
             .map(|one| format!("{}={}:{}", one.transactional_id, one.producer_id, one.state.name()))
             .collect::<Vec<_>>()

@@ -4,19 +4,19 @@
 //! Simulates `routes.rs`, `fetcher.rs` and `fetcher/align.rs` of `ottla-mirror-manager`.
 
 use bytes::Bytes;
-use ottla_mirror_core::{Cursor, Problem, Progress, SourceLog, Terms, next_epoch_to_ask};
-use ottla_mirror_state::{Change, stored::MirroredTopic};
+use ottla_mirror_core::{Cursor, CursorParams, MirrorProblem, Progress, SourceLog, next_epoch_to_ask};
+use ottla_mirror_state::{MirrorChange, stored::MirroredTopic};
 use ottla_records::{BatchBuilder, Producer};
 use ottla_storage_core::marker;
 use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId};
 
-use super::{Broker, Port, RETRY_MS, unanswered};
+use super::{Broker, BrokerHandle, RETRY_MS, unanswered};
 use crate::{
     PlantedFault,
     env::{Addr, Env},
     log::{Batch, Log},
-    message::{FetchPartition, FetchedPartition, Message, Reader, short},
-    mirroring::{MIRROR, OUTSIDE, Reply, Request, alteration},
+    message::{FetchPartition, FetchedPartition, Message, Reader, short_name},
+    mirroring::{MIRROR, MirrorRequest, MirrorResponse, OUTSIDE, alteration},
     replica::Replica,
 };
 
@@ -24,55 +24,57 @@ use crate::{
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Job {
     tp: TopicPartitionId,
-    terms: Terms,
+    terms: CursorParams,
     pub(super) source: TopicPartitionId,
     pub(super) source_leader: Addr,
     source_epoch: LeaderEpoch,
 }
 
-/// Encodes a simulated batch as a real one, whose checksum covers the simulated batch's `content`.
+/// Encodes a simulated batch as a real one, whose checksum covers the simulated batch's `content_id`.
 fn encode(batch: &Batch) -> Bytes {
-    let facts = &batch.facts;
-    let builder = BatchBuilder::new(facts.base_offset).leader_epoch(batch.leader_epoch);
+    let metadata = &batch.info;
+    let builder = BatchBuilder::new(metadata.base_offset).leader_epoch(batch.leader_epoch);
     if let Some(end) = batch.end() {
-        return marker(builder, (facts.producer_id, facts.epoch), end, facts.max_timestamp.0);
+        return marker(builder, (metadata.producer_id, metadata.epoch), end, metadata.max_timestamp.0);
     }
     let producer =
-        Producer { id: facts.producer_id, epoch: facts.epoch, base_sequence: facts.first_sequence };
-    let mut builder = builder.producer(producer).transactional(facts.transactional);
-    for _ in facts.base_offset..=facts.last_offset {
-        builder.append(facts.max_timestamp.0, None, Some(&batch.content.to_be_bytes()), &[]);
+        Producer { id: metadata.producer_id, epoch: metadata.epoch, base_sequence: metadata.first_sequence };
+    let mut builder = builder.producer(producer).transactional(metadata.transactional);
+    for _ in metadata.base_offset..=metadata.last_offset {
+        builder.append(metadata.max_timestamp.0, None, Some(&batch.content_id.to_be_bytes()), &[]);
     }
     builder.build()
 }
 
-fn out_of_date() -> Problem {
-    Problem::Waiting("the partition has changed, or its disk fails".to_owned())
+fn out_of_date() -> MirrorProblem {
+    MirrorProblem::Waiting("the partition has changed, or its disk fails".to_owned())
 }
 
-impl Port {
+impl BrokerHandle {
     /// Mirrors a partition for as long as this broker leads the mirrored partition.
     pub(super) async fn copy_partition(self, tp: TopicPartitionId) {
-        while self.with(move |it, _| it.replicas.get(&tp).is_some_and(|it| it.partition.leads_copy())).await {
+        while self.with(move |it, _| it.replicas.get(&tp).is_some_and(|it| it.partition.leads_mirror())).await
+        {
             let problem = match self.with(move |broker, _| broker.job(tp)).await {
                 Some(job) => match self.run_job(job).await {
-                    Ok(()) => Problem::Unchecked,
+                    Ok(()) => MirrorProblem::Unchecked,
                     Err(problem) => self.with(move |it, env| it.truncate_if_allowed(env, job, problem)).await,
                 },
-                None => Problem::of_code(ErrorCode::LEADER_NOT_AVAILABLE),
+                None => MirrorProblem::of_code(ErrorCode::LEADER_NOT_AVAILABLE),
             };
             let reported = problem.clone();
             self.with(move |broker, env| {
-                env.trace_line(|| format!("cannot copy {}: {reported:?}", short(tp)));
+                env.trace_line(|| format!("cannot copy {}: {reported:?}", short_name(tp)));
                 broker.progress(tp).problem = Some(reported);
             })
             .await;
             match (problem, self.image().await.topic_by_id(tp.topic)) {
-                (Problem::NeedsEpoch(used), Some(topic)) => {
-                    let change = Change::RaiseEpochs(vec![(topic.name.to_string(), tp.partition, used)]);
+                (MirrorProblem::NeedsEpoch(used), Some(topic)) => {
+                    let change =
+                        MirrorChange::RaiseEpochs(vec![(topic.name.to_string(), tp.partition, used)]);
                     self.ask_controller(alteration(change)).await;
                 }
-                (Problem::Unchecked, _) => continue,
+                (MirrorProblem::Unchecked, _) => continue,
                 _ => drop(self.refresh().await),
             }
             self.wait(RETRY_MS).await;
@@ -81,7 +83,7 @@ impl Port {
     }
 
     /// Runs one cursor, until a problem occurs or the job changes.
-    async fn run_job(&self, job: Job) -> Result<(), Problem> {
+    async fn run_job(&self, job: Job) -> Result<(), MirrorProblem> {
         let mut cursor = self.align(job).await?;
         while self.with(move |broker, _| broker.job(job.tp)).await == Some(job) {
             let mut asked = FetchPartition::of_consumer(job.source, cursor.fetch_offset());
@@ -95,12 +97,12 @@ impl Port {
         Ok(())
     }
 
-    async fn align(&self, job: Job) -> Result<Cursor, Problem> {
+    async fn align(&self, job: Job) -> Result<Cursor, MirrorProblem> {
         let local = self.with(move |broker, _| broker.replicas[&job.tp].partition.copied_log()).await;
         let mut epoch = local.last_epoch().min(job.source_epoch);
         let epoch_end = loop {
-            let request = Request::EpochEnd { tp: job.source, current: job.source_epoch, epoch };
-            let Reply::EpochEnd(answer) = self.ask_source(job.source_leader, request).await? else {
+            let request = MirrorRequest::EpochEnd { tp: job.source, current: job.source_epoch, epoch };
+            let MirrorResponse::EpochEnd(answer) = self.ask_source(job.source_leader, request).await? else {
                 return Err(unanswered());
             };
             match next_epoch_to_ask(&local, epoch, answer) {
@@ -108,16 +110,16 @@ impl Port {
                 None => break answer,
             }
         };
-        let offsets = self.ask_source(job.source_leader, Request::Offsets(job.source)).await?;
-        let Reply::Offsets(start, end) = offsets else {
+        let offsets = self.ask_source(job.source_leader, MirrorRequest::Offsets(job.source)).await?;
+        let MirrorResponse::Offsets(start, end) = offsets else {
             return Err(unanswered());
         };
         self.with(move |broker, env| {
-            broker.progress(job.tp).saw(end, env.wall);
+            broker.progress(job.tp).record_source_end(end, env.wall);
             let (_, log) = broker.replica(job.tp).ok_or_else(out_of_date)?;
             let header =
                 |batch: &Batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
-            if env.has(PlantedFault::SkipComparison) {
+            if env.has_bug(PlantedFault::SkipComparison) {
                 let source = SourceLog { start, end, epoch_end: ottla_storage_core::EpochEnd::UNKNOWN };
                 return Cursor::align(job.terms, &local, &source, &|_| Ok(None));
             }
@@ -139,8 +141,8 @@ impl Broker {
         let name = &self.image.topic_by_id(tp.topic)?.name;
         let copy = MirroredTopic::find(&self.image, MIRROR, name)?;
         let source = TopicPartitionId { topic: copy.source_id?, ..tp };
-        let theirs = self.link.view.as_ref()?.partition_by_id(source.topic, source.partition)?;
-        let terms = Terms {
+        let theirs = self.link.source_image.as_ref()?.partition_by_id(source.topic, source.partition)?;
+        let terms = CursorParams {
             leader_epoch: self.replicas.get(&tp)?.partition.leads()?,
             start_epoch: copy.start_epoch,
             tombstone_ms: None,
@@ -162,7 +164,8 @@ impl Broker {
     /// the mirror last saw it.
     fn copy(&mut self, env: &Env<'_>, job: Job, end: Offset) -> Option<(&mut Replica, &mut Log)> {
         let works = !env.hangs && !env.is_full;
-        self.replica(job.tp).filter(|(it, _)| works && it.partition.accepts_copy(job.terms.leader_epoch, end))
+        self.replica(job.tp)
+            .filter(|(it, _)| works && it.partition.accepts_mirrored(job.terms.leader_epoch, end))
     }
 
     fn append_copied(
@@ -171,9 +174,9 @@ impl Broker {
         job: Job,
         mut cursor: Cursor,
         found: &FetchedPartition,
-    ) -> Result<Cursor, Problem> {
+    ) -> Result<Cursor, MirrorProblem> {
         if !found.error.is_ok() {
-            return Err(Problem::of_code(found.error));
+            return Err(MirrorProblem::of_code(found.error));
         }
         let seen = cursor.log_end();
         let records = found.batches.iter().map(encode).collect::<Vec<_>>().concat().into();
@@ -181,7 +184,7 @@ impl Broker {
         if accepted.start.is_some() || !accepted.batches.is_empty() {
             let (replica, log) = self.copy(env, job, seen).ok_or_else(out_of_date)?;
             let is_accepted = |it: &&Batch| {
-                accepted.batches.iter().any(|real| real.header.base_offset == it.facts.base_offset)
+                accepted.batches.iter().any(|real| real.header.base_offset == it.info.base_offset)
             };
             let batches = found.batches.iter().filter(is_accepted).cloned().collect();
             replica.append_copied(env, log, accepted.start, batches);
@@ -192,16 +195,16 @@ impl Broker {
     }
 
     /// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
-    fn truncate_if_allowed(&mut self, env: &mut Env<'_>, job: Job, problem: Problem) -> Problem {
-        let Some(cut) = problem.cut() else { return problem };
-        let consent = if env.has(PlantedFault::AssumeConsent) {
+    fn truncate_if_allowed(&mut self, env: &mut Env<'_>, job: Job, problem: MirrorProblem) -> MirrorProblem {
+        let Some(truncated_range) = problem.truncatable_range() else { return problem };
+        let consent = if env.has_bug(PlantedFault::AssumeConsent) {
             problem.consent_to_truncate()
         } else {
             job.terms.consent
         };
         let Some(offset) = problem.truncation(consent) else { return problem };
-        let Some((replica, log)) = self.copy(env, job, cut.end) else { return out_of_date() };
+        let Some((replica, log)) = self.copy(env, job, truncated_range.end) else { return out_of_date() };
         replica.truncate_copy(env, log, offset);
-        Problem::NeedsEpoch(job.terms.leader_epoch)
+        MirrorProblem::NeedsEpoch(job.terms.leader_epoch)
     }
 }

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use ottla_groups::{
-    Answer, Command, CommitPartition, CommitTopic, CopyOffsets, FetchedTopic, Groups, LowerOffsets,
-    NO_GENERATION, OffsetCommit, OffsetFetch,
+    CapMirroredOffsets, Command, CommitMirroredOffsets, CommitPartition, CommitTopic, FetchedTopic,
+    GroupResponse, Groups, NO_GENERATION, OffsetCommit, OffsetFetch,
 };
 use ottla_mirror_core::{Action, GroupState, GroupStatus, Status};
 use ottla_mirror_state::stored::MirroredTopic;
-use ottla_state_machine::Ask as _;
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::{ErrorCode, MirrorState, OFFSETS_TOPIC, Offset, TopicPartition, TopicPartitionId};
 
-use super::{Port, RETRY_MS};
+use super::{BrokerHandle, RETRY_MS};
 use crate::{
     PlantedFault,
     broker::REQUEST_TIMEOUT_MS,
@@ -24,12 +24,12 @@ use crate::{
 /// `refresh.offsets.interval.ms`.
 const INTERVAL_MS: i64 = 600;
 
-fn group_answer(response: Message) -> Option<Answer> {
+fn group_answer(response: Message) -> Option<GroupResponse> {
     let Message::GroupAnswer { answer, .. } = response else { return None };
     Some(*answer.ok()?)
 }
 
-impl Port {
+impl BrokerHandle {
     pub(super) async fn follow_groups(self) {
         loop {
             self.wait(INTERVAL_MS).await;
@@ -49,7 +49,7 @@ impl Port {
         self.with(|broker, _| broker.image.led_by(OFFSETS_TOPIC, broker.id).into_keys().next()).await
     }
 
-    async fn submit(&self, command: Command) -> Option<Answer> {
+    async fn submit(&self, command: Command) -> Option<GroupResponse> {
         let own = self.with(|broker, _| broker.id).await;
         let id = self.expect(own).await;
         self.with(move |broker, env| broker.submit::<Groups>(env, (own, id), 0, command)).await;
@@ -86,7 +86,7 @@ impl Port {
         };
         let request = |id| Message::Group { id, partition: 0, command: Box::new(fetch.command()) };
         match group_answer(self.ask(OUTSIDE + coordinator, request).await)? {
-            Answer::OffsetFetch(fetched) if fetched.error.is_ok() => Some(fetched.topics),
+            GroupResponse::OffsetFetch(fetched) if fetched.error.is_ok() => Some(fetched.topics),
             _ => None,
         }
     }
@@ -111,7 +111,8 @@ impl Port {
             topics: vec![CommitTopic { name: INPUT.into(), topic_id: copy.topic.id, partitions }],
         };
         let since_ms = if copy.start_epoch.is_some() { copy.since.0 } else { i64::MIN };
-        let Answer::OffsetCommit(answer) = self.submit(CopyOffsets { commit, since_ms }.command()).await?
+        let GroupResponse::OffsetCommit(answer) =
+            self.submit(CommitMirroredOffsets { commit, since_ms }.command()).await?
         else {
             return None;
         };
@@ -129,14 +130,15 @@ impl Port {
     /// change.
     pub(super) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
         let mut report = self.logs().await;
-        let skips = self.with(|_, env| env.has(PlantedFault::KeepHighOffsets)).await;
+        let skips = self.with(|_, env| env.has_bug(PlantedFault::KeepHighOffsets)).await;
         let is_lowered = |name| !skips && report.topics.get(name).is_some_and(|it| it.state().is_read_only());
         let ends = ends.iter().filter(|(name, ..)| is_lowered(name));
         let ends = ends.map(|(name, index, end)| (TopicPartition::new(name.as_str(), *index), *end));
-        let command = LowerOffsets { group_id: COPIERS.into(), ends: Arc::new(ends.collect()) }.command();
+        let command =
+            CapMirroredOffsets { group_id: COPIERS.into(), ends: Arc::new(ends.collect()) }.command();
         let mut is_done = false;
         if let Some(tp) = self.coordinated().await
-            && let Some(Answer::Done(ErrorCode::NONE)) = self.submit(command).await
+            && let Some(GroupResponse::Done(ErrorCode::NONE)) = self.submit(command).await
         {
             is_done = self.sync(tp).await.is_some();
         }

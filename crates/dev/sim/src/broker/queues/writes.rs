@@ -16,7 +16,7 @@ use crate::{
     env::Env,
     log::Payload,
     message::Message,
-    network::Turn,
+    network::BatchPosition,
     replica::own_batch,
     sharing::{DEAD_LETTERS, ShareEvent},
 };
@@ -25,7 +25,7 @@ use crate::{
 const LETTERS_MS: i64 = 200;
 
 /// Dead letters in flight.
-pub(super) struct Letters {
+pub(super) struct DeadLettersInFlight {
     id: u64,
     letters: Vec<DeadLetter>,
     pub(super) deadline: Millis,
@@ -42,7 +42,7 @@ impl Queue {
 
     /// Handles the result of a state write. Returns false if the share partition must be reloaded.
     pub(super) fn written(&mut self, env: &mut Env<'_>, result: Result<(), ErrorCode>) -> bool {
-        let result = if env.has(PlantedFault::IgnoreFailedWrite) { Ok(()) } else { result };
+        let result = if env.has_bug(PlantedFault::IgnoreFailedWrite) { Ok(()) } else { result };
         let Some(core) = &mut self.core else { return false };
         core.written(result.is_ok());
         let start = core.stored_start();
@@ -67,7 +67,7 @@ impl Queue {
         if letters.is_empty() {
             return;
         }
-        if env.has(PlantedFault::FinishBeforeDeadLetter) {
+        if env.has_bug(PlantedFault::FinishBeforeDeadLetter) {
             core.archive(&letters, Offset::MAX);
         }
         let id = env.id();
@@ -77,9 +77,9 @@ impl Queue {
             let offsets = letters.iter().flat_map(|letter| letter.offsets.clone()).collect();
             let tp = TopicPartitionId { topic: topic.id, partition: 0 };
             let batch = own_batch(env, tp, 1, Payload::DeadLetters { source: self.tp, offsets });
-            env.send(leader, Message::Produce { turn: Turn::first(id), id, tp, batch });
+            env.send(leader, Message::Produce { turn: BatchPosition::first(id), id, tp, batch });
         }
-        self.letters = Some(Letters { id, letters, deadline: env.now.plus(LETTERS_MS) });
+        self.letters = Some(DeadLettersInFlight { id, letters, deadline: env.now.plus(LETTERS_MS) });
     }
 
     /// Archives the records whose dead letters were written by the request with this id.

@@ -13,16 +13,16 @@ use ottla_codec::{
     text::wire,
 };
 use ottla_groups::{
-    Answer, ClassicCommand, Command, Heartbeat, JoinAnswer, JoinGroup, LeaveGroup, LeavingMember, Protocol,
-    SyncGroup,
+    ClassicCommand, Command, GroupResponse, Heartbeat, JoinGroup, JoinResult, LeaveGroup, LeavingMember,
+    Protocol, SyncGroup,
 };
-use ottla_state_machine::Ask as _;
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::ErrorCode;
 
 use super::ModernMember;
 use crate::{
     env::Env,
-    holding::{Assignable, Confirmation, TIMEOUT_MS},
+    member_state::{Assignable, Confirmation, TIMEOUT_MS},
 };
 
 /// The version of subscriptions and assignments.
@@ -94,30 +94,30 @@ impl ModernMember {
         &mut self,
         env: &mut Env<'_>,
         request: Confirmation,
-        answer: Answer,
+        answer: GroupResponse,
     ) -> Result<(), ErrorCode> {
         self.next = env.now.plus(HEARTBEAT_MS);
         match answer {
-            Answer::Join(join) if join.error == ErrorCode::MEMBER_ID_REQUIRED => {
+            GroupResponse::Join(join) if join.error == ErrorCode::MEMBER_ID_REQUIRED => {
                 self.member_id = join.member_id;
                 self.next = env.now;
             }
             // The generation is not valid at another coordinator.
-            Answer::Join(_) if Some(request.from) != self.coordinator() => {
+            GroupResponse::Join(_) if Some(request.from) != self.coordinator() => {
                 return Err(ErrorCode::NOT_COORDINATOR);
             }
-            Answer::Join(join) if join.error == ErrorCode::NONE => self.sync(env, &join),
-            Answer::Join(join) => return Err(join.error),
-            Answer::Sync(sync) if sync.error == ErrorCode::NONE => {
+            GroupResponse::Join(join) if join.error == ErrorCode::NONE => self.sync(env, &join),
+            GroupResponse::Join(join) => return Err(join.error),
+            GroupResponse::Sync(sync) if sync.error == ErrorCode::NONE => {
                 let assigned = self.decode(sync.assignment).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
                 self.holding.epoch = self.classic.generation;
-                self.take(env, assigned);
+                self.apply_assignment(env, assigned);
                 self.confirm(env, request);
             }
-            Answer::Sync(sync) => return Err(sync.error),
-            Answer::Heartbeat(ErrorCode::NONE) => self.confirm(env, request),
-            Answer::Heartbeat(ErrorCode::REBALANCE_IN_PROGRESS) => self.prepare_join(env),
-            Answer::Heartbeat(error) => return Err(error),
+            GroupResponse::Sync(sync) => return Err(sync.error),
+            GroupResponse::Heartbeat(ErrorCode::NONE) => self.confirm(env, request),
+            GroupResponse::Heartbeat(ErrorCode::REBALANCE_IN_PROGRESS) => self.prepare_join(env),
+            GroupResponse::Heartbeat(error) => return Err(error),
             answer => panic!("member {} got the answer to another request: {answer:?}", env.node),
         }
         Ok(())
@@ -126,12 +126,12 @@ impl ModernMember {
     /// Starts releasing all partitions in order to rejoin.
     fn prepare_join(&mut self, env: &mut Env<'_>) {
         self.classic.must_join = true;
-        self.take(env, BTreeSet::new());
+        self.apply_assignment(env, BTreeSet::new());
         self.note_holding(env);
     }
 
     /// Sends SyncGroup. The leader assigns the partitions round-robin, starting at a random member.
-    fn sync(&mut self, env: &mut Env<'_>, join: &JoinAnswer) {
+    fn sync(&mut self, env: &mut Env<'_>, join: &JoinResult) {
         let count = self.partition_count();
         let members = join.members.len();
         let shift = env.rng.index(members);

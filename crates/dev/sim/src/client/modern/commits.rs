@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
-use ottla_groups::{Answer, CommitPartition, CommitTopic, OffsetCommit};
-use ottla_state_machine::Ask as _;
+use ottla_groups::{CommitPartition, CommitTopic, GroupResponse, OffsetCommit};
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::ErrorCode;
 
 use super::ModernMember;
 use crate::{
-    env::{Env, Note},
-    holding::{Assignable, Source},
+    env::{Env, Observation},
+    member_state::{Assignable, Source},
 };
 
 /// True if `answer` is an OffsetCommit response without any error.
-pub(super) fn is_accepted(answer: &Answer) -> bool {
-    let Answer::OffsetCommit(answer) = answer else { return false };
+pub(super) fn is_accepted(answer: &GroupResponse) -> bool {
+    let GroupResponse::OffsetCommit(answer) = answer else { return false };
     answer.topics.iter().flatten().chain([&answer.error]).all(|error| *error == ErrorCode::NONE)
 }
 
@@ -48,7 +48,7 @@ impl ModernMember {
             topics,
         };
         if let Some(id) = self.send(env, commit.command()) {
-            env.note(Note::Commits { id });
+            env.note(Observation::Commits { id });
         }
     }
 }

@@ -5,16 +5,18 @@ use std::{collections::BTreeSet, sync::Arc};
 use ottla_groups::{
     Command,
     consumer::ConsumerHeartbeat,
-    modern::{AWAY_EPOCH, GroupKind, JOIN_EPOCH, LEAVE_EPOCH, MemberAnswer, MemberHeartbeat},
+    modern::{
+        GroupKind, JOIN_EPOCH, LEAVE_EPOCH, MemberHeartbeat, MemberHeartbeatResult, STATIC_LEAVE_EPOCH,
+    },
     streams::{Role, StreamsHeartbeat, Subtopology, Task, TopicInfo, Topology},
 };
-use ottla_state_machine::Ask as _;
+use ottla_state_machine::CoreRequest as _;
 use ottla_types::TopicPartitionId;
 
 use super::{ModernMember, Protocol};
 use crate::{
     env::Env,
-    holding::{Assignable, Confirmation, STATEFUL, Source, TIMEOUT_MS},
+    member_state::{Assignable, Confirmation, STATEFUL, Source, TIMEOUT_MS},
 };
 
 impl From<TopicPartitionId> for Assignable {
@@ -69,7 +71,7 @@ impl ModernMember {
 
     /// Returns the heartbeat that leaves the group.
     pub(super) fn leave(&self, env: &Env<'_>) -> Command {
-        let epoch = if self.settings.is_static { AWAY_EPOCH } else { LEAVE_EPOCH };
+        let epoch = if self.settings.is_static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
         self.request(self.identity(env, epoch), None)
     }
 
@@ -114,12 +116,12 @@ impl ModernMember {
         &mut self,
         env: &mut Env<'_>,
         request: Confirmation,
-        answer: &MemberAnswer<K>,
+        answer: &MemberHeartbeatResult<K>,
     ) {
         self.holding.epoch = answer.member_epoch;
         self.next = env.now.plus(answer.heartbeat_interval_ms.into());
         if let Some(current) = &answer.assignment {
-            self.take(env, current.assigned.keys().cloned().map(Into::into).collect());
+            self.apply_assignment(env, current.assigned.keys().cloned().map(Into::into).collect());
         }
         self.confirm(env, request);
     }

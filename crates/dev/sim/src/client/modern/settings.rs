@@ -21,7 +21,7 @@ pub(super) struct Settings {
     pub(super) process: Option<&'static str>,
     pub(super) is_static: bool,
     /// Longest time in milliseconds between a leave or crash and the next join.
-    pub(super) longest_rest_ms: i64,
+    pub(super) max_pause_ms: i64,
     /// True if the member leaves permanently when fault injection ends.
     pub(super) retires: bool,
 }
@@ -51,7 +51,7 @@ impl ModernMember {
     /// Classic members know topics only by name, so the last group is omitted if the run `deletes` topics.
     pub(crate) fn all(rng: &mut Rng, deletes: bool) -> Vec<Self> {
         let consumer =
-            Settings { group: "readers", subscriptions: ANY, longest_rest_ms: 800, ..Settings::default() };
+            Settings { group: "readers", subscriptions: ANY, max_pause_ms: 800, ..Settings::default() };
         let streams =
             Settings { group: "streams", protocol: Protocol::Streams, subscriptions: &[BOTH], ..consumer };
         let mut all = vec![consumer; 3];
@@ -59,7 +59,7 @@ impl ModernMember {
         if !deletes {
             let mixed = Settings { group: "mixed", subscriptions: &[ORDERS], ..consumer };
             all.extend([Settings { protocol: Protocol::Classic, ..mixed }; 2]);
-            all.extend([Settings { longest_rest_ms: 4_000, retires: rng.permille(500), ..mixed }; 2]);
+            all.extend([Settings { max_pause_ms: 4_000, retires: rng.permille(500), ..mixed }; 2]);
         }
         for settings in &mut all {
             settings.is_static = settings.protocol != Protocol::Classic && rng.permille(300);

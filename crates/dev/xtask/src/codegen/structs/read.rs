@@ -79,7 +79,7 @@ fn read_tags(out: &mut String, scope: &Scope<'_>) -> Result<()> {
     writeln!(out, "let (tag, size) = wire::get_tag(buf)?;\nmatch tag {{")?;
     for field in tagged {
         let (tag, _) = field.tag.context("a tagged field has a tag")?;
-        let guard = match scope.tagged(field).condition(scope.versions.and(scope.message.flexible)) {
+        let guard = match scope.tagged(field).condition(scope.versions.intersect(scope.message.flexible)) {
             Some(when) => format!(" if {when}"),
             None => String::new(),
         };

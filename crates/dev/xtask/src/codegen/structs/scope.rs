@@ -143,20 +143,20 @@ impl Scope<'_> {
 
     /// Returns a Rust condition that is true if the field may be null.
     pub(super) fn nullable(&self, field: &Field) -> String {
-        field.nullable.condition(field.versions.and(self.versions)).unwrap_or_else(|| "true".to_owned())
+        field.nullable.condition(field.versions.intersect(self.versions)).unwrap_or_else(|| "true".to_owned())
     }
 
     /// Returns the versions that have the field among the other fields, not in the tag section.
     pub(super) fn inline(&self, field: &Field) -> Versions {
         match field.tag {
-            Some((_, tagged)) => field.versions.and(Versions { from: i16::MIN, to: tagged.from - 1 }),
+            Some((_, tagged)) => field.versions.intersect(Versions { from: i16::MIN, to: tagged.from - 1 }),
             None => field.versions,
         }
     }
 
     /// Returns the versions that have the field in the tag section.
     pub(super) fn tagged(&self, field: &Field) -> Versions {
-        field.tag.map_or(Versions::NONE, |(_, tagged)| tagged.and(field.versions))
+        field.tag.map_or(Versions::NONE, |(_, tagged)| tagged.intersect(field.versions))
     }
 
     /// Returns a Rust condition that is true if the field does not have its default value.

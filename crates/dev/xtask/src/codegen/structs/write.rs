@@ -23,7 +23,7 @@ pub(super) fn write(out: &mut String, scope: &Scope<'_>) -> Result<()> {
             None => writeln!(out, "{put}")?,
             Some(never) if never == "false" => match scope.tagged(field).condition(scope.versions) {
                 Some(when) if !absent.is_empty() && when != "false" => {
-                    let unless = scope.tagged(field).unless(scope.versions);
+                    let unless = scope.tagged(field).negated_condition(scope.versions);
                     writeln!(
                         out,
                         "if {unless} && {} {{ return wire::absent(\"{name}\", version); }}",
@@ -58,7 +58,9 @@ fn write_tags(out: &mut String, scope: &Scope<'_>) -> Result<()> {
         let name = field_name(&field.name);
         let (tag, _) = field.tag.context("a tagged field has a tag")?;
         let mut when = scope.is_set(field)?;
-        if let Some(versions) = scope.tagged(field).condition(scope.versions.and(scope.message.flexible)) {
+        if let Some(versions) =
+            scope.tagged(field).condition(scope.versions.intersect(scope.message.flexible))
+        {
             when = format!("{versions} && {when}");
         }
         let put = put(scope, field, "value", &format!("self.{name}"))?;

@@ -11,7 +11,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::*;
 use crate::{
-    memory::Memory,
+    memory::RequestMemory,
     tls::{
         Tls,
         tests::{config, tls},
@@ -24,7 +24,7 @@ const HANGS: Duration = Duration::from_secs(20);
 /// Connects a client and a server. Bytes from the client arrive in pieces of `piece` bytes until the
 /// handshake ends. Returns both sides, the client's next bytes, and the socket that leads to the server.
 async fn connected(piece: usize) -> (TlsStream<DuplexStream>, Transport, DuplexStream, TcpStream) {
-    let memory = Memory::new(BufferPool::new(0), 1 << 20);
+    let memory = RequestMemory::new(BufferPool::new(0), 1 << 20);
     let server = tls(config("server.pem"));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let mut socket = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("open");

@@ -4,7 +4,7 @@
 
 use crate::guard::FieldType::*;
 use crate::guard::Shape;
-use crate::persisted::json::Meaning::*;
+use crate::persisted::json::ScalarType::*;
 use crate::persisted::json::{Label, MessageShape, named};
 
 /// RegisterBrokerRecord

@@ -1,12 +1,12 @@
 //! Tests with valid batches.
 
 use crate::{
-    Batch, Codec, NO_TIMESTAMP, ProduceRules, TimestampType, Validated, check_produce, compression,
+    Batch, Codec, NO_TIMESTAMP, ProduceRules, TimestampType, ValidatedBatch, check_produce, compression,
     testing::*, validate::Origin,
 };
 
 #[track_caller]
-fn accepted(bytes: &bytes::Bytes, rules: &ProduceRules<'_>) -> Validated {
+fn accepted(bytes: &bytes::Bytes, rules: &ProduceRules<'_>) -> ValidatedBatch {
     let validated = check_produce(bytes, rules).unwrap_or_else(|refusal| panic!("{}", refusal.message));
     let stamped = validated.stamp(1000, 7);
     let written = stamped.to_batch();
@@ -29,7 +29,7 @@ fn keeps_batch_unchanged_with_every_codec() {
         let batch = raw(&[record(0), record(1)]).codec(codec).build();
         unchanged(&batch, &rules());
         let stamped = accepted(&batch, &rules()).stamp(5, 1);
-        assert_eq!(stamped.rest.as_ptr(), batch[61..].as_ptr(), "the payload is shared");
+        assert_eq!(stamped.payload.as_ptr(), batch[61..].as_ptr(), "the payload is shared");
     }
     let version = 3;
     unchanged(&raw(&[record(0)]).codec(Codec::Lz4).build(), &ProduceRules { version, ..rules() });
@@ -112,7 +112,7 @@ fn corrects_maximum_timestamp() {
         let batch = raw(&records).with(|h| h.max_timestamp = NOW + DAY).codec(codec).build();
         let validated = accepted(&batch, &rules());
         assert_eq!((validated.max_timestamp, validated.header().max_timestamp), (NOW + 7, NOW + 7));
-        assert_eq!((validated.offset_of_max_timestamp, validated.log_append_time), (1, NO_TIMESTAMP));
+        assert_eq!((validated.index_of_max_timestamp, validated.log_append_time), (1, NO_TIMESTAMP));
     }
     // Correcting the maximum timestamp also clears unused attribute bits. The delete horizon stays.
     let odd = raw(&records)
@@ -180,7 +180,7 @@ fn clears_append_time_on_create_time_topics() {
         .build();
     let validated = accepted(&claim, &rules());
     assert_eq!(validated.header().timestamp_type(), TimestampType::CreateTime);
-    assert_eq!((validated.max_timestamp, validated.offset_of_max_timestamp), (NOW + 1000, 0));
+    assert_eq!((validated.max_timestamp, validated.index_of_max_timestamp), (NOW + 1000, 0));
 }
 
 #[test]

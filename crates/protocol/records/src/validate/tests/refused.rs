@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ottla_types::ErrorCode;
 
 use crate::{
-    Codec, ProduceRules, Refusal, TimestampType, check_produce, compression, testing::*,
+    BatchRejection, Codec, ProduceRules, TimestampType, check_produce, compression, testing::*,
     validate::TargetCompression,
 };
 
@@ -16,7 +16,7 @@ const TIMESTAMP: i16 = 32;
 const NO_ZSTD: i16 = 76;
 const INVALID: i16 = 87;
 
-fn refusal_of(bytes: &Bytes, rules: &ProduceRules<'_>) -> Refusal {
+fn refusal_of(bytes: &Bytes, rules: &ProduceRules<'_>) -> BatchRejection {
     let refusal = check_produce(bytes, rules).expect_err("refused");
     assert!(!refusal.message.is_empty());
     refusal

@@ -171,7 +171,7 @@ proptest! {
             prop_assert_eq!((found.0, found.1), ((1 << 40) + i as i64, timestamp));
             prop_assert_eq!((&found.2, &found.3), (&sent.1, &sent.2));
         }
-        let latest = &found[usize::try_from(validated.offset_of_max_timestamp).expect("positive")];
+        let latest = &found[usize::try_from(validated.index_of_max_timestamp).expect("positive")];
         prop_assert_eq!(latest.1, validated.max_timestamp);
     }
 }

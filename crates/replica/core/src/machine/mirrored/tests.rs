@@ -1,14 +1,14 @@
 //! The leader of a mirrored partition, from its election to the cutover.
 
-use ottla_storage_core::{Marker, recovery::Loss, resetting};
-use ottla_types::{FinishedSwitch, ProducerEpoch, ProducerId};
+use ottla_storage_core::{TransactionOutcome, recovery::LogLoss, reset_marker_producer};
+use ottla_types::{FinishedCutover, ProducerEpoch, ProducerId};
 
 use super::*;
-use crate::{Admitted, Brokers, Event, LeaderTerm, Rules, View};
+use crate::{Admitted, Brokers, Event, LeaderTerm, PartitionSettings, PartitionView};
 
 const TIME: Millis = Millis(0);
-const SWITCH: FinishedSwitch = FinishedSwitch { own_epoch: 200, partitions: 1, old_ids: 50 };
-const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+const CUTOVER: FinishedCutover = FinishedCutover { own_epoch: 200, partitions: 1, old_producer_id_limit: 50 };
+const ABORT: TransactionEnd = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
 
 fn lead(partition: &mut Partition, leader_epoch: LeaderEpoch, state: MirrorState) -> Effects {
     lead_with(partition, false, leader_epoch, state)
@@ -25,16 +25,16 @@ fn lead_with(
         partition_epoch: 0,
         replicas: vec![1, 2],
         isr: vec![1, 2],
-        newcomers: Vec::new(),
+        catching_up_replicas: Vec::new(),
         awaits_sync: false,
         awaits_scrub: false,
-        withdrawn: Vec::new(),
+        ineligible: Vec::new(),
         recovering,
         brokers: Brokers::default(),
-        rules: Rules {
+        rules: PartitionSettings {
             mirror: Some(state),
-            switch: (state == MirrorState::Stopped).then_some(SWITCH),
-            ..Rules::default()
+            cutover: (state == MirrorState::Stopped).then_some(CUTOVER),
+            ..PartitionSettings::default()
         },
     };
     let mut effects = Effects::default();
@@ -44,7 +44,14 @@ fn lead_with(
 
 /// Returns a log with the offsets 0 to 9, of which 5 are committed.
 fn log(epochs: &[(LeaderEpoch, Offset)]) -> Partition {
-    Partition::new(1, Rules::default(), (0, 10), 5, LeaderEpochs::new(epochs.to_vec()), Default::default())
+    Partition::new(
+        1,
+        PartitionSettings::default(),
+        (0, 10),
+        5,
+        LeaderEpochs::new(epochs.to_vec()),
+        Default::default(),
+    )
 }
 
 fn batch(partition: &Partition, (producer_id, epoch): (ProducerId, ProducerEpoch)) -> BatchInfo {
@@ -66,7 +73,7 @@ fn keeps_its_epoch_out_of_the_log_when_it_copies() {
     let mut partition = log(&[(3, 0)]);
     assert_eq!(lead(&mut partition, 100, MirrorState::Mirroring).assign_epoch, None);
     assert_eq!(partition.end_of_epoch(4), EpochEnd { epoch: 3, end_offset: 10 });
-    assert!(partition.has_stale_high_watermark() && !View::of(&partition).needs_empty_batch(9));
+    assert!(partition.has_stale_high_watermark() && !PartitionView::of(&partition).needs_empty_batch(9));
     assert_eq!(lead(&mut partition, 200, MirrorState::Stopping).assign_epoch, Some((200, 10)));
     assert_eq!(lead(&mut log(&[(3, 0), (7, 10)]), 100, MirrorState::Mirroring).truncate_to, Some(10));
 }
@@ -82,7 +89,7 @@ fn fails_waiting_writes_when_the_mirror_removes_records() {
         effects.resigned
     };
     let truncated = |end| Event::Truncated { end, producers: Box::default() };
-    let events = [truncated(10), truncated(7), Event::StartedOver { at: 20 }];
+    let events = [truncated(10), truncated(7), Event::TruncatedFully { at: 20 }];
     assert_eq!(events.map(fails_writes), [false, true, true]);
 }
 
@@ -91,21 +98,21 @@ fn copies_only_in_a_new_epoch_when_it_has_truncated() {
     let mut partition = log(&[(3, 0)]);
     lead(&mut partition, 100, MirrorState::Mirroring);
     assert_eq!(
-        [(100, 10), (99, 10), (100, 9)].map(|(epoch, end)| partition.accepts_copy(epoch, end)),
+        [(100, 10), (99, 10), (100, 9)].map(|(epoch, end)| partition.accepts_mirrored(epoch, end)),
         [true, false, false]
     );
     partition.on(TIME, Event::Truncated { end: 4, producers: Box::default() }, &mut Effects::default());
-    assert!(!partition.accepts_copy(100, 4) && partition.copied_log().needs_epoch);
+    assert!(!partition.accepts_mirrored(100, 4) && partition.copied_log().needs_epoch);
     lead(&mut partition, 200, MirrorState::Mirroring);
-    assert!(partition.accepts_copy(200, 4));
+    assert!(partition.accepts_mirrored(200, 4));
 }
 
 #[test]
-fn follower_adopts_a_lower_high_watermark_only_until_the_switch_is_over() {
+fn follower_adopts_a_lower_high_watermark_only_until_the_cutover_ends() {
     let after_progress = |mirror| {
         let mut partition = log(&[(3, 0)]);
         for event in [
-            Event::RulesChanged(Rules { mirror, ..Rules::default() }),
+            Event::SettingsChanged(PartitionSettings { mirror, ..PartitionSettings::default() }),
             Event::Follow { leader: 2, leader_epoch: 100 },
             Event::LeaderProgress { high_watermark: 2, log_start: 0 },
         ] {
@@ -127,7 +134,7 @@ fn with_producers() -> Partition {
         [((1, 0), false), ((2, 5), false), ((3, 0), true), ((50, 0), false), ((51, 2), true)]
     {
         let copied = BatchInfo { transactional, ..batch(&partition, producer) };
-        partition.copied((TIME, TIME), &copied, 3, None, &mut Effects::default());
+        partition.appended_mirrored((TIME, TIME), &copied, 3, None, &mut Effects::default());
     }
     partition
 }
@@ -135,9 +142,10 @@ fn with_producers() -> Partition {
 /// Writes at most `most` markers, and returns their producers.
 fn mark(partition: &mut Partition, most: usize) -> Vec<(ProducerId, ProducerEpoch)> {
     let write = || {
-        let producer = partition.stop_markers(SWITCH.old_ids, 1).expect("it stops").pop()?;
+        let producer =
+            partition.next_cutover_markers(CUTOVER.old_producer_id_limit, 1).expect("it stops").pop()?;
         let marker = BatchInfo { control: true, ..batch(partition, producer) };
-        partition.copied(
+        partition.appended_mirrored(
             (TIME, TIME),
             &marker,
             partition.leader_epoch(),
@@ -167,7 +175,7 @@ fn check_rest_is_written(mut stopping: Partition, lose: impl Fn(Partition) -> Pa
 }
 
 fn with_loss(partition: Partition) -> Partition {
-    partition.after_restart(false, Some(Loss::End))
+    partition.after_restart(false, Some(LogLoss::End))
 }
 
 fn without_copy(mut partition: Partition) -> Partition {
@@ -189,7 +197,7 @@ fn writes_the_rest_when_a_crash_takes_unsynced_markers() {
     lead_with(&mut partition, false, 201, MirrorState::Stopped);
     mark(&mut partition, all.len() - 1);
     lead_with(&mut partition, true, 202, MirrorState::Stopped);
-    assert_eq!(mark(&mut partition, usize::MAX), [resetting(SWITCH.old_ids)]);
+    assert_eq!(mark(&mut partition, usize::MAX), [reset_marker_producer(CUTOVER.old_producer_id_limit)]);
 }
 
 #[test]
@@ -202,7 +210,7 @@ fn writes_the_rest_when_the_leader_knows_no_old_id() {
     let mut partition = log(&[(3, 0)]);
     lead(&mut partition, 100, MirrorState::Mirroring);
     let open = BatchInfo { transactional: true, ..batch(&partition, (51, 2)) };
-    partition.copied((TIME, TIME), &open, 3, None, &mut Effects::default());
+    partition.appended_mirrored((TIME, TIME), &open, 3, None, &mut Effects::default());
     check_rest_is_written(partition, with_loss);
 }
 
@@ -213,7 +221,7 @@ fn writes_no_marker_when_retention_has_emptied_the_log() {
     mark(&mut partition, usize::MAX);
     let mut partition = without_copy(partition).after_restart(true, None);
     lead(&mut partition, 201, MirrorState::Stopped);
-    assert_eq!(partition.unmarked_switch(), None);
+    assert_eq!(partition.unmarked_cutover(), None);
 }
 
 #[test]
@@ -224,7 +232,7 @@ fn writes_no_marker_when_an_own_transaction_has_ended() {
     let marker = BatchInfo { control: true, ..batch(&partition, (1, 1)) };
     partition.appended((TIME, TIME), &marker, Origin::Replication, Some(ABORT), &mut Effects::default());
     lead(&mut partition, 201, MirrorState::Stopped);
-    assert_eq!(partition.unmarked_switch(), None);
+    assert_eq!(partition.unmarked_cutover(), None);
 }
 
 #[test]
@@ -244,27 +252,30 @@ fn spares_own_producers_when_a_gap_has_the_markers() {
 fn resets_only_ids_of_this_cluster_when_the_mirror_stops() {
     let mut partition = with_producers();
     let admit = |it: &Partition, id| it.admit(&batch(it, (id, 0)), Origin::Client, true);
-    assert_eq!((admit(&partition, 9), partition.stop_markers(50, 9)), (Err(AppendRefusal::Mirrored), None));
+    assert_eq!(
+        (admit(&partition, 9), partition.next_cutover_markers(50, 9)),
+        (Err(AppendRefusal::Mirrored), None)
+    );
     lead(&mut partition, 200, MirrorState::Stopping);
     assert_eq!(admit(&partition, 9), Err(AppendRefusal::MirrorStopping));
     let written = mark(&mut partition, usize::MAX);
-    assert_eq!(written, [(1, 1), (1, 0), (2, 0), (3, 0), (3, 1), (3, 0), (51, 2), resetting(50)]);
+    assert_eq!(written, [(1, 1), (1, 0), (2, 0), (3, 0), (3, 1), (3, 0), (51, 2), reset_marker_producer(50)]);
     lead(&mut partition, 200, MirrorState::Stopped);
     let is_new = |id| matches!(admit(&partition, id).expect("accepted"), Admitted::Append { .. });
     assert_eq!([1, 2, 3, 50].map(is_new), [true, true, true, false]);
-    assert_eq!(partition.stop_markers(50, 9), Some(Vec::new()));
+    assert_eq!(partition.next_cutover_markers(50, 9), Some(Vec::new()));
 }
 
 #[test]
 fn resets_a_producer_when_only_a_follower_knows_it() {
     let mut leader = log(&[(3, 0)]);
     lead(&mut leader, 200, MirrorState::Stopping);
-    assert_eq!(leader.clone().stop_markers(0, 9), Some(Vec::new()));
+    assert_eq!(leader.clone().next_cutover_markers(0, 9), Some(Vec::new()));
     let mut follower = log(&[(3, 0)]);
     let effects = &mut Effects::default();
     follower.on(TIME, Event::Follow { leader: 2, leader_epoch: 200 }, effects);
     follower.replicated(TIME, &batch(&follower, (1, 0)), 3, None, effects);
-    for producer in leader.stop_markers(50, 9).expect("it stops") {
+    for producer in leader.next_cutover_markers(50, 9).expect("it stops") {
         let marker = BatchInfo { control: true, ..batch(&follower, producer) };
         follower.replicated(TIME, &marker, 200, Some(ABORT), effects);
     }
@@ -293,7 +304,7 @@ fn takes_only_missing_markers_when_it_becomes_a_copy() {
 #[test]
 fn ends_at_the_gap_when_a_copy_is_elected_with_one() {
     let elected = |state| {
-        let mut partition = log(&[(3, 0)]).after_restart(true, Some(Loss::salvaged(None, None, 4)));
+        let mut partition = log(&[(3, 0)]).after_restart(true, Some(LogLoss::salvaged(None, None, 4)));
         (lead(&mut partition, 100, state).truncate_to, partition.gap())
     };
     assert_eq!(elected(MirrorState::Mirroring), (Some(4), Some(4)), "the driver keeps the later segments");
@@ -301,13 +312,13 @@ fn ends_at_the_gap_when_a_copy_is_elected_with_one() {
 }
 
 #[test]
-fn ends_at_the_gap_when_elected_during_a_switch() {
-    let mut partition = log(&[(3, 0)]).after_restart(true, Some(Loss::salvaged(None, None, 4)));
+fn ends_at_the_gap_when_elected_during_a_cutover() {
+    let mut partition = log(&[(3, 0)]).after_restart(true, Some(LogLoss::salvaged(None, None, 4)));
     let mut effects = lead(&mut partition, 100, MirrorState::Stopping);
     assert_eq!(effects.truncate_to, Some(4));
-    assert_eq!(partition.stop_markers(0, 1), None, "the disk may refuse the cut");
+    assert_eq!(partition.next_cutover_markers(0, 1), None, "the disk may refuse the cut");
     partition.on(TIME, Event::Truncated { end: 4, producers: Box::default() }, &mut effects);
     assert_eq!((effects.assign_epoch, partition.loss()), (Some((100, 4)), None));
     assert_eq!(partition.end_of_epoch(3), EpochEnd { epoch: 3, end_offset: 4 });
-    assert_eq!(partition.stop_markers(0, 1), Some(Vec::new()));
+    assert_eq!(partition.next_cutover_markers(0, 1), Some(Vec::new()));
 }

@@ -10,13 +10,13 @@ use ottla_codec::messages::{
     fetch_response::PartitionData,
 };
 use ottla_records::batches_lenient;
-use ottla_replica_core::repair::{Served, SourceRead, is_candidate, sources};
+use ottla_replica_core::repair::{SourceResponse, SourceVerification, is_candidate, sources};
 use ottla_service::spawn_job_on;
 use ottla_storage_core::Lineage;
 use ottla_types::{ErrorCode, NodeId, Offset};
 use tokio::runtime::Handle;
 
-use crate::{LeaderLink, RemoteLogs, RemoteRead, Replica, parts::Parts};
+use crate::{LeaderConnection, RemoteLogs, RemoteRead, Replica, components::Components};
 
 /// Tag of the empty field that marks a Fetch request as part of a repair. Such a request is authorized like a
 /// follower's fetch instead of by the topic's ACLs. Kafka's brokers ignore the field.
@@ -35,22 +35,22 @@ const DOWNLOAD_PAUSE: Duration = Duration::from_millis(20);
 const MAX_BYTES: usize = 1 << 20;
 
 /// A connection, and the runtime for its requests.
-type Link = (Arc<dyn LeaderLink>, Handle);
+type SourceConnection = (Arc<dyn LeaderConnection>, Handle);
 
 /// Connections for one attempt of a repair.
-pub(crate) struct Sources<'a> {
-    parts: &'a Parts,
+pub(crate) struct RepairSources<'a> {
+    parts: &'a Components,
     replica: &'a Replica,
     /// Returns true once the broker shuts down.
     is_stopped: &'a dyn Fn() -> bool,
     /// `None` for a broker that did not answer.
-    links: HashMap<NodeId, Option<Link>>,
+    links: HashMap<NodeId, Option<SourceConnection>>,
     /// `None` if the partition is not tiered, or if remote storage did not respond.
     bucket: Option<Arc<dyn RemoteLogs>>,
 }
 
-impl<'a> Sources<'a> {
-    pub(crate) fn new(parts: &'a Parts, replica: &'a Replica, is_stopped: &'a dyn Fn() -> bool) -> Self {
+impl<'a> RepairSources<'a> {
+    pub(crate) fn new(parts: &'a Components, replica: &'a Replica, is_stopped: &'a dyn Fn() -> bool) -> Self {
         let bucket = replica.tiering().and_then(|_| replica.remote());
         Self { parts, replica, is_stopped, links: HashMap::new(), bucket }
     }
@@ -89,7 +89,7 @@ impl<'a> Sources<'a> {
     fn download(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
         let bucket = self.bucket.as_ref()?;
         let log = self.replica.lineage();
-        let end = bucket.copied_end(self.replica, &log).filter(|end| offset < *end)?;
+        let end = bucket.uploaded_end(self.replica, &log).filter(|end| offset < *end)?;
         let log = Lineage { local_start: end, ..log };
         let max_bytes = bytes.min(MAX_BYTES);
         let read =
@@ -107,7 +107,7 @@ impl<'a> Sources<'a> {
 
     /// True if a broker serves all its committed records without corruption.
     pub(super) fn is_healthy(&mut self, node: NodeId) -> bool {
-        let mut read = SourceRead::default();
+        let mut read = SourceVerification::default();
         while !(self.is_stopped)() {
             let view = self.replica.view();
             let from = read.offset(view.log_start..view.local_start, view.high_watermark);
@@ -126,13 +126,13 @@ impl<'a> Sources<'a> {
     }
 
     /// Fetches batches from a broker, and checks them.
-    fn verify(&mut self, node: NodeId, from: Offset) -> Result<Served, ErrorCode> {
+    fn verify(&mut self, node: NodeId, from: Offset) -> Result<SourceResponse, ErrorCode> {
         let answer = self.fetch(node, from, MAX_BYTES).ok_or(ErrorCode::NETWORK_EXCEPTION)?;
         self.check(answer, from)
     }
 
     /// Checks the response to a Fetch that began at `from`.
-    fn check(&self, answer: PartitionData, from: Offset) -> Result<Served, ErrorCode> {
+    fn check(&self, answer: PartitionData, from: Offset) -> Result<SourceResponse, ErrorCode> {
         if answer.error_code != 0 {
             return Err(ErrorCode(answer.error_code));
         }
@@ -143,12 +143,12 @@ impl<'a> Sources<'a> {
         }
         let mut last = None;
         for batch in batches_lenient(records) {
-            let sound = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));
-            last = Some(sound.ok().filter(|last| *last >= from).ok_or(ErrorCode::CORRUPT_MESSAGE)?);
+            let valid = batch.and_then(|batch| batch.verify_crc().map(|()| batch.header.last_offset()));
+            last = Some(valid.ok().filter(|last| *last >= from).ok_or(ErrorCode::CORRUPT_MESSAGE)?);
         }
         let field = answer.unknown_tagged_fields.get(&REPAIR_TAG).and_then(|it| it.split_first_chunk());
         let local_start = field.map(|(start, _)| i64::from_be_bytes(*start));
-        Ok(Served {
+        Ok(SourceResponse {
             log_start: answer.log_start_offset,
             local_start,
             high_watermark: answer.high_watermark,
@@ -181,7 +181,7 @@ impl<'a> Sources<'a> {
     }
 }
 
-impl Drop for Sources<'_> {
+impl Drop for RepairSources<'_> {
     fn drop(&mut self) {
         self.links.values().flatten().for_each(|(link, _)| link.close());
     }

@@ -8,14 +8,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use ottla_replica_core::Event;
 use ottla_types::{LeaderEpoch, Offset, TopicPartitionId};
 
-use crate::{DiskState, Replica, log_dirs::Dir, parts::Parts};
+use crate::{DiskState, Replica, components::Components, log_dirs::Dir};
 
 /// Pause of a scrub that waits for its disk, or for a repair.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The scrubs in one log dir. They take turns, so a large log does not delay a small one.
 pub(super) struct AwaitedScrubs {
-    parts: Parts,
+    parts: Components,
     dir: Arc<Dir>,
     scrubs: BTreeMap<TopicPartitionId, Scrub>,
     buffer: Vec<u8>,
@@ -34,7 +34,7 @@ struct Scrub {
 }
 
 impl AwaitedScrubs {
-    pub(super) fn new(parts: Parts, dir: Arc<Dir>) -> Self {
+    pub(super) fn new(parts: Components, dir: Arc<Dir>) -> Self {
         Self { parts, dir, scrubs: BTreeMap::new(), buffer: Vec::new() }
     }
 
@@ -57,17 +57,17 @@ impl AwaitedScrubs {
         if let Some(pause) = self.parts.registry.by_id(id).and_then(|it| self.step(&it, &mut scrub)) {
             self.scrubs.insert(id, Scrub { due: now + pause, ..scrub });
         }
-        Some(dir.storage.background().rest_after(transfer.end()))
+        Some(dir.storage.background().pause_after(transfer.end()))
     }
 
     /// Verifies the next bytes. Returns the pause before the next step; `None` if this scrub is over.
     fn step(&mut self, replica: &Replica, scrub: &mut Scrub) -> Option<Duration> {
-        let place = Arc::clone(&replica.place());
+        let place = Arc::clone(&replica.location());
         if place.dir.number != self.dir.number {
             place.dir.request_scrub(replica.id());
             return None;
         }
-        if replica.is_offline() || self.dir.activity.state() != DiskState::Answers {
+        if replica.is_offline() || self.dir.activity.state() != DiskState::Healthy {
             return (!self.dir.is_offline()).then_some(PAUSE);
         }
         let Some(leader_epoch) = replica.with(|owned| owned.partition.awaited_scrub()) else {
@@ -92,12 +92,12 @@ impl AwaitedScrubs {
                 Ok(scrubbed) => {
                     self.dir.counts.scrubbed.add(scrubbed.map_or(0, |it| it.bytes));
                     scrub.next = scrubbed.map_or(scrub.end, |it| it.next);
-                    replica.report_damage();
+                    replica.report_corruption();
                     return Some(Duration::ZERO);
                 }
-                Err(fault) => replica.fail(&fault),
+                Err(error) => replica.handle_storage_error(&error),
             }
-        } else if place.reader.damage().is_empty() {
+        } else if place.reader.corruption().is_empty() {
             if replica.on(Event::Scrubbed { leader_epoch }) {
                 self.parts.in_sync.propose(replica.id());
             }

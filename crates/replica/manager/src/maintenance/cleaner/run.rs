@@ -9,14 +9,14 @@ use std::{
 use ottla_metrics::Gauge;
 use ottla_records::{BatchError, BatchHeader, DEFAULT_RECORD_LIMIT, record_limit, write_empty};
 use ottla_service::Alarm;
-use ottla_storage::{Fault, Piece, SealedSegment, SegmentRewrite, Transfer, Transfers};
+use ottla_storage::{BatchChunk, IoThrottle, SealedSegment, SegmentRewrite, StorageError, Transfer};
 use ottla_storage_core::compaction::{
-    BatchOutcome, Cleaning, CleaningFacts, Dirtiness, OffsetMap, SegmentFacts, groups,
+    BatchOutcome, Cleaning, CleaningParams, DirtyRange, OffsetMap, SegmentSummary, groups,
 };
 use ottla_types::Offset;
 
-use super::{Taken, is_full, throttle::Pace};
-use crate::{Replica, producer_state, registry::Registry};
+use super::{LogToClean, is_full, throttle::CleanerThrottle};
+use crate::{Replica, producer_state, registry::ReplicaRegistry};
 
 /// Minimum number of bytes that are read at a time. Smaller reads cost three times as much CPU time.
 const MIN_STEP: usize = 512 << 10;
@@ -26,26 +26,26 @@ const MIN_STEP: usize = 512 << 10;
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Total size in bytes of the cleaned segments, before and after the cleaning.
-pub(super) struct Cleaned {
+pub(super) struct CleanedSizes {
     pub(super) before: u64,
     pub(super) after: u64,
 }
 
 /// Reason why a cleaning ends early.
-pub(super) enum End {
+pub(super) enum AbortReason {
     /// The broker is shutting down, or the log is moving to another directory, or it was truncated or
     /// removed.
     Stopped,
-    Failed(Fault),
+    Failed(StorageError),
 }
 
-impl From<Fault> for End {
-    fn from(fault: Fault) -> Self {
-        Self::Failed(fault)
+impl From<StorageError> for AbortReason {
+    fn from(error: StorageError) -> Self {
+        Self::Failed(error)
     }
 }
 
-impl End {
+impl AbortReason {
     /// Turns an error into `Stopped` if some of `segments` are no longer part of the log. Retention,
     /// truncation and topic deletion may remove files while a cleaning reads them, which is not a failure.
     fn unless_outdated(self, segments: &[SealedSegment]) -> Self {
@@ -54,61 +54,61 @@ impl End {
 }
 
 /// One cleaning of one log, with the state that it shares with the other threads.
-pub(super) struct Run<'a> {
+pub(super) struct CleanerRun<'a> {
     pub(super) replica: &'a Replica,
-    pub(super) log: &'a Taken,
-    pub(super) registry: &'a Registry,
-    pub(super) pace: &'a Pace,
+    pub(super) log: &'a LogToClean,
+    pub(super) registry: &'a ReplicaRegistry,
+    pub(super) pace: &'a CleanerThrottle,
     pub(super) alarm: &'a Alarm,
     /// Monotonic time until which the cleaning yields to client traffic.
     pub(super) yields_until: Duration,
     /// Times the current read or write, including the processing of its records.
     pub(super) transfer: Cell<Option<Transfer<'a>>>,
     /// The error of the last segment that was skipped, because its copy did not fit on the disk.
-    pub(super) skipped: Cell<Option<Fault>>,
+    pub(super) skipped: Cell<Option<StorageError>>,
     /// Total size in bytes of the offset maps of all threads.
     pub(super) maps: &'a Gauge,
     /// This cleaning's share of `maps`.
     pub(super) map_bytes: Cell<i64>,
 }
 
-impl Run<'_> {
+impl CleanerRun<'_> {
     /// Cleans the log. Returns `None` if the cleaning ends early.
-    pub(super) fn clean(&self) -> Result<Option<Cleaned>, Fault> {
+    pub(super) fn clean(&self) -> Result<Option<CleanedSizes>, StorageError> {
         let cleaned = self.try_clean();
         self.count_map(0);
         match cleaned {
             Ok(cleaned) => Ok(Some(cleaned)),
-            Err(End::Stopped) => Ok(None),
-            Err(End::Failed(fault)) => Err(fault),
+            Err(AbortReason::Stopped) => Ok(None),
+            Err(AbortReason::Failed(error)) => Err(error),
         }
     }
 
-    fn try_clean(&self) -> Result<Cleaned, End> {
-        let Taken { place, segments, dirtiness: Dirtiness { first_dirty, end, .. }, .. } = self.log;
+    fn try_clean(&self) -> Result<CleanedSizes, AbortReason> {
+        let LogToClean { place, segments, dirtiness: DirtyRange { first_dirty, end, .. }, .. } = self.log;
         // A cleaning deletes records that newer ones supersede, so the newer ones must be durable first. The
         // same holds for the markers of their transactions, which can be anywhere after `end`.
         place.reader.sync_up_to(place.reader.log_end())?;
         let mut buffer = Vec::new();
-        let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.facts()?);
+        let mut cleaning = Cleaning::new(self.new_map(), *first_dirty, self.inputs()?);
         if !self.may_forget_deletions() {
             cleaning.keep_deletions();
         }
         self.index(segments, &mut cleaning, &mut buffer)?;
         let to = cleaning.end();
-        let facts: Vec<SegmentFacts> = segments.iter().map(facts_of).collect();
+        let inputs: Vec<SegmentSummary> = segments.iter().map(summary_of).collect();
         let settings = self.replica.settings.load_full();
         let mut before = 0;
         let mut after = 0;
-        for group in groups(&facts, to, *end, settings.segment_bytes.into()) {
-            before += facts[group.clone()].iter().map(|segment| segment.size).sum::<u64>();
+        for group in groups(&inputs, to, *end, settings.segment_bytes.into()) {
+            before += inputs[group.clone()].iter().map(|segment| segment.size).sum::<u64>();
             let interval = settings.index_interval_bytes;
             after += self.rewrite_remaining(&segments[group], &mut cleaning, &mut buffer, interval)?;
         }
-        if let Some(fault) = self.skipped.take() {
+        if let Some(error) = self.skipped.take() {
             // Records in the skipped segments may be superseded by records in the dirty range, so that range
             // must stay dirty.
-            return Err(fault.into());
+            return Err(error.into());
         }
         if let Some(first) = segments.first() {
             first.set_cleaned_to(to);
@@ -126,7 +126,7 @@ impl Run<'_> {
                 "compaction removed records without a key, written before cleanup.policy was compact"
             );
         }
-        Ok(Cleaned { before, after })
+        Ok(CleanedSizes { before, after })
     }
 
     fn count_map(&self, bytes: usize) {
@@ -135,7 +135,7 @@ impl Run<'_> {
     }
 
     fn new_map(&self) -> OffsetMap {
-        let Dirtiness { first_dirty, end, .. } = self.log.dirtiness;
+        let DirtyRange { first_dirty, end, .. } = self.log.dirtiness;
         let config = self.registry.config();
         let bytes = config.cleaner.dedupe_buffer_size / i64::from(config.cleaner.threads.max(1));
         let bytes = usize::try_from(bytes).unwrap_or(0);
@@ -147,11 +147,11 @@ impl Run<'_> {
         let image = self.registry.image();
         let id = self.replica.id();
         let partition = image.partition_by_id(id.topic, id.partition);
-        partition.is_some_and(|partition| partition.may_forget_deletions())
+        partition.is_some_and(|partition| partition.may_remove_tombstones())
     }
 
-    fn facts(&self) -> Result<CleaningFacts, End> {
-        let aborted = self.replica.aborted(0..self.log.dirtiness.end).ok_or(End::Stopped)?;
+    fn inputs(&self) -> Result<CleaningParams, AbortReason> {
+        let aborted = self.replica.aborted(0..self.log.dirtiness.end).ok_or(AbortReason::Stopped)?;
         let now = self.registry.clock.earliest();
         // `now` is a lower bound for the time. A new delete horizon is stored as a timestamp, so it must
         // count from the wall clock instead.
@@ -159,7 +159,7 @@ impl Run<'_> {
         let delete_retention_ms = self.replica.settings.load().delete_retention_ms.saturating_add(lag_ms);
         Ok(self.replica.with(|owned| {
             let producers = owned.partition.producers();
-            CleaningFacts {
+            CleaningParams {
                 now,
                 delete_retention_ms,
                 high_watermark: owned.partition.high_watermark(),
@@ -175,13 +175,13 @@ impl Run<'_> {
     }
 
     /// Returns the error for the batch at byte `at`, whose records cannot be read.
-    fn unreadable(&self, piece: Piece<'_>, at: usize, error: &BatchError) -> Fault {
-        let BatchError::TooLarge { limit } = error else { return piece.damaged_at(at) };
+    fn unreadable(&self, piece: BatchChunk<'_>, at: usize, error: &BatchError) -> StorageError {
+        let BatchError::TooLarge { limit } = error else { return piece.corruption_at(at) };
         let cause = format!(
             "a record decompresses to more than {limit} bytes. Give the node more memory (ottla.memory.bytes)"
         );
         let source = io::Error::new(io::ErrorKind::OutOfMemory, cause);
-        Fault::Io { op: "compact", path: self.replica.name.to_string().into(), source }
+        StorageError::Io { op: "compact", path: self.replica.name.to_string().into(), source }
     }
 
     /// First pass: records the last offset of each key in the dirty segments.
@@ -190,7 +190,7 @@ impl Run<'_> {
         segments: &[SealedSegment],
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
-    ) -> Result<(), End> {
+    ) -> Result<(), AbortReason> {
         for segment in segments.iter().filter(|segment| segment.end() > self.log.dirtiness.first_dirty) {
             let read = segment.read(self, buffer, |piece| {
                 for (at, header, payload) in piece.batches() {
@@ -225,12 +225,12 @@ impl Run<'_> {
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
         index_interval: u32,
-    ) -> Result<u64, End> {
+    ) -> Result<u64, AbortReason> {
         loop {
             group = &group[group.partition_point(SealedSegment::is_deleted)..];
             let Some(first) = group.first() else { return Ok(0) };
             match self.rewrite_group(group, cleaning, buffer, index_interval) {
-                Err(End::Stopped) if first.is_deleted() => cleaning.rewind(),
+                Err(AbortReason::Stopped) if first.is_deleted() => cleaning.rewind(),
                 done => return done,
             }
         }
@@ -244,22 +244,22 @@ impl Run<'_> {
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
         index_interval: u32,
-    ) -> Result<u64, End> {
+    ) -> Result<u64, AbortReason> {
         let rewritten = match SegmentRewrite::begin(group, index_interval) {
-            Err(fault) if fault.is_disk_full() && group.len() > 1 => {
+            Err(error) if error.is_disk_full() && group.len() > 1 => {
                 let mut alone = |segment| self.rewrite_group(segment, cleaning, buffer, index_interval);
                 // Replacing the first segment makes the group as a whole outdated, so each call classifies
                 // its errors by its own segment.
                 return group.chunks(1).map(&mut alone).sum();
             }
             Ok(new) => self.rewrite(new, group, cleaning, buffer),
-            Err(fault) => Err(fault.into()),
+            Err(error) => Err(error.into()),
         };
         match rewritten.map_err(|end| end.unless_outdated(group)) {
-            Err(End::Failed(fault)) if is_full(&fault) => {
+            Err(AbortReason::Failed(error)) if is_full(&error) => {
                 // Later segments may shrink enough to make room for this one.
                 cleaning.keep_deletions();
-                self.skipped.set(Some(fault));
+                self.skipped.set(Some(error));
                 Ok(group.iter().map(SealedSegment::size).sum())
             }
             rewritten => rewritten,
@@ -274,7 +274,7 @@ impl Run<'_> {
         group: &[SealedSegment],
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
-    ) -> Result<u64, End> {
+    ) -> Result<u64, AbortReason> {
         let last = self.copy(group, &mut new, cleaning, buffer)?;
         // The new segment must contain `must_reach`. If necessary, an empty batch extends it.
         let is_short = new.must_reach().is_some_and(|reach| new.next_offset() <= reach);
@@ -285,7 +285,7 @@ impl Run<'_> {
         }
         let size = new.size();
         self.forget_aborted(cleaning.take_aborted_without_batches())?;
-        if new.replace(self)? { Ok(size) } else { Err(End::Stopped) }
+        if new.replace(self)? { Ok(size) } else { Err(AbortReason::Stopped) }
     }
 
     /// Copies the retained records. Returns the last batch header of the old segments.
@@ -295,7 +295,7 @@ impl Run<'_> {
         new: &mut SegmentRewrite,
         cleaning: &mut Cleaning,
         buffer: &mut Vec<u8>,
-    ) -> Result<Option<BatchHeader>, End> {
+    ) -> Result<Option<BatchHeader>, AbortReason> {
         let mut last = None;
         for segment in group {
             segment.read(self, buffer, |piece| {
@@ -309,10 +309,10 @@ impl Run<'_> {
     /// Writes the retained batches. Returns the last batch header of the piece.
     fn copy_piece(
         &self,
-        piece: Piece<'_>,
+        piece: BatchChunk<'_>,
         cleaning: &mut Cleaning,
         new: &mut SegmentRewrite,
-    ) -> Result<Option<BatchHeader>, End> {
+    ) -> Result<Option<BatchHeader>, AbortReason> {
         let mut last = None;
         for (at, header, payload) in piece.batches() {
             last = Some(header);
@@ -338,7 +338,7 @@ impl Run<'_> {
     /// Fetch responses list aborted transactions, and consumers skip the producer's batches until they see
     /// the abort marker. A later cleaning removes that marker, so consumers would skip committed records if
     /// the transaction were still listed.
-    fn forget_aborted(&self, mut first_offsets: Vec<Offset>) -> Result<(), Fault> {
+    fn forget_aborted(&self, mut first_offsets: Vec<Offset>) -> Result<(), StorageError> {
         if first_offsets.is_empty() {
             return Ok(());
         }
@@ -361,15 +361,15 @@ impl Run<'_> {
 
     /// False if the cleaning must abort, because the broker is shutting down, the log was removed, or a move
     /// to another log directory is waiting.
-    fn goes_on(&self) -> bool {
+    fn should_continue(&self) -> bool {
         !self.alarm.is_stopped()
             && !self.log.place.reader.is_removed()
-            && !self.log.ends.load(Ordering::Relaxed)
+            && !self.log.abort.load(Ordering::Relaxed)
     }
 }
 
-impl Transfers for Run<'_> {
-    type End = End;
+impl IoThrottle for CleanerRun<'_> {
+    type End = AbortReason;
 
     fn next_bytes(&self) -> usize {
         if let Some(bytes) = self.log.place.dir.storage.background().step_bytes()
@@ -384,30 +384,30 @@ impl Transfers for Run<'_> {
 
     /// Pauses if the cleaner's I/O exceeds `log.cleaner.io.max.bytes.per.second`, or if it has delayed client
     /// traffic.
-    fn transferred(&self, bytes: usize) -> Result<(), End> {
+    fn transferred(&self, bytes: usize) -> Result<(), AbortReason> {
         // The watchdog must notice a hang, even if no client uses this disk.
-        self.log.place.dir.activity.note_use();
+        self.log.place.dir.activity.mark_in_use();
         let rate = || self.registry.config().cleaner.io_max_bytes_per_second;
         let planned = rate();
         let now = self.registry.clock.monotonic();
         let background = self.log.place.dir.storage.background();
-        let rest = match self.transfer.take().map(Transfer::end) {
-            Some(busy) if self.yields() => background.rest_after(busy),
+        let pause = match self.transfer.take().map(Transfer::end) {
+            Some(busy) if self.yields() => background.pause_after(busy),
             _ => Duration::ZERO,
         };
-        let mut wait = self.pace.wait_after(bytes, planned, now).max(rest);
-        while !wait.is_zero() && rate() == planned && self.goes_on() {
+        let mut wait = self.pace.wait_after(bytes, planned, now).max(pause);
+        while !wait.is_zero() && rate() == planned && self.should_continue() {
             let pause = wait.min(MAX_PAUSE);
             self.alarm.pause(pause);
             wait -= pause;
         }
         self.transfer.set(Some(background.begin()));
-        if self.goes_on() { Ok(()) } else { Err(End::Stopped) }
+        if self.should_continue() { Ok(()) } else { Err(AbortReason::Stopped) }
     }
 }
 
-fn facts_of(segment: &SealedSegment) -> SegmentFacts {
+fn summary_of(segment: &SealedSegment) -> SegmentSummary {
     let base = segment.base_offset();
     let size = segment.size();
-    SegmentFacts { base, size, first_timestamp: -1, max_timestamp: -1 }
+    SegmentSummary { base, size, first_timestamp: -1, max_timestamp: -1 }
 }

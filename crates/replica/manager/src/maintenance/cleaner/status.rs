@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use super::{Cleaner, run::Cleaned};
+use super::{Cleaner, run::CleanedSizes};
 
 /// A retry delay above this many milliseconds means that the log is not cleaned until it is repaired or the
 /// broker restarts.
@@ -31,7 +31,7 @@ pub(super) struct LastCleaning {
 }
 
 impl LastCleaning {
-    pub(super) fn new(sizes: &Cleaned, duration: Duration) -> Self {
+    pub(super) fn new(sizes: &CleanedSizes, duration: Duration) -> Self {
         Self { duration, recopy_ratio: sizes.after as f64 / sizes.before.max(1) as f64 }
     }
 }
@@ -46,7 +46,7 @@ impl Cleaner {
         for (id, _) in backlog.failed.iter().filter(|(_, failure)| failure.retry.since(now) > NEVER_MS) {
             let Some(replica) = self.registry.by_id(*id) else { continue };
             let (count, bytes) =
-                uncleanable.entry(replica.place().dir.storage.path().to_owned()).or_default();
+                uncleanable.entry(replica.location().dir.storage.path().to_owned()).or_default();
             *count += 1;
             *bytes += replica.size();
         }

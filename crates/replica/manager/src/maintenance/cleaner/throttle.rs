@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// A rate limiter that schedules reads and writes back to back at the given rate.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct CleanerThrottle {
     plan: Mutex<Plan>,
 }
 
@@ -18,7 +18,7 @@ struct Plan {
     done: Duration,
 }
 
-impl Pace {
+impl CleanerThrottle {
     /// Counts `bytes` that were transferred at `now`, and returns how long to wait before the next transfer.
     /// Earlier transfers are forgotten when `rate` changes.
     pub(super) fn wait_after(&self, bytes: usize, rate: f64, now: Duration) -> Duration {
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn waits_as_long_as_the_bytes_take() {
-        let pace = Pace::default();
+        let pace = CleanerThrottle::default();
         let ms = Duration::from_millis;
         assert_eq!(pace.wait_after(500, 1000.0, ms(10_000)), ms(500));
         assert_eq!(pace.wait_after(500, 1000.0, ms(10_100)), ms(900), "another thread transfers, too");
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn forgets_earlier_transfers_when_the_rate_changes() {
-        let pace = Pace::default();
+        let pace = CleanerThrottle::default();
         let now = Duration::from_secs(10);
         assert_eq!(pace.wait_after(1 << 20, 1.0, now), Duration::from_secs(1 << 20));
         assert_eq!(pace.wait_after(500, 1000.0, now), Duration::from_millis(500));

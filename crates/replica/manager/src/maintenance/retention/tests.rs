@@ -27,7 +27,7 @@ impl Disk {
             Dir::open(0, storage.expect("opens"), options, Arc::new(SystemClock::new()), &Arc::default())
                 .expect("opens");
         let log = dir.create(&TopicPartition::new("t", 0), TopicId::METADATA, Arc::default());
-        let registry = Registry::new(Arc::clone(&options.config), Arc::new(SystemClock::new()));
+        let registry = ReplicaRegistry::new(Arc::clone(&options.config), Arc::new(SystemClock::new()));
         Self {
             retention: Retention::new(Arc::new(registry), Arc::new(dir)),
             log: log.expect("creates"),
@@ -45,7 +45,7 @@ impl Disk {
             log.roll().expect("rolls");
         }
         log.advance_log_start(log.log_end(), b"").expect("moves");
-        let mut head = DetachedHead::default();
+        let mut head = DetachedSegments::default();
         log.reader().detach_below_start(&mut head).expect("detaches");
         self.retention.files.lock().add(Millis(at), head);
     }

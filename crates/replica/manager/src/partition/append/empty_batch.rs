@@ -4,7 +4,7 @@
 //! end offset and could not join the ISR, so the leader appends an empty batch for them to fetch.
 
 use ottla_records::{Batch, BatchBuilder};
-use ottla_replica_core::{Effects, View};
+use ottla_replica_core::{Effects, PartitionView};
 use ottla_storage_core::{BatchInfo, Origin};
 
 use crate::{DiskState, Replica};
@@ -12,12 +12,12 @@ use crate::{DiskState, Replica};
 impl Replica {
     /// Appends a batch without records, like those that compaction leaves, unless the log has changed since
     /// `seen`. If this fails, the follower's next fetch tries again.
-    pub(crate) fn append_empty_batch(&self, seen: &View) -> Option<()> {
-        let View { log_end, leader_epoch, .. } = *seen;
+    pub(crate) fn append_empty_batch(&self, seen: &PartitionView) -> Option<()> {
+        let PartitionView { log_end, leader_epoch, .. } = *seen;
         let bytes = BatchBuilder::new(0).last_offset(0).build();
         let batch = Batch::parse(&bytes, 0).ok()?.stamp(log_end, leader_epoch);
-        let facts = BatchInfo::from(&batch.header);
-        let wakeup = self.with_unless(DiskState::Stalls, |owned| {
+        let batch_info = BatchInfo::from(&batch.header);
+        let wakeup = self.with_unless(DiskState::Stalled, |owned| {
             if owned.partition.leads() != Some(leader_epoch) || owned.partition.log_end() != log_end {
                 return None;
             }
@@ -26,7 +26,7 @@ impl Replica {
             owned.count_appended(bytes.len());
             let mut effects = Effects::default();
             let time = (self.clock.ticks(), self.clock.wall());
-            owned.partition.appended(time, &facts, Origin::Coordinator, None, &mut effects);
+            owned.partition.appended(time, &batch_info, Origin::Coordinator, None, &mut effects);
             Some(self.publish(owned, &effects))
         })??;
         self.wake(wakeup);

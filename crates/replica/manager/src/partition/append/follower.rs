@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_metrics::Flow;
-use ottla_records::{BatchError, Stamped, batches_lenient};
-use ottla_replica_core::{Effects, Event, fetcher::Position};
-use ottla_storage::{Fault, Log};
+use ottla_records::{BatchError, StampedBatch, batches_lenient};
+use ottla_replica_core::{Effects, Event, fetcher::LogPosition};
+use ottla_storage::{Log, StorageError};
 use ottla_storage_core::{BatchInfo, TransactionEnd};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset};
 use smallvec::SmallVec;
 
 use crate::{
     FrameRef, Replica,
-    partition::{Locked, Owned},
+    partition::{Locked, ReplicaState},
 };
 
 /// A replica that a reassignment adds starts a background sync once it has this many unsynced bytes. This
@@ -29,7 +29,7 @@ pub(crate) struct LeaderRef {
 
 /// Records from a leader.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FromLeader<'a> {
+pub(crate) struct LeaderRecords<'a> {
     pub(crate) leader: LeaderRef,
     /// The offset that was fetched: the end of the follower's log at that time.
     pub(crate) offset: Offset,
@@ -51,7 +51,7 @@ pub(crate) enum FollowError {
     OutOfDate,
     /// The records are invalid.
     #[error("{0}")]
-    Refused(#[from] Refusal),
+    Refused(#[from] InvalidLeaderBatch),
     /// The log directory has failed.
     #[error("the log dir is offline")]
     Offline,
@@ -63,12 +63,12 @@ pub(crate) enum FollowError {
     Unsynced,
     /// The write failed, but may succeed later. Some of the records may be in the log.
     #[error("{0}")]
-    Fault(#[from] Fault),
+    StorageError(#[from] StorageError),
 }
 
 /// An error in the records of a leader.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum InvalidLeaderBatch {
     /// A batch is corrupt.
     #[error("a batch at byte {at} of the response is corrupt: {error}")]
     Batch {
@@ -91,24 +91,24 @@ pub(crate) enum Refusal {
     },
 }
 
-type Batches = SmallVec<[(Stamped, BatchInfo, Option<TransactionEnd>); 4]>;
+type Batches = SmallVec<[(StampedBatch, BatchInfo, Option<TransactionEnd>); 4]>;
 
 /// Reads the batches from a leader of `epoch`. Stops at a batch of a later epoch, because this broker does
 /// not know the leader of that epoch yet.
-fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
+fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, InvalidLeaderBatch> {
     let mut parsed = Batches::new();
     let mut expected = 0;
     let mut at = 0;
     for batch in batches_lenient(records.clone()) {
-        let batch = batch.map_err(|error| Refusal::Batch { at, error })?;
-        batch.verify_crc().map_err(|error| Refusal::Batch { at, error })?;
-        batch.compression().map_err(|error| Refusal::Batch { at, error })?;
+        let batch = batch.map_err(|error| InvalidLeaderBatch::Batch { at, error })?;
+        batch.verify_crc().map_err(|error| InvalidLeaderBatch::Batch { at, error })?;
+        batch.compression().map_err(|error| InvalidLeaderBatch::Batch { at, error })?;
         at += batch.bytes.len();
         let header = &batch.header;
         let base = header.base_offset;
         let last = header.last_offset();
         if base < expected || header.last_offset_delta < 0 || last == Offset::MAX {
-            return Err(Refusal::Offsets { base, last, expected });
+            return Err(InvalidLeaderBatch::Offsets { base, last, expected });
         }
         if header.partition_leader_epoch > epoch {
             break;
@@ -122,17 +122,21 @@ fn parse(records: &Bytes, epoch: LeaderEpoch) -> Result<Batches, Refusal> {
 
 /// Returns the time from which the producer of a batch counts as idle. An uncommitted batch has just come
 /// from its client, however old its timestamp is, and the client may retry it here after an election.
-fn append_time(batch: &BatchInfo, sent: &FromLeader<'_>, is_mirrored: bool, wall: Millis) -> Millis {
-    if is_mirrored || batch.last_offset < sent.high_watermark { batch.first_appended(wall) } else { wall }
+fn append_time(batch: &BatchInfo, sent: &LeaderRecords<'_>, is_mirrored: bool, wall: Millis) -> Millis {
+    if is_mirrored || batch.last_offset < sent.high_watermark {
+        batch.assumed_append_time(wall)
+    } else {
+        wall
+    }
 }
 
-fn follows(owned: &Owned, leader: LeaderRef) -> bool {
+fn follows(owned: &ReplicaState, leader: LeaderRef) -> bool {
     owned.log.is_some() && owned.partition.follows() == Some((leader.node, leader.epoch))
 }
 
 impl Replica {
     /// Returns the start and end of the log.
-    pub(crate) fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> LogPosition {
         self.with(|owned| owned.partition.position())
     }
 
@@ -143,16 +147,16 @@ impl Replica {
     /// the leader appended them. Kafka's follower would stop replicating the partition.
     pub(crate) fn append_as_follower(
         self: &Arc<Self>,
-        sent: &FromLeader<'_>,
-    ) -> Result<Position, FollowError> {
+        sent: &LeaderRecords<'_>,
+    ) -> Result<LogPosition, FollowError> {
         let parsed = parse(sent.records, sent.leader.epoch)?;
         if self.is_offline() {
             return Err(FollowError::Offline);
         }
         let now = self.clock.ticks();
         let wall = self.clock.wall();
-        let is_mirrored = self.settings.load().mirror.as_ref().is_some_and(|it| it.state.is_copy());
-        let (result, wakeup, bytes) = self.in_turn(|owned| {
+        let is_mirrored = self.settings.load().mirror.as_ref().is_some_and(|it| it.state.follows_source());
+        let (result, wakeup, bytes) = self.with_guard(|owned| {
             if !follows(owned, sent.leader) || owned.partition.position().log_end != sent.offset {
                 // After a failed sync, the fetcher repeats its old offset until a sync succeeds.
                 self.sync_if_due(owned, &self.settings.load(), 0, now).ok_or(FollowError::Unsynced)?;
@@ -160,10 +164,11 @@ impl Replica {
             }
             let mut effects = Effects::default();
             owned.partition.on(now, Event::LeaderAnswered { log_start: sent.log_start }, &mut effects);
-            if effects.start_over_at.is_some() {
+            if effects.truncate_fully_at.is_some() {
                 self.perform(owned, &mut effects);
                 if owned.partition.log_end() != sent.offset || !owned.partition.matches_leader() {
-                    let error = if owned.lacks_room { FollowError::DiskFull } else { FollowError::OutOfDate };
+                    let error =
+                        if owned.lacks_resync_space { FollowError::DiskFull } else { FollowError::OutOfDate };
                     return Ok((Err(error), self.publish(owned, &effects), 0));
                 }
             }
@@ -172,12 +177,12 @@ impl Replica {
             let end = owned.log.as_ref().map_or(0, Log::log_end);
             let mut bytes = 0;
             let before = owned.partition.log_end();
-            for (stamped, facts, transaction_end) in &parsed {
-                if facts.base_offset >= before && facts.last_offset < end {
+            for (stamped, batch_info, transaction_end) in &parsed {
+                if batch_info.base_offset >= before && batch_info.last_offset < end {
                     bytes += stamped.size_in_bytes();
                     let epoch = stamped.header.partition_leader_epoch;
-                    let appended = append_time(facts, sent, is_mirrored, wall);
-                    owned.partition.replicated(appended, facts, epoch, *transaction_end, &mut effects);
+                    let appended = append_time(batch_info, sent, is_mirrored, wall);
+                    owned.partition.replicated(appended, batch_info, epoch, *transaction_end, &mut effects);
                 }
             }
             owned.count_appended(bytes);
@@ -196,7 +201,7 @@ impl Replica {
             Ok((written.map(|()| owned.partition.position()), wakeup, bytes))
         })?;
         self.wake(wakeup);
-        self.place().dir.agenda.appended(bytes);
+        self.location().dir.agenda.appended(bytes);
         self.traffic.add(Flow::ReplicationBytesIn, bytes);
         match result? {
             // The new log start offset could not be stored. Without a retry, the replica would never get in
@@ -211,15 +216,15 @@ impl Replica {
     fn sync_fetched(
         self: &Arc<Self>,
         owned: &mut Locked<'_>,
-        sent: &FromLeader<'_>,
+        sent: &LeaderRecords<'_>,
         records: i64,
         now: Millis,
     ) -> Option<()> {
         // The next Fetch can complete a reassignment, and Kafka's controllers do not wait for any later sync.
-        let may_join = owned.is_newcomer && owned.partition.log_end() >= sent.high_watermark;
-        owned.owes_sync |= may_join || self.syncs_at_once();
-        if owned.is_newcomer && !may_join && self.place().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {
-            drop(self.sync_ticket());
+        let may_join = owned.is_adding_replica && owned.partition.log_end() >= sent.high_watermark;
+        owned.needs_sync |= may_join || self.syncs_at_once();
+        if owned.is_adding_replica && !may_join && self.location().reader.is_sync_due(NEWCOMER_SYNC_BYTES) {
+            drop(self.request_sync());
         }
         self.sync_if_due(owned, &self.settings.load(), records, now)
     }
@@ -229,12 +234,12 @@ impl Replica {
     ///
     /// `is_replaced` is called under the partition's lock, and tells whether another fetcher has taken over.
     /// A late truncation would remove records which that fetcher has already acknowledged.
-    pub(crate) fn correct(
+    pub(crate) fn reconcile_with_leader(
         &self,
         leader: LeaderRef,
         event: Event,
         is_replaced: &dyn Fn() -> bool,
-    ) -> Result<Position, FollowError> {
+    ) -> Result<LogPosition, FollowError> {
         if self.is_offline() {
             return Err(FollowError::Offline);
         }
@@ -245,8 +250,11 @@ impl Replica {
             let mut effects = Effects::default();
             owned.partition.on(self.clock.ticks(), event, &mut effects);
             self.perform(owned, &mut effects);
-            let position =
-                if owned.lacks_room { Err(FollowError::DiskFull) } else { Ok(owned.partition.position()) };
+            let position = if owned.lacks_resync_space {
+                Err(FollowError::DiskFull)
+            } else {
+                Ok(owned.partition.position())
+            };
             Ok((position, self.publish(owned, &effects)))
         })?;
         self.wake(wakeup);
@@ -257,7 +265,7 @@ impl Replica {
         &self,
         owned: &mut Locked<'_>,
         parsed: &Batches,
-        sent: &FromLeader<'_>,
+        sent: &LeaderRecords<'_>,
         effects: &mut Effects,
     ) -> Result<(), FollowError> {
         let Some((first, ..)) = parsed.first() else { return Ok(()) };
@@ -265,10 +273,10 @@ impl Replica {
         let last = first.header.last_offset();
         let end = owned.partition.log_end();
         if base < end {
-            if !owned.partition.may_start_over(last, sent.log_start) {
-                return Err(Refusal::Offsets { base, last, expected: end }.into());
+            if !owned.partition.may_reset_log(last, sent.log_start) {
+                return Err(InvalidLeaderBatch::Offsets { base, last, expected: end }.into());
             }
-            effects.start_over_at = Some(base);
+            effects.truncate_fully_at = Some(base);
             self.perform(owned, effects);
             if owned.partition.log_end() != base {
                 // The log could not be cleared, probably because file descriptors ran out. The fetcher
@@ -276,18 +284,20 @@ impl Replica {
                 return Err(FollowError::OutOfDate);
             }
         }
-        if !self.place().dir.space().accepts(true) {
+        if !self.location().dir.space().accepts(true) {
             return Err(FollowError::DiskFull);
         }
-        let stamped: SmallVec<[Stamped; 4]> = parsed.iter().map(|(stamped, ..)| stamped.clone()).collect();
-        let dir = &self.place().dir;
-        let write = |log: &mut Log| dir.activity.run(|| log.append_pinned(&stamped, &sent.frame.pin(dir)));
-        Self::beside_readers(owned, write).ok_or(FollowError::OutOfDate)?.map(drop).map_err(|fault| {
-            dir.fail(&fault);
-            match fault {
+        let stamped: SmallVec<[StampedBatch; 4]> =
+            parsed.iter().map(|(stamped, ..)| stamped.clone()).collect();
+        let dir = &self.location().dir;
+        let write =
+            |log: &mut Log| dir.activity.run_write(|| log.append_pinned(&stamped, &sent.frame.pin(dir)));
+        Self::with_state_unlocked(owned, write).ok_or(FollowError::OutOfDate)?.map(drop).map_err(|error| {
+            dir.fail(&error);
+            match error {
                 _ if dir.is_offline() => FollowError::Offline,
-                fault if fault.is_disk_full() => FollowError::DiskFull,
-                fault => FollowError::Fault(fault),
+                error if error.is_disk_full() => FollowError::DiskFull,
+                error => FollowError::StorageError(error),
             }
         })
     }
@@ -308,9 +318,9 @@ mod tests {
         Batch::parse(&built, 0).expect("built").stamp(base, epoch).to_bytes().to_vec()
     }
 
-    fn bases(records: Vec<u8>, epoch: LeaderEpoch) -> Result<Vec<Offset>, Refusal> {
+    fn bases(records: Vec<u8>, epoch: LeaderEpoch) -> Result<Vec<Offset>, InvalidLeaderBatch> {
         parse(&records.into(), epoch)
-            .map(|parsed| parsed.iter().map(|(_, facts, _)| facts.base_offset).collect())
+            .map(|parsed| parsed.iter().map(|(_, batch_info, _)| batch_info.base_offset).collect())
     }
 
     #[test]
@@ -324,18 +334,24 @@ mod tests {
 
     #[test]
     fn refuses_invalid_batches() {
-        let mut damaged = batch(5, 1, 2);
-        *damaged.last_mut().expect("not empty") ^= 1;
-        assert!(matches!(bases(damaged, 1), Err(Refusal::Batch { at: 0, error: BatchError::Crc { .. } })));
+        let mut corrupt = batch(5, 1, 2);
+        *corrupt.last_mut().expect("not empty") ^= 1;
+        assert!(matches!(
+            bases(corrupt, 1),
+            Err(InvalidLeaderBatch::Batch { at: 0, error: BatchError::Crc { .. } })
+        ));
         let back = [batch(5, 1, 2), batch(6, 1, 1)].concat();
-        assert_eq!(bases(back, 1), Err(Refusal::Offsets { base: 6, last: 6, expected: 7 }));
-        assert!(matches!(bases(batch(-1, 1, 1), 1), Err(Refusal::Offsets { .. })));
-        assert!(matches!(bases(batch(i64::MAX - 1, 1, 3), 1), Err(Refusal::Offsets { .. })));
+        assert_eq!(bases(back, 1), Err(InvalidLeaderBatch::Offsets { base: 6, last: 6, expected: 7 }));
+        assert!(matches!(bases(batch(-1, 1, 1), 1), Err(InvalidLeaderBatch::Offsets { .. })));
+        assert!(matches!(bases(batch(i64::MAX - 1, 1, 3), 1), Err(InvalidLeaderBatch::Offsets { .. })));
         let mut old = batch(5, 1, 1);
         old[16] = 1;
-        assert!(matches!(bases(old, 1), Err(Refusal::Batch { error: BatchError::Magic(1), .. })));
+        assert!(matches!(bases(old, 1), Err(InvalidLeaderBatch::Batch { error: BatchError::Magic(1), .. })));
         let mut shrunk = batch(5, 1, 1);
         shrunk[11] = 7;
-        assert!(matches!(bases(shrunk, 1), Err(Refusal::Batch { error: BatchError::Length(_), .. })));
+        assert!(matches!(
+            bases(shrunk, 1),
+            Err(InvalidLeaderBatch::Batch { error: BatchError::Length(_), .. })
+        ));
     }
 }

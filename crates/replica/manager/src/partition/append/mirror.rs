@@ -3,13 +3,13 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use ottla_records::{Batch, BatchBuilder, Stamped};
-use ottla_replica_core::{CopiedLog, Effects};
+use ottla_records::{Batch, BatchBuilder, StampedBatch};
+use ottla_replica_core::{Effects, MirroredLog};
 use ottla_storage::Log;
-use ottla_storage_core::{BatchInfo, Marker, TransactionEnd, marker};
+use ottla_storage_core::{BatchInfo, TransactionEnd, TransactionOutcome, marker};
 use ottla_types::{LeaderEpoch, Offset, ProducerId};
 
-use crate::{DiskState, FrameRef, Replica, Ticket, partition::Locked};
+use crate::{DiskState, FrameRef, PendingAck, Replica, partition::Locked};
 
 /// Above this many uncommitted bytes, a mirror waits for the followers, which could otherwise fall out of the
 /// ISR.
@@ -28,7 +28,7 @@ pub struct LogEnd {
 
 /// Reason why a mirror could not change a log. Some of the batches may be in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CopyError {
+pub enum MirrorWriteError {
     /// The leader, the log end or the topic's state has changed.
     #[error("the partition has just changed in this cluster")]
     OutOfDate,
@@ -43,14 +43,14 @@ pub enum CopyError {
 impl Replica {
     /// Returns the state of the log. `None` while the disk hangs.
     #[must_use]
-    pub fn copied_log(&self) -> Option<CopiedLog> {
-        self.peek_unless(DiskState::Hangs, |owned| owned.partition.copied_log())
+    pub fn copied_log(&self) -> Option<MirroredLog> {
+        self.peek_unless(DiskState::Hung, |owned| owned.partition.copied_log())
     }
 
     /// True if the followers must catch up before more batches are copied.
     #[must_use]
     pub fn awaits_followers(&self) -> bool {
-        let bytes = self.peek_unless(DiskState::Stalls, |owned| owned.uncommitted_bytes);
+        let bytes = self.peek_unless(DiskState::Stalled, |owned| owned.uncommitted_bytes);
         bytes.is_none_or(|bytes| bytes > MAX_UNCOMMITTED_BYTES)
     }
 
@@ -58,29 +58,29 @@ impl Replica {
     /// empty one at that offset. Blocks on the disk.
     ///
     /// # Errors
-    /// [`CopyError`].
-    pub fn append_copied(
+    /// [`MirrorWriteError`].
+    pub fn append_mirrored(
         self: &Arc<Self>,
         seen: LogEnd,
         start: Option<Offset>,
         batches: &[Batch],
         frame: &FrameRef,
-    ) -> Result<(), CopyError> {
-        if !self.place().dir.space().accepts(false) {
-            return Err(CopyError::Disk);
+    ) -> Result<(), MirrorWriteError> {
+        if !self.location().dir.space().accepts(false) {
+            return Err(MirrorWriteError::Disk);
         }
         self.change_copy(&mut |owned, effects| {
-            if !owned.partition.accepts_copy(seen.leader_epoch, seen.offset) {
-                return Err(CopyError::OutOfDate);
+            if !owned.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
+                return Err(MirrorWriteError::OutOfDate);
             }
             if !owned.producer_memory.has_room_for(0) {
-                return Err(CopyError::Memory);
+                return Err(MirrorWriteError::Memory);
             }
             if let Some(start) = start {
-                effects.start_over_at = Some(start);
+                effects.truncate_fully_at = Some(start);
                 self.perform(owned, effects);
                 if owned.partition.log_end() != start {
-                    return Err(CopyError::Disk);
+                    return Err(MirrorWriteError::Disk);
                 }
             }
             self.write_copied(owned, batches, frame, effects)
@@ -91,7 +91,7 @@ impl Replica {
     pub fn follow_source_start(&self, start: Offset) {
         // The caller repeats this periodically, so a failure needs no report.
         let _ = self.change_copy(&mut |owned, effects| {
-            if owned.partition.leads_copy() {
+            if owned.partition.leads_mirror() {
                 effects.advance_log_start = Some(start.min(owned.partition.high_watermark()));
                 self.perform(owned, effects);
             }
@@ -99,27 +99,29 @@ impl Replica {
         });
     }
 
-    /// Truncates the log at `offset`, which must not be [settled](Self::is_settled). Returns the directory in
+    /// Truncates the log at `offset`, which must not be [settled](Self::is_unsafe_to_truncate). Returns the directory in
     /// which the removed segments are preserved.
     ///
     /// # Errors
-    /// [`CopyError`].
-    pub fn truncate_copy(&self, seen: LogEnd, offset: Offset) -> Result<PathBuf, CopyError> {
+    /// [`MirrorWriteError`].
+    pub fn truncate_mirrored(&self, seen: LogEnd, offset: Offset) -> Result<PathBuf, MirrorWriteError> {
         let mut path = PathBuf::new();
         self.change_copy(&mut |owned, effects| {
-            if !owned.partition.accepts_copy(seen.leader_epoch, seen.offset) {
-                return Err(CopyError::OutOfDate);
+            if !owned.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
+                return Err(MirrorWriteError::OutOfDate);
             }
-            let log = owned.log.as_ref().ok_or(CopyError::OutOfDate)?;
-            let kept = self.place().dir.activity.run_long(|| log.keep_segments(offset..Offset::MAX));
-            path = kept.inspect_err(|fault| self.fail(fault)).map_err(|_| CopyError::Disk)?;
+            let log = owned.log.as_ref().ok_or(MirrorWriteError::OutOfDate)?;
+            let kept = self.location().dir.activity.run_long(|| log.keep_segments(offset..Offset::MAX));
+            path = kept
+                .inspect_err(|error| self.handle_storage_error(error))
+                .map_err(|_| MirrorWriteError::Disk)?;
             // A write from before the topic became a mirror topic may still be waiting for the sync of these
             // records.
-            let place = self.place();
+            let place = self.location();
             place.dir.syncer.fail_waiting(&place.reader);
             effects.truncate_to = Some(offset);
             self.perform(owned, effects);
-            if owned.partition.log_end() == offset { Ok(()) } else { Err(CopyError::Disk) }
+            if owned.partition.log_end() == offset { Ok(()) } else { Err(MirrorWriteError::Disk) }
         })?;
         Ok(path)
     }
@@ -127,8 +129,8 @@ impl Replica {
     /// True if the record at `offset` can no longer be truncated safely, because it may be in remote storage,
     /// or compaction may have removed an older record of its key.
     #[must_use]
-    pub fn is_settled(&self, offset: Offset) -> bool {
-        let is_sealed = offset < self.place().reader.sealed_end();
+    pub fn is_unsafe_to_truncate(&self, offset: Offset) -> bool {
+        let is_sealed = offset < self.location().reader.sealed_end();
         if self.tiering().is_some() {
             return is_sealed || self.copied_end(&self.view()).is_none_or(|end| offset < end);
         }
@@ -138,22 +140,25 @@ impl Replica {
         self.settings.load().cleanup_compact && (is_sealed || has_copies)
     }
 
-    /// Writes all [`stop_markers`](ottla_replica_core::Partition::stop_markers). Passes the first offset and
+    /// Writes all [`next_cutover_markers`](ottla_replica_core::Partition::next_cutover_markers). Passes the first offset and
     /// the producer of each aborted transaction to `aborted`.
     ///
     /// # Errors
-    /// [`CopyError`].
-    pub fn end_copy(
+    /// [`MirrorWriteError`].
+    pub fn write_cutover_markers(
         self: &Arc<Self>,
         old_ids: ProducerId,
         aborted: &mut dyn FnMut(Offset, ProducerId),
-    ) -> Result<(), CopyError> {
-        const ABORT: TransactionEnd = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+    ) -> Result<(), MirrorWriteError> {
+        const ABORT: TransactionEnd =
+            TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
         self.change_copy(&mut |owned, effects| {
             let mut open: Vec<_> = owned.partition.producers().open_before(Offset::MAX).collect();
             loop {
                 let partition = &mut owned.partition;
-                let producers = partition.stop_markers(old_ids, MAX_MARKERS).ok_or(CopyError::OutOfDate)?;
+                let producers = partition
+                    .next_cutover_markers(old_ids, MAX_MARKERS)
+                    .ok_or(MirrorWriteError::OutOfDate)?;
                 if producers.is_empty() {
                     let start_of = |id| partition.producers().get(id)?.transaction_start();
                     open.retain(|(_, producer)| start_of(*producer).is_none());
@@ -174,8 +179,8 @@ impl Replica {
 
     /// Rewrites the markers of a completed cutover if they were lost in an election. If the result is false,
     /// the caller must schedule a [`retry`](crate::disk_failures::store_retry::retry).
-    pub(crate) fn restore_stop_markers(self: &Arc<Self>) -> bool {
-        let Some(switch) = self.peek(|owned| owned.partition.unmarked_switch()) else { return true };
+    pub(crate) fn restore_cutover_markers(self: &Arc<Self>) -> bool {
+        let Some(cutover) = self.peek(|owned| owned.partition.unmarked_cutover()) else { return true };
         let mut aborted = |first, producer| {
             tracing::warn!(
                 "{} has lost markers of its mirror's cutover, so its leader aborted the mirrored transaction \
@@ -183,32 +188,32 @@ impl Replica {
                 self.name
             );
         };
-        self.end_copy(switch.old_ids, &mut aborted).is_ok()
+        self.write_cutover_markers(cutover.old_producer_id_limit, &mut aborted).is_ok()
     }
 
-    /// Returns two [`Ticket`]s, which are ready when all in-sync replicas have the whole log and when this
+    /// Returns two [`PendingAck`]s, which are ready when all in-sync replicas have the whole log and when this
     /// leader has synced it. `None` if this broker does not lead in `epoch`, or if a follower has not
     /// confirmed the high watermark yet.
     #[must_use]
-    pub fn secure_copy(&self, epoch: LeaderEpoch) -> Option<[Ticket; 2]> {
-        let is_confirmed = self.peek_unless(DiskState::Hangs, |owned| {
+    pub fn make_mirrored_log_durable(&self, epoch: LeaderEpoch) -> Option<[PendingAck; 2]> {
+        let is_confirmed = self.peek_unless(DiskState::Hung, |owned| {
             !owned.partition.is_unconfirmed(owned.partition.log_end())
         })?;
         let replicated = self.durable_to_end(epoch).ok()?;
-        is_confirmed.then(|| [replicated, self.sync_ticket()])
+        is_confirmed.then(|| [replicated, self.request_sync()])
     }
 
     /// Runs `change` under both locks, and publishes its effects even if it fails.
-    fn change_copy(&self, change: &mut Change<'_>) -> Result<(), CopyError> {
+    fn change_copy(&self, change: &mut Change<'_>) -> Result<(), MirrorWriteError> {
         if self.is_offline() {
-            return Err(CopyError::Disk);
+            return Err(MirrorWriteError::Disk);
         }
-        let changed = self.in_turn_unless(DiskState::Hangs, |owned| {
+        let changed = self.with_guard_unless(DiskState::Hung, |owned| {
             let mut effects = Effects::default();
             let result = change(owned, &mut effects);
             (result, self.publish(owned, &effects))
         });
-        let (result, wakeup) = changed.ok_or(CopyError::Disk)?;
+        let (result, wakeup) = changed.ok_or(MirrorWriteError::Disk)?;
         self.wake(wakeup);
         result
     }
@@ -219,17 +224,17 @@ impl Replica {
         batches: &[Batch],
         frame: &FrameRef,
         effects: &mut Effects,
-    ) -> Result<(), CopyError> {
+    ) -> Result<(), MirrorWriteError> {
         if batches.is_empty() {
             return Ok(());
         }
-        let stamped: Vec<Stamped> = batches.iter().map(Batch::stamped).collect();
-        let dir = &self.place().dir;
+        let stamped: Vec<StampedBatch> = batches.iter().map(Batch::stamped).collect();
+        let dir = &self.location().dir;
         let write = |log: &mut Log| {
-            let written = dir.activity.run(|| log.append_pinned(&stamped, &frame.pin(dir)));
+            let written = dir.activity.run_write(|| log.append_pinned(&stamped, &frame.pin(dir)));
             (written, log.log_end())
         };
-        let (written, end) = Self::beside_readers(owned, write).ok_or(CopyError::OutOfDate)?;
+        let (written, end) = Self::with_state_unlocked(owned, write).ok_or(MirrorWriteError::OutOfDate)?;
         let now = self.clock.ticks();
         let wall = self.clock.wall();
         let records = end - owned.partition.log_end();
@@ -239,16 +244,22 @@ impl Replica {
             let header = &batch.header;
             let outcome = if header.is_control() { TransactionEnd::of(batch) } else { None };
             let epoch = header.partition_leader_epoch;
-            let facts = BatchInfo::from(header);
-            owned.partition.copied((now, facts.first_appended(wall)), &facts, epoch, outcome, effects);
+            let batch_info = BatchInfo::from(header);
+            owned.partition.appended_mirrored(
+                (now, batch_info.assumed_append_time(wall)),
+                &batch_info,
+                epoch,
+                outcome,
+                effects,
+            );
             bytes += batch.bytes.len();
         }
         owned.count_appended(bytes);
         dir.agenda.appended(bytes);
-        written.inspect_err(|fault| dir.fail(fault)).map_err(|_| CopyError::Disk)?;
-        owned.owes_sync |= self.syncs_at_once();
-        self.sync_if_due(owned, &self.settings.load(), records, now).ok_or(CopyError::Disk)
+        written.inspect_err(|error| dir.fail(error)).map_err(|_| MirrorWriteError::Disk)?;
+        owned.needs_sync |= self.syncs_at_once();
+        self.sync_if_due(owned, &self.settings.load(), records, now).ok_or(MirrorWriteError::Disk)
     }
 }
 
-type Change<'a> = dyn FnMut(&mut Locked<'_>, &mut Effects) -> Result<(), CopyError> + 'a;
+type Change<'a> = dyn FnMut(&mut Locked<'_>, &mut Effects) -> Result<(), MirrorWriteError> + 'a;

@@ -7,7 +7,7 @@ use ottla_replica_core::AppendRefusal;
 use ottla_storage_core::{Origin, TransactionEnd, marker};
 use ottla_types::{ErrorCode, ProducerEpoch, ProducerId, TopicPartition};
 
-use crate::{AppendOptions, Replica, Ticket};
+use crate::{AppendOptions, PendingAck, Replica};
 
 /// A verification of a transaction by its coordinator (KIP-890). Keep it until the transaction's first batch
 /// is appended.
@@ -59,7 +59,7 @@ impl Replica {
         Some(Verification { replica: Arc::clone(self), producer, epoch, number })
     }
 
-    /// Writes the marker that ends a transaction. The [`Ticket`] is ready when all in-sync replicas have it.
+    /// Writes the marker that ends a transaction. The [`PendingAck`] is ready when all in-sync replicas have it.
     /// `transaction_version` is the transaction's `transaction.version`.
     ///
     /// # Errors
@@ -71,15 +71,15 @@ impl Replica {
         (id, epoch): (ProducerId, ProducerEpoch),
         end: TransactionEnd,
         transaction_version: i16,
-    ) -> Result<Ticket, ErrorCode> {
+    ) -> Result<PendingAck, ErrorCode> {
         let batch = marker(BatchBuilder::new(0), (id, epoch), end, self.clock.wall().0);
         let origin = Origin::Marker { coordinator_epoch: end.coordinator_epoch, transaction_version };
         let appended = self.append(&batch, &AppendOptions::coordinator(origin, None), None, None);
         match appended {
-            Ok(appended) => Ok(appended.ticket),
+            Ok(appended) => Ok(appended.pending_ack),
             // A mirrored partition has rejected the transaction's batches, too. After an error, the
             // coordinator would retry the marker forever.
-            Err(refusal) if refusal.code == AppendRefusal::Mirrored.code() => Ok(Ticket::DONE),
+            Err(refusal) if refusal.code == AppendRefusal::Mirrored.code() => Ok(PendingAck::DONE),
             Err(refusal) => Err(refusal.code),
         }
     }

@@ -1,13 +1,13 @@
 //! Admits and expires the producers of one replica, as the memory budget allows (ADR 0054).
 
-use ottla_config::Creator;
+use ottla_config::StateCreator;
 use ottla_storage_core::PRODUCER_BYTES;
 use ottla_types::{Millis, NO_PRODUCER_ID, ProducerId};
 
 use super::CHEAP_SNAPSHOT;
-use crate::{partition::Owned, producer_state::ProducerMemory};
+use crate::{partition::ReplicaState, producer_state::ProducerMemory};
 
-impl Owned {
+impl ReplicaState {
     /// Updates the memory usage of the producer state after a change.
     pub(crate) fn count_producers(&mut self, memory: &ProducerMemory) {
         match self.partition.producers_mut() {
@@ -17,7 +17,7 @@ impl Owned {
     }
 
     /// True if the producer is known, or if there is memory for a new one of this client.
-    pub(crate) fn has_room_for(&self, producer: ProducerId, client: &Creator<'_>, now: Millis) -> bool {
+    pub(crate) fn has_room_for(&self, producer: ProducerId, client: &StateCreator<'_>, now: Millis) -> bool {
         if producer == NO_PRODUCER_ID || self.partition.producers().contains(producer) {
             return true;
         }

@@ -1,14 +1,14 @@
 //! Reads for share groups, which select individual batches. Only the batch headers are read into memory.
 
 use bytes::BytesMut;
-use ottla_net::Part;
+use ottla_net::FramePart;
 use ottla_records::{Batch, BatchHeader};
 use ottla_replica_core::FetchPosition;
 use ottla_storage_core::AbortedBatches;
 use ottla_types::{ErrorCode, Offset};
 use smallvec::{SmallVec, smallvec};
 
-use crate::{Fetched, ReadAs, ReadRequest, Replica};
+use crate::{FetchIsolation, ReadRequest, ReadResult, Replica};
 
 /// A verified batch that can be sent without a copy.
 #[derive(Clone, Debug)]
@@ -16,7 +16,7 @@ pub struct LogBatch {
     /// The header.
     pub header: BatchHeader,
     /// All bytes, in memory or in a file.
-    pub parts: SmallVec<[Part; 2]>,
+    pub parts: SmallVec<[FramePart; 2]>,
     /// True if the reader has `read_committed`, and the records belong to an aborted transaction.
     pub is_aborted: bool,
 }
@@ -31,9 +31,9 @@ impl Replica {
         &self,
         from: Offset,
         max_bytes: usize,
-        reader: ReadAs,
+        reader: FetchIsolation,
     ) -> Result<Vec<LogBatch>, ErrorCode> {
-        let Fetched { error, records, aborted, .. } = self.read_as_leader(from, max_bytes, reader);
+        let ReadResult { error, records, aborted, .. } = self.read_as_leader(from, max_bytes, reader);
         if !error.is_ok() {
             return Err(error);
         }
@@ -41,22 +41,23 @@ impl Replica {
         let mut parts = records.into_iter();
         while let Some(part) = parts.next() {
             match &part {
-                Part::Bytes(run) => {
+                FramePart::Bytes(run) => {
                     let mut run = run.clone();
                     while !run.is_empty() {
                         let header = BatchHeader::parse(&run).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
                         let head = run.split_to(header.size_in_bytes().min(run.len()));
                         let rest = if head.len() < header.size_in_bytes() { parts.next() } else { None };
-                        let parts = [Part::Bytes(head)].into_iter().chain(rest).collect();
+                        let parts = [FramePart::Bytes(head)].into_iter().chain(rest).collect();
                         batches.push(LogBatch { header, parts, is_aborted: false });
                     }
                 }
-                Part::File { file, offset, len } => {
+                FramePart::File { file, offset, len } => {
                     let mut at = *offset;
                     for header in
                         self.read_log(|log| Ok(log.headers(file, *offset..*offset + *len as u64)?))?
                     {
-                        let part = Part::File { file: file.clone(), offset: at, len: header.size_in_bytes() };
+                        let part =
+                            FramePart::File { file: file.clone(), offset: at, len: header.size_in_bytes() };
                         at += part.len() as u64;
                         batches.push(LogBatch { header, parts: smallvec![part], is_aborted: false });
                     }
@@ -78,11 +79,13 @@ impl Replica {
     /// `KAFKA_STORAGE_ERROR`. `NOT_LEADER_OR_FOLLOWER` if the log was removed or truncated meanwhile.
     pub fn load_batch(&self, batch: &LogBatch) -> Result<Batch, ErrorCode> {
         let bytes = match &batch.parts[..] {
-            [Part::File { file, offset, len }] => self.read_log(|log| Ok(log.bytes(file, *offset, *len)?))?,
-            [Part::Bytes(head), Part::Bytes(rest)] => {
+            [FramePart::File { file, offset, len }] => {
+                self.read_log(|log| Ok(log.bytes(file, *offset, *len)?))?
+            }
+            [FramePart::Bytes(head), FramePart::Bytes(rest)] => {
                 head.iter().chain(rest.iter()).collect::<BytesMut>().freeze()
             }
-            [Part::Bytes(whole)] => whole.clone(),
+            [FramePart::Bytes(whole)] => whole.clone(),
             _ => bytes::Bytes::new(),
         };
         Batch::parse(&bytes, 0).map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)
@@ -91,13 +94,13 @@ impl Replica {
     /// Returns the number of readable bytes from the batch that contains `from`, but at most `most`. An error
     /// counts as `most`, so that the caller does not wait.
     #[must_use]
-    pub fn bytes_from(&self, from: Offset, most: usize, reader: ReadAs) -> usize {
+    pub fn bytes_from(&self, from: Offset, most: usize, reader: FetchIsolation) -> usize {
         let fetched = self.read_as_leader(from, most, reader);
         let has_more = fetched.bytes > 0 && fetched.end < reader.bound(&fetched.view);
         if has_more || fetched.is_final() { most } else { fetched.bytes.min(most) }
     }
 
-    fn read_as_leader(&self, from: Offset, max_bytes: usize, reader: ReadAs) -> Fetched {
+    fn read_as_leader(&self, from: Offset, max_bytes: usize, reader: FetchIsolation) -> ReadResult {
         let position =
             FetchPosition { from, current_leader_epoch: -1, last_fetched_epoch: -1, leader_only: true };
         self.read(&ReadRequest { position, max_bytes, at_least_one_batch: true, reader })

@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, task::Poll};
 
-use ottla_records::Room;
-use ottla_replica_core::View;
+use ottla_records::ReserveMemory;
+use ottla_replica_core::PartitionView;
 use ottla_storage::TimestampHit;
 use ottla_storage_core::LeaderEpochs;
 use ottla_types::{ErrorCode, LeaderEpoch, Offset};
 
-use crate::{FoundOffset, Isolation, OffsetQuery, ReadAs, RemoteLogs, Replica};
+use crate::{FetchIsolation, Isolation, OffsetQuery, RemoteLogs, Replica, TimestampAndOffset};
 
 impl Replica {
     /// Answers one partition of a ListOffsets request.
@@ -23,7 +23,7 @@ impl Replica {
         query: OffsetQuery,
         isolation: Isolation,
         current_leader_epoch: LeaderEpoch,
-    ) -> Result<FoundOffset, ErrorCode> {
+    ) -> Result<TimestampAndOffset, ErrorCode> {
         self.list_offset_within(query, isolation, current_leader_epoch, &mut |_| true)
     }
 
@@ -37,8 +37,8 @@ impl Replica {
         query: OffsetQuery,
         isolation: Isolation,
         current_leader_epoch: LeaderEpoch,
-        room: &mut Room<'_>,
-    ) -> Result<FoundOffset, ErrorCode> {
+        room: &mut ReserveMemory<'_>,
+    ) -> Result<TimestampAndOffset, ErrorCode> {
         let view = self.view();
         // In ListOffsets, only -1 means "no epoch". Fetch accepts all negative epochs.
         if current_leader_epoch < -1 {
@@ -52,8 +52,8 @@ impl Replica {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         let end = match isolation {
-            Isolation::Uncommitted => ReadAs::Uncommitted.bound(&view),
-            Isolation::Committed => ReadAs::Committed.bound(&view),
+            Isolation::Uncommitted => FetchIsolation::Uncommitted.bound(&view),
+            Isolation::Committed => FetchIsolation::Committed.bound(&view),
             Isolation::Replica | Isolation::AnyReplica => view.log_end,
         };
         // A new leader does not know the high watermark yet, so it could return a lower offset than the
@@ -64,21 +64,23 @@ impl Replica {
         // epochs, so none of them has this leader's.
         let own_epoch = if view.leads_copy { -1 } else { view.leader_epoch };
         let position = |offset| {
-            let epoch = LeaderEpochs::new(self.place().reader.epochs()).epoch_of(offset);
-            FoundOffset { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(own_epoch) }
+            let epoch = LeaderEpochs::new(self.location().reader.epochs()).epoch_of(offset);
+            TimestampAndOffset { offset, timestamp: -1, leader_epoch: epoch.unwrap_or(own_epoch) }
         };
         let found = match query {
             OffsetQuery::Latest if unknown_end => return Err(ErrorCode::OFFSET_NOT_AVAILABLE),
             OffsetQuery::Latest if view.leads_copy => Some(position(end)),
             OffsetQuery::Latest => {
-                Some(FoundOffset { offset: end, timestamp: -1, leader_epoch: view.leader_epoch })
+                Some(TimestampAndOffset { offset: end, timestamp: -1, leader_epoch: view.leader_epoch })
             }
             OffsetQuery::Earliest => Some(position(view.log_start)),
             OffsetQuery::EarliestLocal => Some(position(view.local_start)),
-            OffsetQuery::LastCopied => {
+            OffsetQuery::LatestTiered => {
                 self.copied_end(&view).filter(|end| *end > view.log_start).map(|end| position(end - 1))
             }
-            OffsetQuery::FirstUncopied => self.copied_end(&view).filter(|first| *first < end).map(position),
+            OffsetQuery::EarliestPendingUpload => {
+                self.copied_end(&view).filter(|first| *first < end).map(position)
+            }
             // Records beyond the end may still be lost.
             OffsetQuery::MaxTimestamp | OffsetQuery::At(_) => {
                 match self.search(query, room)?.filter(|hit| hit.offset < end) {
@@ -87,16 +89,20 @@ impl Replica {
                 }
             }
         };
-        Ok(found.unwrap_or(FoundOffset::NONE))
+        Ok(found.unwrap_or(TimestampAndOffset::NONE))
     }
 
     /// Returns the first offset that is not in remote storage. `None` if that is unknown, or without tiering.
-    pub(crate) fn copied_end(&self, view: &View) -> Option<Offset> {
-        let known = self.tiering().and(self.remote())?.copied_end(self, &self.lineage_of(view));
+    pub(crate) fn copied_end(&self, view: &PartitionView) -> Option<Offset> {
+        let known = self.tiering().and(self.remote())?.uploaded_end(self, &self.lineage_of(view));
         known.or((view.log_start == view.local_start).then_some(view.log_start))
     }
 
-    fn search(&self, query: OffsetQuery, room: &mut Room<'_>) -> Result<Option<FoundOffset>, ErrorCode> {
+    fn search(
+        &self,
+        query: OffsetQuery,
+        room: &mut ReserveMemory<'_>,
+    ) -> Result<Option<TimestampAndOffset>, ErrorCode> {
         loop {
             let view = self.view();
             if let OffsetQuery::At(timestamp) = query
@@ -119,7 +125,7 @@ impl Replica {
             // A segment that was offloaded between the remote and the local search was seen by neither, so
             // both are repeated in that case.
             if !self.is_offloaded(view.local_start, &view) {
-                return Ok(hit.map(|TimestampHit { offset, timestamp, leader_epoch }| FoundOffset {
+                return Ok(hit.map(|TimestampHit { offset, timestamp, leader_epoch }| TimestampAndOffset {
                     offset,
                     timestamp,
                     leader_epoch,

@@ -12,7 +12,7 @@ const MAX_SKIPPED: usize = 256;
 
 /// The first record in a range of offsets that an application would receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waiting {
+pub enum UnreadRecord {
     /// The range contains only markers, aborted transactions and gaps left by compaction.
     Nothing,
     /// A record.
@@ -30,17 +30,17 @@ impl Replica {
     /// Finds the first record in `offsets` that a consumer would receive. Searches only the local log, and
     /// may block on the disk. `None` if the result is unknown.
     #[must_use]
-    pub fn waiting(&self, mut offsets: Range<Offset>) -> Option<Waiting> {
+    pub fn next_record(&self, mut offsets: Range<Offset>) -> Option<UnreadRecord> {
         for _ in 0..MAX_SKIPPED {
             if offsets.is_empty() {
-                return Some(Waiting::Nothing);
+                return Some(UnreadRecord::Nothing);
             }
             let header = self.read_log(|log| Ok(log.header_at(offsets.start)?)).ok()?;
             let Some(header) = header.filter(|header| header.base_offset < offsets.end) else {
-                return Some(Waiting::Nothing);
+                return Some(UnreadRecord::Nothing);
             };
             if !header.is_control() && header.records_count > 0 && !self.is_of_aborted(&header)? {
-                return Some(Waiting::Record {
+                return Some(UnreadRecord::Record {
                     offset: header.base_offset.max(offsets.start),
                     timestamp: header.max_timestamp,
                     producer: header.producer_id,

@@ -3,32 +3,32 @@
 use std::task::Poll;
 
 use bytes::Bytes;
-use ottla_net::Part;
-use ottla_replica_core::{FetchPosition, View};
+use ottla_net::FramePart;
+use ottla_replica_core::{FetchPosition, PartitionView};
 use ottla_types::ErrorCode;
 
-use super::{Fetched, ReadAs, ReadRequest};
+use super::{FetchIsolation, ReadRequest, ReadResult};
 use crate::{RemoteRead, RemoteRecords, Replica};
 
 impl Replica {
     /// Reads from an offset before the local log start.
-    pub(super) fn read_remote(&self, view: View, request: &ReadRequest) -> Fetched {
+    pub(super) fn read_remote(&self, view: PartitionView, request: &ReadRequest) -> ReadResult {
         let ReadRequest { position, max_bytes, at_least_one_batch, reader } = *request;
-        if matches!(reader, ReadAs::Follower(_)) {
-            return Fetched::empty(view, ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
+        if matches!(reader, FetchIsolation::Follower(_)) {
+            return ReadResult::empty(view, ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE);
         }
         let from = position.from;
-        let wants_aborted = reader == ReadAs::Committed;
+        let wants_aborted = reader == FetchIsolation::Committed;
         let offsets = from..view.local_start.min(reader.bound(&view));
         let read = RemoteRead { offsets, max_bytes, at_least_one_batch, wants_aborted };
         let nothing =
-            Fetched { aborted: wants_aborted.then(Vec::new), ..Fetched::empty(view, ErrorCode::NONE) };
+            ReadResult { aborted: wants_aborted.then(Vec::new), ..ReadResult::empty(view, ErrorCode::NONE) };
         let records = self.remote().map(|remote| remote.read(self, &self.lineage_of(&view), &read));
         let RemoteRecords { parts, end, mut aborted } = match records {
             Some(Poll::Ready(Ok(records))) => records,
-            None | Some(Poll::Pending) => return Fetched { is_loading: true, ..nothing },
+            None | Some(Poll::Pending) => return ReadResult { is_loading: true, ..nothing },
             Some(Poll::Ready(Err(_))) if self.view().log_start > from => return self.read(request),
-            Some(Poll::Ready(Err(code))) => return Fetched::empty(view, code),
+            Some(Poll::Ready(Err(code))) => return ReadResult::empty(view, code),
         };
         if parts.is_empty() {
             let position = FetchPosition { from: end, ..position };
@@ -36,7 +36,7 @@ impl Replica {
         }
         if wants_aborted {
             let Some(mut later) = self.aborted(from..end) else {
-                return Fetched::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
+                return ReadResult::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);
             };
             if self.is_offloaded(view.local_start, &view) {
                 return self.read(request);
@@ -46,7 +46,7 @@ impl Replica {
             aborted.extend(later);
         }
         let bytes = parts.iter().map(Bytes::len).sum();
-        let records = parts.into_iter().map(Part::Bytes).collect();
-        Fetched { records, bytes, end, aborted: wants_aborted.then_some(aborted), ..nothing }
+        let records = parts.into_iter().map(FramePart::Bytes).collect();
+        ReadResult { records, bytes, end, aborted: wants_aborted.then_some(aborted), ..nothing }
     }
 }

@@ -3,12 +3,12 @@
 //! Each step blocks on the disk, and returns `None` if the replica is no longer pending, or if the disk fails
 //! or is full.
 
-use ottla_records::Stamped;
+use ottla_records::StampedBatch;
 use ottla_replica_core::Event;
 use ottla_storage_core::BatchInfo;
 use ottla_types::{Offset, is_protected_topic};
 
-use crate::{Held, Replica};
+use crate::{PendingLeader, Replica};
 
 impl Replica {
     /// True if leaders back up this partition when the cluster has a bucket.
@@ -18,14 +18,14 @@ impl Replica {
     }
 }
 
-impl Held {
+impl PendingLeader {
     /// Replaces the log by an empty one at `start`. The log is flagged as having lost records until the
     /// replica leads, so an unfinished restore is repeated after a restart.
     #[must_use]
-    pub fn begin_refill(&self, start: Offset) -> Option<()> {
+    pub fn begin_restore(&self, start: Offset) -> Option<()> {
         self.change(|owned, effects| {
-            owned.partition.on(self.replica.clock.ticks(), Event::StartOver, effects);
-            effects.start_over_at = Some(start);
+            owned.partition.on(self.replica.clock.ticks(), Event::Resync, effects);
+            effects.truncate_fully_at = Some(start);
             self.replica.perform(owned, effects);
             (owned.partition.local_start() == start && owned.partition.log_end() == start).then_some(())
         })
@@ -33,9 +33,9 @@ impl Held {
 
     /// Appends at least one batch. The batches must have increasing offsets and belong to no transaction.
     #[must_use]
-    pub fn refill(&self, batches: &[Stamped]) -> Option<()> {
+    pub fn append_restored(&self, batches: &[StampedBatch]) -> Option<()> {
         let replica = &*self.replica;
-        if !replica.place().dir.space().accepts(true) {
+        if !replica.location().dir.space().accepts(true) {
             return None;
         }
         let wall = replica.clock.wall();
@@ -45,8 +45,14 @@ impl Held {
             // After an error, the log may still have the first batches.
             for batch in batches.iter().filter(|batch| batch.header.base_offset < log.log_end()) {
                 let epoch = batch.header.partition_leader_epoch;
-                let facts = BatchInfo::from(&batch.header);
-                owned.partition.replicated(facts.first_appended(wall), &facts, epoch, None, effects);
+                let batch_info = BatchInfo::from(&batch.header);
+                owned.partition.replicated(
+                    batch_info.assumed_append_time(wall),
+                    &batch_info,
+                    epoch,
+                    None,
+                    effects,
+                );
             }
             written.map(drop)
         })
@@ -54,9 +60,9 @@ impl Held {
 
     /// Commits the restored records. `log_start` may be within the first batch.
     #[must_use]
-    pub fn end_refill(&self, log_start: Offset) -> Option<()> {
+    pub fn finish_restore(&self, log_start: Offset) -> Option<()> {
         self.change(|owned, effects| {
-            owned.partition.on(self.replica.clock.ticks(), Event::Refilled { log_start }, effects);
+            owned.partition.on(self.replica.clock.ticks(), Event::RestoredFromBackup { log_start }, effects);
             self.replica.perform(owned, effects);
             (owned.partition.log_start() == log_start).then_some(())
         })?;

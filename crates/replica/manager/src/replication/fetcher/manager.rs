@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_config::MemoryPart;
+use ottla_config::MemoryPool;
 use ottla_metadata::Image;
 use ottla_metrics::Metrics;
 use ottla_types::{
@@ -16,32 +16,32 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::{
-    link::{LeaderLink, LeaderLinks},
+    connection::{LeaderConnection, LeaderConnector},
     memory::FetcherMemory,
     task::FetcherDriver,
 };
-use crate::{ControllerLink, Replica, registry::Registry, replication::throttle::Throttles};
+use crate::{ControllerClient, Replica, registry::ReplicaRegistry, replication::throttle::Throttles};
 
 /// Connections that replication needs.
-pub struct ReplicationParts {
+pub struct ReplicationContext {
     /// Connections to leaders.
-    pub links: Arc<dyn LeaderLinks>,
+    pub links: Arc<dyn LeaderConnector>,
     /// Requests to the controller.
-    pub controller: Arc<dyn ControllerLink>,
+    pub controller: Arc<dyn ControllerClient>,
     /// Runs the tasks.
     pub runtime: Handle,
 }
 
 /// The leader that a replica follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Following {
+pub(crate) struct FollowedLeader {
     /// The leader; [`NO_LEADER`] if there is none, or if this broker leads.
     pub(crate) leader: NodeId,
     /// The leader's epoch.
     pub(crate) leader_epoch: LeaderEpoch,
 }
 
-impl Following {
+impl FollowedLeader {
     /// The replica follows no leader.
     pub(crate) const NONE: Self = Self { leader: NO_LEADER, leader_epoch: -1 };
 }
@@ -72,11 +72,11 @@ struct Fetchers {
 }
 
 /// The fetchers of this broker. Does nothing before [`start`](Self::start).
-pub(crate) struct Replication {
-    registry: Arc<Registry>,
+pub(crate) struct FetcherManager {
+    registry: Arc<ReplicaRegistry>,
     throttles: Arc<Throttles>,
     memory: Arc<FetcherMemory>,
-    parts: OnceLock<ReplicationParts>,
+    parts: OnceLock<ReplicationContext>,
     fetchers: Mutex<Fetchers>,
 }
 
@@ -86,15 +86,15 @@ fn fetcher_of(name: &TopicPartition, per_leader: u32) -> u32 {
     (hash & i32::MAX).unsigned_abs() % per_leader.max(1)
 }
 
-impl Replication {
-    pub(crate) fn new(registry: Arc<Registry>, throttles: Arc<Throttles>, metrics: &Metrics) -> Self {
+impl FetcherManager {
+    pub(crate) fn new(registry: Arc<ReplicaRegistry>, throttles: Arc<Throttles>, metrics: &Metrics) -> Self {
         let memory = Arc::new(FetcherMemory::default());
-        metrics.memory.add(MemoryPart::Followers.name(), &memory, FetcherMemory::used);
+        metrics.memory.add(MemoryPool::Followers.name(), &memory, FetcherMemory::used);
         Self { registry, throttles, memory, parts: OnceLock::new(), fetchers: Mutex::default() }
     }
 
     /// Starts to follow leaders. No image may be applied meanwhile. Later calls change nothing.
-    pub(crate) fn start(&self, parts: ReplicationParts) {
+    pub(crate) fn start(&self, parts: ReplicationContext) {
         if self.parts.set(parts).is_err() {
             return;
         }
@@ -103,12 +103,12 @@ impl Replication {
     }
 
     /// Returns the replicas that do not lead and that `wanted` picks, with their leaders.
-    fn followers(&self, wanted: impl Fn(&Replica) -> bool) -> Vec<(Arc<Replica>, Following)> {
+    fn followers(&self, wanted: impl Fn(&Replica) -> bool) -> Vec<(Arc<Replica>, FollowedLeader)> {
         let mut followers = Vec::new();
         self.registry.each(|replica| {
             let view = replica.view();
-            if !view.is_leader && !view.is_held && wanted(replica) {
-                let following = Following { leader: view.leader, leader_epoch: view.leader_epoch };
+            if !view.is_leader && !view.is_pending_leader && wanted(replica) {
+                let following = FollowedLeader { leader: view.leader, leader_epoch: view.leader_epoch };
                 followers.push((Arc::clone(replica), following));
             }
         });
@@ -137,14 +137,14 @@ impl Replication {
     }
 
     fn connect(&self, task: &FetcherDriver, endpoint: Option<&Endpoint>) {
-        let link = |parts: &ReplicationParts, endpoint: &Endpoint| {
+        let link = |parts: &ReplicationContext, endpoint: &Endpoint| {
             parts.links.link(task.leader, &endpoint.host, endpoint.port)
         };
         task.set_link(self.parts.get().zip(endpoint).map(|(parts, endpoint)| link(parts, endpoint)));
     }
 
     /// Moves replicas to the fetchers of their new leaders.
-    pub(crate) fn follow(&self, changes: Vec<(Arc<Replica>, Following)>) {
+    pub(crate) fn follow(&self, changes: Vec<(Arc<Replica>, FollowedLeader)>) {
         let Some(parts) = self.parts.get() else { return };
         if changes.is_empty() {
             return;
@@ -194,13 +194,13 @@ impl Replication {
 
     /// Tells a replica's fetcher that something else has changed the log, so that it continues from the new
     /// position.
-    pub(crate) fn moved(&self, replica: &Replica) {
+    pub(crate) fn reset_position(&self, replica: &Replica) {
         let position = replica.position();
         let epoch = replica.view().leader_epoch;
         let now = self.registry.clock.ticks();
         let fetchers = self.fetchers.lock();
         if let Some(task) = fetchers.assigned.get(&replica.id()).and_then(|id| fetchers.tasks.get(id)) {
-            task.core.lock().stuck(&replica.id(), epoch, position, now);
+            task.core.lock().apply_failed(&replica.id(), epoch, position, now);
             task.wake();
         }
     }
@@ -215,7 +215,7 @@ impl Replication {
     }
 
     /// Returns a new connection to a broker, and the runtime for its requests.
-    pub(crate) fn link_to(&self, node: NodeId) -> Option<(Arc<dyn LeaderLink>, Handle)> {
+    pub(crate) fn link_to(&self, node: NodeId) -> Option<(Arc<dyn LeaderConnection>, Handle)> {
         let parts = self.parts.get()?;
         let endpoint = self.fetchers.lock().endpoints.get(&node)?.clone();
         Some((parts.links.link(node, &endpoint.host, endpoint.port), parts.runtime.clone()))

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use ottla_config::{BrokerConfig, MemoryPart};
+use ottla_config::{BrokerConfig, MemoryPool};
 
 use crate::FrameRef;
 
@@ -24,7 +24,7 @@ impl FetcherMemory {
 
     /// Returns the bytes that one fetcher may hold or request.
     pub(super) fn share(&self, config: &BrokerConfig) -> usize {
-        config.memory.of(MemoryPart::Followers) / self.fetchers.load(Ordering::Relaxed).max(1)
+        config.memory.of(MemoryPool::Followers) / self.fetchers.load(Ordering::Relaxed).max(1)
     }
 
     pub(super) fn used(&self) -> usize {
@@ -32,20 +32,20 @@ impl FetcherMemory {
     }
 
     /// Counts the memory of a response until the returned value is dropped.
-    pub(super) fn hold(self: &Arc<Self>, bytes: usize) -> Arc<HeldResponse> {
+    pub(super) fn hold(self: &Arc<Self>, bytes: usize) -> Arc<ResponseBuffer> {
         self.used.fetch_add(bytes, Ordering::Relaxed);
-        Arc::new(HeldResponse { frame: FrameRef::new(bytes), bytes, memory: Arc::clone(self) })
+        Arc::new(ResponseBuffer { frame: FrameRef::new(bytes), bytes, memory: Arc::clone(self) })
     }
 }
 
 /// The buffer of a response whose records are being appended.
-pub(super) struct HeldResponse {
+pub(super) struct ResponseBuffer {
     pub(super) frame: FrameRef,
     bytes: usize,
     memory: Arc<FetcherMemory>,
 }
 
-impl Drop for HeldResponse {
+impl Drop for ResponseBuffer {
     fn drop(&mut self) {
         self.memory.used.fetch_sub(self.bytes, Ordering::Relaxed);
     }

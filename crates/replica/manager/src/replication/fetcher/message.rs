@@ -12,10 +12,10 @@ use ottla_replica_core::fetcher::SessionRequest;
 use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition, TopicPartitionId};
 
-use crate::registry::Registry;
+use crate::registry::ReplicaRegistry;
 
 /// Builds a Fetch request as Kafka 4.4's followers send it.
-pub(super) fn fetch(registry: &Registry, broker_epoch: i64, request: &SessionRequest) -> FetchRequest {
+pub(super) fn fetch(registry: &ReplicaRegistry, broker_epoch: i64, request: &SessionRequest) -> FetchRequest {
     let config = registry.config();
     let limits = &config.replica_fetch;
     let mut topics: Vec<FetchTopic> = Vec::new();

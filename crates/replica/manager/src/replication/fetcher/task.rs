@@ -12,7 +12,7 @@ use ottla_codec::messages::{FetchRequest, FetchResponse};
 use ottla_config::{AcksAllFsync, BrokerConfig};
 use ottla_replica_core::{
     Event,
-    fetcher::{Core, Limits, Step, Verdict},
+    fetcher::{FetchLimits, FetcherCore, ResponseAction, Step},
 };
 use ottla_types::{Clock, ErrorCode, LeaderEpoch, Millis, NodeId, TopicPartitionId, millis};
 use parking_lot::Mutex;
@@ -20,16 +20,16 @@ use tokio::{runtime::Handle, sync::Notify};
 
 use self::appenders::{Append, Appenders};
 use super::{
-    link::{LeaderLink, LinkError},
-    memory::{FetcherMemory, HeldResponse},
+    connection::{LeaderConnection, LeaderRequestError},
+    memory::{FetcherMemory, ResponseBuffer},
     message::{self, FetchedPartition},
+    takeover::{Replaced, TaskDiskUse},
     truncation::{self, Correction},
-    turn::{Replaced, Turn},
 };
 use crate::{
-    DiskState, Replica, Ticket,
-    partition::append::follower::{FollowError, FromLeader, LeaderRef},
-    registry::Registry,
+    DiskState, PendingAck, Replica,
+    partition::append::follower::{FollowError, LeaderRecords, LeaderRef},
+    registry::ReplicaRegistry,
     replication::throttle::Throttles,
 };
 
@@ -39,31 +39,31 @@ const SYNC_CHECK_MS: i64 = 500;
 /// One fetcher of one leader.
 pub(super) struct FetcherDriver {
     pub(super) leader: NodeId,
-    pub(super) core: Mutex<Core>,
+    pub(super) core: Mutex<FetcherCore>,
     /// Weak, so that a waiting task does not keep the log directories locked.
-    registry: Weak<Registry>,
+    registry: Weak<ReplicaRegistry>,
     clock: Arc<dyn Clock>,
     throttles: Arc<Throttles>,
     memory: Arc<FetcherMemory>,
     appenders: Mutex<Appenders>,
     /// `None` while the leader's address is unknown.
-    link: Mutex<Option<Arc<dyn LeaderLink>>>,
+    link: Mutex<Option<Arc<dyn LeaderConnection>>>,
     /// Notified after changes of the core or the link.
     changed: Notify,
     stopped: AtomicBool,
-    turn: Mutex<Arc<Turn>>,
+    turn: Mutex<Arc<TaskDiskUse>>,
 }
 
 impl FetcherDriver {
     pub(super) fn new(
         leader: NodeId,
-        registry: &Arc<Registry>,
+        registry: &Arc<ReplicaRegistry>,
         throttles: Arc<Throttles>,
         memory: Arc<FetcherMemory>,
     ) -> Self {
         let config = registry.config();
         let always = config.dirs.acks_all_fsync == AcksAllFsync::Always;
-        let core = Core::new(config.replica_fetch.backoff_ms.into()).syncing(always);
+        let core = FetcherCore::new(config.replica_fetch.backoff_ms.into()).with_sync(always);
         Self {
             leader,
             core: Mutex::new(core),
@@ -75,12 +75,12 @@ impl FetcherDriver {
             link: Mutex::new(None),
             changed: Notify::new(),
             stopped: AtomicBool::new(false),
-            turn: Mutex::new(Arc::new(Turn::new())),
+            turn: Mutex::new(Arc::new(TaskDiskUse::new())),
         }
     }
 
     /// Replaces the connection, because the leader has restarted or has another address.
-    pub(super) fn set_link(&self, link: Option<Arc<dyn LeaderLink>>) {
+    pub(super) fn set_link(&self, link: Option<Arc<dyn LeaderConnection>>) {
         let before = std::mem::replace(&mut *self.link.lock(), link);
         self.core.lock().reconnect();
         if let Some(before) = before {
@@ -109,7 +109,7 @@ impl FetcherDriver {
     /// Spawns a new task for this fetcher.
     pub(super) fn start(self: &Arc<Self>, runtime: &Handle) {
         let task = Arc::clone(self);
-        let turn = Arc::new(Turn::new());
+        let turn = Arc::new(TaskDiskUse::new());
         *self.turn.lock() = Arc::clone(&turn);
         let work = async move { task.run(&turn).await.unwrap_or_default() };
         ottla_service::Task::start_on(runtime, "replica-fetcher", work).detach();
@@ -126,7 +126,7 @@ impl FetcherDriver {
     }
 
     /// Runs until stopped or replaced. Sends nothing before the broker is registered.
-    async fn run(self: &Arc<Self>, turn: &Turn) -> Result<(), Replaced> {
+    async fn run(self: &Arc<Self>, turn: &TaskDiskUse) -> Result<(), Replaced> {
         while !self.is_stopped() {
             let Some(registry) = self.registry.upgrade() else { break };
             let link = self.link.lock().clone();
@@ -142,17 +142,17 @@ impl FetcherDriver {
                     drop(registry);
                     self.wait(until.map(|until| until.since(now))).await;
                 }
-                Step::Locate(lost) => {
+                Step::ListOffsets(lost) => {
                     drop(registry);
-                    self.locate(turn, &*link, &lost).await?;
+                    self.handle_out_of_range(turn, &*link, &lost).await?;
                 }
                 Step::Sync(keys) => {
                     let replicas = keys.into_iter().filter_map(|key| registry.by_id(key));
-                    let tickets = replicas
-                        .map(|replica| (Arc::downgrade(&replica), replica.id(), replica.sync_ticket()))
+                    let pending_acks = replicas
+                        .map(|replica| (Arc::downgrade(&replica), replica.id(), replica.request_sync()))
                         .collect();
                     drop(registry);
-                    self.await_syncs(tickets).await;
+                    self.await_syncs(pending_acks).await;
                 }
                 Step::Fetch(request) => {
                     let request = message::fetch(&registry, broker_epoch, &request);
@@ -165,7 +165,7 @@ impl FetcherDriver {
         Ok(())
     }
 
-    fn next_step(&self, registry: &Registry, now: Millis) -> Step {
+    fn next_step(&self, registry: &ReplicaRegistry, now: Millis) -> Step {
         let mut core = self.core.lock();
         core.set_limits(self.limits(&registry.config()));
         if self.throttles.follower.is_exceeded(now) {
@@ -176,14 +176,14 @@ impl FetcherDriver {
         core.next(now)
     }
 
-    fn limits(&self, config: &BrokerConfig) -> Limits {
+    fn limits(&self, config: &BrokerConfig) -> FetchLimits {
         let fetch = &config.replica_fetch;
-        Limits {
+        FetchLimits {
             partition_bytes: usize::try_from(fetch.max_bytes).unwrap_or(0),
             may_raise: !fetch.max_bytes_is_set,
             response_bytes: usize::try_from(fetch.response_max_bytes).unwrap_or(0),
             memory_bytes: self.memory.share(config),
-            appenders: appenders::most(&Handle::current()),
+            appenders: appenders::max_jobs(&Handle::current()),
         }
     }
 
@@ -197,20 +197,25 @@ impl FetcherDriver {
         }
     }
 
-    async fn await_syncs(&self, tickets: Vec<(Weak<Replica>, TopicPartitionId, Ticket)>) {
+    async fn await_syncs(&self, pending_acks: Vec<(Weak<Replica>, TopicPartitionId, PendingAck)>) {
         // The last sync completes last, so waiting in reverse order wakes the task about once.
-        for (replica, key, ticket) in tickets.iter().rev() {
-            let hangs = || replica.upgrade().is_some_and(|replica| replica.place().dir.hangs());
-            while ticket.ready().is_none() && !hangs() {
-                drop(tokio::time::timeout(millis(SYNC_CHECK_MS), ticket.done()).await);
+        for (replica, key, pending_ack) in pending_acks.iter().rev() {
+            let hangs = || replica.upgrade().is_some_and(|replica| replica.location().dir.hangs());
+            while pending_ack.ready().is_none() && !hangs() {
+                drop(tokio::time::timeout(millis(SYNC_CHECK_MS), pending_ack.done()).await);
             }
-            if ticket.ready() != Some(ErrorCode::NONE) {
+            if pending_ack.ready() != Some(ErrorCode::NONE) {
                 self.core.lock().sync_failed(key, self.clock.ticks());
             }
         }
     }
 
-    async fn fetch(&self, turn: &Turn, link: &dyn LeaderLink, request: FetchRequest) -> Result<(), Replaced> {
+    async fn fetch(
+        &self,
+        turn: &TaskDiskUse,
+        link: &dyn LeaderConnection,
+        request: FetchRequest,
+    ) -> Result<(), Replaced> {
         let response = self.response(link, link.fetch(request)).await;
         let now = self.clock.ticks();
         match response {
@@ -218,7 +223,7 @@ impl FetcherDriver {
             Some(Ok(response)) => self.apply(turn, response, now)?,
             Some(Err(error)) => {
                 tracing::debug!("Fetch from leader {}: {error}", self.leader);
-                self.core.lock().unanswered(now);
+                self.core.lock().request_failed(now);
             }
         }
         Ok(())
@@ -227,15 +232,15 @@ impl FetcherDriver {
     /// Waits for a response. `None` if the request was interrupted to fetch another partition.
     async fn response<T>(
         &self,
-        link: &dyn LeaderLink,
-        response: impl Future<Output = Result<T, LinkError>>,
-    ) -> Option<Result<T, LinkError>> {
+        link: &dyn LeaderConnection,
+        response: impl Future<Output = Result<T, LeaderRequestError>>,
+    ) -> Option<Result<T, LeaderRequestError>> {
         let mut response = std::pin::pin!(response);
         loop {
             let now = self.clock.ticks();
             let (at, left_out) = {
                 let mut core = self.core.lock();
-                (core.interrupt_at(now), core.is_left_out())
+                (core.interrupt_at(now), core.wants_interrupt())
             };
             if self.is_stopped() || (left_out && at.is_some_and(|at| at <= now)) {
                 link.close();
@@ -249,7 +254,7 @@ impl FetcherDriver {
         }
     }
 
-    fn apply(&self, turn: &Turn, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
+    fn apply(&self, turn: &TaskDiskUse, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
         let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let error = ErrorCode(response.error_code);
         if !self.core.lock().answered(now, error, response.session_id) {
@@ -273,7 +278,7 @@ impl FetcherDriver {
             }
             self.append(turn, &append, now)?;
             if append.moves_log_start()
-                && append.replica.disk_state() == DiskState::Answers
+                && append.replica.disk_state() == DiskState::Healthy
                 && !append.replica.is_offline()
             {
                 moved.push((append.replica, append.sent.leader_epoch));
@@ -295,7 +300,7 @@ impl FetcherDriver {
     }
 
     /// True if this broker or the leader throttles a partition (KIP-73).
-    fn has_throttle(&self, registry: &Registry, key: TopicPartitionId) -> bool {
+    fn has_throttle(&self, registry: &ReplicaRegistry, key: TopicPartitionId) -> bool {
         registry.by_id(key).is_some_and(|replica| {
             is_throttled(registry, &replica)
                 || replica.settings.load().leader_throttled.contains(key.partition, self.leader)
@@ -305,9 +310,9 @@ impl FetcherDriver {
     /// Pairs a partition of a response with its replica. `None` if the response must not be applied to it.
     fn accept(
         &self,
-        registry: &Registry,
+        registry: &ReplicaRegistry,
         fetched: FetchedPartition,
-        response: &Arc<HeldResponse>,
+        response: &Arc<ResponseBuffer>,
         now: Millis,
     ) -> Option<Append> {
         let key = fetched.key;
@@ -315,7 +320,7 @@ impl FetcherDriver {
         if fetched.error != ErrorCode::NONE {
             tracing::debug!("Fetch of {key:?} from leader {}: {}", self.leader, fetched.error);
         }
-        let Verdict::Apply(sent) = verdict else { return None };
+        let ResponseAction::Apply(sent) = verdict else { return None };
         let replica = registry.by_id(key)?;
         if !fetched.records.is_empty() && is_throttled(registry, &replica) {
             self.throttles.follower.record(now, fetched.records.len());
@@ -324,10 +329,10 @@ impl FetcherDriver {
     }
 
     /// Passes a partition of a response to its replica, and reports the result to the core.
-    fn append(&self, turn: &Turn, append: &Append, now: Millis) -> Result<(), Replaced> {
+    fn append(&self, turn: &TaskDiskUse, append: &Append, now: Millis) -> Result<(), Replaced> {
         let Append { replica, sent, fetched, response } = append;
         let FetchedPartition { key, high_watermark, log_start, ref records, .. } = *fetched;
-        if replica.disk_state() == DiskState::Stalls {
+        if replica.disk_state() == DiskState::Stalled {
             self.core.lock().pause(&key, false, now);
             return Ok(());
         }
@@ -335,7 +340,7 @@ impl FetcherDriver {
         let epoch = sent.leader_epoch;
         let frame = &response.frame;
         let leader = LeaderRef { node: self.leader, epoch };
-        let sent = FromLeader { leader, offset, records, high_watermark, log_start, frame };
+        let sent = LeaderRecords { leader, offset, records, high_watermark, log_start, frame };
         match turn.with(replica, || replica.append_as_follower(&sent))? {
             Ok(position) => {
                 let mut core = self.core.lock();
@@ -348,8 +353,8 @@ impl FetcherDriver {
     }
 
     /// Truncates the logs that diverge from the leader's, and reports the results to the core.
-    fn truncate(&self, turn: &Turn, mut diverged: Vec<Append>, now: Millis) -> Result<(), Replaced> {
-        for stalled in diverged.extract_if(.., |one| one.replica.disk_state() == DiskState::Stalls) {
+    fn truncate(&self, turn: &TaskDiskUse, mut diverged: Vec<Append>, now: Millis) -> Result<(), Replaced> {
+        for stalled in diverged.extract_if(.., |one| one.replica.disk_state() == DiskState::Stalled) {
             self.core.lock().pause(&stalled.fetched.key, false, now);
         }
         let wanted = diverged.iter().filter_map(|Append { replica, sent, fetched, .. }| {
@@ -362,7 +367,7 @@ impl FetcherDriver {
             match result {
                 Ok(position) => {
                     let mut core = self.core.lock();
-                    if core.corrected(&fetched.key, sent, position, now) {
+                    if core.truncated(&fetched.key, sent, position, now) {
                         core.set_lag(&fetched.key, (fetched.high_watermark - position.log_end).max(0));
                     }
                 }
@@ -381,18 +386,18 @@ impl FetcherDriver {
             FollowError::Unsynced => return self.core.lock().pause(&key, false, now),
             // A full disk is already logged by the log directory.
             FollowError::OutOfDate | FollowError::DiskFull => {}
-            FollowError::Refused(_) | FollowError::Fault(_) => tracing::error!(
+            FollowError::Refused(_) | FollowError::StorageError(_) => tracing::error!(
                 "{}: the records that leader {} sent in epoch {epoch} are not appended: {error}",
                 replica.name,
                 self.leader
             ),
         }
         let position = replica.position();
-        self.core.lock().stuck(&key, epoch, position, now);
+        self.core.lock().apply_failed(&key, epoch, position, now);
     }
 }
 
 /// True if this broker's replica is throttled as a follower (KIP-73).
-fn is_throttled(registry: &Registry, replica: &Replica) -> bool {
+fn is_throttled(registry: &ReplicaRegistry, replica: &Replica) -> bool {
     replica.settings.load().follower_throttled.contains(replica.name.partition, registry.node)
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use ottla_net::blocking::block_in_place;
-use ottla_replica_core::{Event, fetcher::Position};
+use ottla_replica_core::{Event, fetcher::LogPosition};
 use ottla_storage::in_parallel;
 
-use super::turn::{Replaced, Turn};
+use super::takeover::{Replaced, TaskDiskUse};
 use crate::{
     Replica,
     partition::append::follower::{FollowError, LeaderRef},
@@ -21,19 +21,19 @@ pub(super) struct Correction<'a> {
 
 /// Applies the corrections, one log directory at a time. Returns the new positions in the order of the input.
 pub(super) fn apply(
-    turn: &Turn,
+    turn: &TaskDiskUse,
     corrections: Vec<Correction<'_>>,
-) -> Result<Vec<Result<Position, FollowError>>, Replaced> {
+) -> Result<Vec<Result<LogPosition, FollowError>>, Replaced> {
     let mut by_dir: BTreeMap<usize, Vec<_>> = BTreeMap::new();
     for (place, correction) in corrections.into_iter().enumerate() {
-        by_dir.entry(correction.replica.place().dir.number).or_default().push((place, correction));
+        by_dir.entry(correction.replica.location().dir.number).or_default().push((place, correction));
     }
     let mut results = BTreeMap::new();
     for in_dir in by_dir.into_values() {
         let first = in_dir[0].1.replica;
-        let threads = first.place().dir.storage.max_threads();
+        let threads = first.location().dir.storage.max_threads();
         let correct = |(place, Correction { replica, leader, event })| {
-            (place, replica.correct(leader, event, &|| turn.is_replaced()))
+            (place, replica.reconcile_with_leader(leader, event, &|| turn.is_replaced()))
         };
         results.extend(turn.with(first, || block_in_place(|| in_parallel(in_dir, threads, correct)))?);
     }

@@ -10,15 +10,15 @@ use ottla_types::TopicPartitionId;
 use parking_lot::Mutex;
 
 /// Leaders with followers. Replicas that no longer lead stay until the next [`retain`](Self::retain).
-pub(crate) struct Followed<T>(Mutex<HashMap<TopicPartitionId, Weak<T>>>);
+pub(crate) struct LeadersWithFollowers<T>(Mutex<HashMap<TopicPartitionId, Weak<T>>>);
 
-impl<T> Default for Followed<T> {
+impl<T> Default for LeadersWithFollowers<T> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<T> Followed<T> {
+impl<T> LeadersWithFollowers<T> {
     /// Adds a leader. Call it after the replica has become the leader. Otherwise a concurrent
     /// [`retain`](Self::retain) could remove the replica again.
     pub(crate) fn add(&self, id: TopicPartitionId, leader: &Arc<T>) {
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn removes_a_replica_until_it_is_added_again() {
-        let followed = Followed::default();
+        let followed = LeadersWithFollowers::default();
         let replica = Arc::new(AtomicBool::new(true));
         followed.add(ID, &replica);
         followed.add(ID, &replica);
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn keeps_a_replica_that_leads_again_during_its_removal() {
-        let followed = Followed::default();
+        let followed = LeadersWithFollowers::default();
         let replica = Arc::new(AtomicBool::new(false));
         followed.add(ID, &replica);
         let (checked, check) = mpsc::channel();

@@ -25,11 +25,12 @@ use ottla_codec::{
         register_broker_record::BrokerEndpoint,
     },
 };
-use ottla_metadata::{Fact, Image, Partition, ResourceType, directory, partition_record};
-use ottla_net::Part;
+use ottla_metadata::{Image, MetadataEntry, Partition, ResourceType, directory, partition_record};
+use ottla_net::FramePart;
 use ottla_replica_manager::{
-    ControllerLink, FetchPosition, FollowerFetch, Isolation, LeaderLink, LeaderLinks, LinkError, LongPoll,
-    OffsetQuery, ReadAs, ReadRequest, Replica, ReplicaManager, ReplicaOptions, ReplicationParts,
+    ControllerClient, FetchIsolation, FetchPosition, FollowerFetch, Isolation, LeaderConnection,
+    LeaderConnector, LeaderRequestError, LongPoll, OffsetQuery, ReadRequest, Replica, ReplicaManager,
+    ReplicaOptions, ReplicationContext,
 };
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
 use ottla_types::{Clock, ErrorCode, Millis, NodeId, SystemClock, TopicId, TopicPartitionId};
@@ -176,7 +177,7 @@ impl Cluster {
     }
 
     fn change(&self, record: impl Into<MetadataRecord>) {
-        self.image.lock().apply(&Fact::at_level(record, i16::MAX));
+        self.image.lock().apply(&MetadataEntry::at_level(record, i16::MAX));
     }
 
     /// Sets `num.replica.fetchers` on all brokers.
@@ -243,7 +244,7 @@ impl Cluster {
         config.dirs.log_initial_task_delay_ms = 86_400_000;
         let manager = ReplicaManager::open(options, vec![dir], self.clock.clone()).expect("opens");
         apply(&manager, &Arc::new(self.image.lock().clone()));
-        manager.start_replication(ReplicationParts {
+        manager.start_replication(ReplicationContext {
             links: Arc::new(Links { cluster: Arc::downgrade(self), from: node }),
             controller: Arc::new(Controller { cluster: Arc::downgrade(self) }),
             runtime: tokio::runtime::Handle::current(),
@@ -416,7 +417,7 @@ struct Controller {
     cluster: Weak<Cluster>,
 }
 
-impl ControllerLink for Controller {
+impl ControllerClient for Controller {
     fn alter_partition(
         &self,
         request: AlterPartitionRequest,
@@ -506,8 +507,8 @@ struct Links {
     from: NodeId,
 }
 
-impl LeaderLinks for Links {
-    fn link(&self, broker: NodeId, _: &str, _: u16) -> Arc<dyn LeaderLink> {
+impl LeaderConnector for Links {
+    fn link(&self, broker: NodeId, _: &str, _: u16) -> Arc<dyn LeaderConnection> {
         if let Some(cluster) = self.cluster.upgrade() {
             cluster.links.lock().push((self.from, broker));
         }
@@ -525,12 +526,12 @@ struct Link {
     last: Mutex<Option<FetchResponse>>,
 }
 
-fn lost(why: &str) -> LinkError {
-    LinkError(why.to_owned())
+fn lost(why: &str) -> LeaderRequestError {
+    LeaderRequestError(why.to_owned())
 }
 
 impl Link {
-    fn reach(&self) -> Result<(Arc<Cluster>, Arc<ReplicaManager>), LinkError> {
+    fn reach(&self) -> Result<(Arc<Cluster>, Arc<ReplicaManager>), LeaderRequestError> {
         let cluster = self.cluster.upgrade().ok_or_else(|| lost("the test is over"))?;
         if cluster.cut.lock().contains(&(self.from, self.to)) {
             return Err(lost("cut off"));
@@ -550,7 +551,7 @@ impl Link {
         }
     }
 
-    async fn answer(&self, mut request: FetchRequest) -> Result<FetchResponse, LinkError> {
+    async fn answer(&self, mut request: FetchRequest) -> Result<FetchResponse, LeaderRequestError> {
         self.count(&request);
         // Imitates the rotation of a fetch session: partitions that have received the fewest records come
         // first.
@@ -627,7 +628,7 @@ fn serve(
                 max_bytes: (wanted.partition_max_bytes as usize)
                     .min((request.max_bytes as usize).saturating_sub(sent)),
                 at_least_one_batch: sent == 0,
-                reader: ReadAs::Follower(state.replica_id.0),
+                reader: FetchIsolation::Follower(state.replica_id.0),
             });
             sent += fetched.bytes;
             let checked = replica.check_follower(state.replica_id.0, state.replica_epoch, true);
@@ -653,8 +654,8 @@ fn serve(
             let mut records = BytesMut::new();
             for part in &fetched.records {
                 match part {
-                    Part::Bytes(bytes) => records.extend_from_slice(bytes),
-                    Part::File { file, offset, len } => {
+                    FramePart::Bytes(bytes) => records.extend_from_slice(bytes),
+                    FramePart::File { file, offset, len } => {
                         let mut bytes = vec![0; *len];
                         std::os::unix::fs::FileExt::read_exact_at(&**file, &mut bytes, *offset)
                             .expect("a whole range");
@@ -683,8 +684,8 @@ fn serve(
     (FetchResponse::default().with_responses(topics), enough, still)
 }
 
-impl LeaderLink for Link {
-    fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, LinkError>> {
+impl LeaderConnection for Link {
+    fn fetch(&self, request: FetchRequest) -> BoxFuture<'_, Result<FetchResponse, LeaderRequestError>> {
         Box::pin(async move {
             tokio::select! {
                 answer = self.answer(request) => answer,
@@ -696,7 +697,7 @@ impl LeaderLink for Link {
     fn list_offsets(
         &self,
         request: ListOffsetsRequest,
-    ) -> BoxFuture<'_, Result<ListOffsetsResponse, LinkError>> {
+    ) -> BoxFuture<'_, Result<ListOffsetsResponse, LeaderRequestError>> {
         Box::pin(async move {
             let (_, broker) = self.reach()?;
             let mut topics = Vec::new();
@@ -729,7 +730,7 @@ impl LeaderLink for Link {
     fn end_of_epoch(
         &self,
         _: ottla_codec::messages::OffsetForLeaderEpochRequest,
-    ) -> BoxFuture<'_, Result<ottla_codec::messages::OffsetForLeaderEpochResponse, LinkError>> {
+    ) -> BoxFuture<'_, Result<ottla_codec::messages::OffsetForLeaderEpochResponse, LeaderRequestError>> {
         panic!("only followers of tiered partitions ask for the end of an epoch")
     }
 

@@ -8,7 +8,7 @@ use ottla_metadata::directory;
 use super::{A, Node, TOPIC, TestController, append, content, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn salvages_a_log_only_when_it_is_elected_while_withdrawn() {
+async fn salvages_a_log_only_when_it_is_elected_while_ineligible() {
     let node = Node::new(1);
     node.assigned(0, A);
     let manager = node.start();
@@ -38,15 +38,15 @@ async fn salvages_a_log_only_when_it_is_elected_while_withdrawn() {
         );
         node.apply(&manager);
     };
-    reports(directory::WITHDRAWN);
+    reports(directory::INELIGIBLE);
     // An election does not count as consent to salvage if the controller did not yet know that the replica is
     // ineligible.
-    for (leader, dir) in [(-1, A), (1, A), (-1, directory::WITHDRAWN)] {
+    for (leader, dir) in [(-1, A), (1, A), (-1, directory::INELIGIBLE)] {
         elect(leader, dir);
         assert!(append(&manager, 0).is_err(), "{leader} {dir}");
         assert_eq!(fs::read(&segment).expect("reads"), bytes, "{leader} {dir}");
     }
-    elect(1, directory::WITHDRAWN);
+    elect(1, directory::INELIGIBLE);
     assert_eq!(append(&manager, 0), Ok(20));
     assert!(content(&manager, 0).starts_with(&bytes[..two_batches]));
     reports(A);

@@ -2,7 +2,7 @@
 
 use ottla_codec::persisted::metadata::ConfigRecord;
 use ottla_records::{BatchBuilder, Producer};
-use ottla_replica_manager::{FetchPosition, ReadAs, ReadRequest};
+use ottla_replica_manager::{FetchIsolation, FetchPosition, ReadRequest};
 
 use super::*;
 
@@ -54,7 +54,7 @@ fn committed_keys(manager: &ReplicaManager) -> BTreeMap<u8, bool> {
             position,
             max_bytes: 1 << 20,
             at_least_one_batch: true,
-            reader: ReadAs::Committed,
+            reader: FetchIsolation::Committed,
         });
         assert_eq!(fetched.error, ErrorCode::NONE);
         if fetched.bytes == 0 {

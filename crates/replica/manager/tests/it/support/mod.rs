@@ -12,8 +12,8 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use ottla_codec::persisted::metadata::{MetadataRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
-use ottla_metadata::{Fact, Image};
-use ottla_net::Part;
+use ottla_metadata::{Image, MetadataEntry};
+use ottla_net::FramePart;
 use ottla_records::{BatchBuilder, Producer};
 use ottla_replica_manager::{Replica, ReplicaManager, ReplicaOptions};
 use ottla_storage::{DirOptions, LogDir, MetaProperties};
@@ -120,7 +120,7 @@ impl Node {
     /// broker.
     pub fn change(&self, record: impl Into<MetadataRecord>) -> Image {
         let mut image = self.image.lock();
-        image.0.apply(&Fact::at_level(record, i16::MAX));
+        image.0.apply(&MetadataEntry::at_level(record, i16::MAX));
         image.0.clone()
     }
 
@@ -198,12 +198,12 @@ impl Node {
 }
 
 /// Returns the bytes of a fetched partition.
-pub fn bytes_of(parts: &[Part]) -> Bytes {
+pub fn bytes_of(parts: &[FramePart]) -> Bytes {
     let mut records = BytesMut::new();
     for part in parts {
         match part {
-            Part::Bytes(bytes) => records.extend_from_slice(bytes),
-            Part::File { file, offset, len } => {
+            FramePart::Bytes(bytes) => records.extend_from_slice(bytes),
+            FramePart::File { file, offset, len } => {
                 let mut bytes = vec![0; *len];
                 file.read_exact_at(&mut bytes, *offset).expect("a whole range");
                 records.extend_from_slice(&bytes);

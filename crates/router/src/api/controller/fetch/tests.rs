@@ -16,7 +16,7 @@ use ottla_types::TopicId;
 use uuid::Uuid;
 
 use super::*;
-use crate::testing::{FakeLog, FakeQuorum, Stopped, ask, body, context, image};
+use crate::testing::{FakeLog, FakeQuorum, FrozenClock, ask, body, context, image};
 
 const CLUSTER: &str = "FDKordlvRwas5H1N1sN4Kw";
 const LAST: &str =
@@ -25,7 +25,7 @@ const LAST: &str =
 fn node(is_active: bool, log: FakeLog) -> (Fetch, Arc<FakeQuorum>, Arc<FakeLog>) {
     let quorum = FakeQuorum::new(is_active);
     let log = Arc::new(log);
-    (Fetch::new(quorum.clone(), image(), log.clone(), CLUSTER.into(), Arc::new(Stopped)), quorum, log)
+    (Fetch::new(quorum.clone(), image(), log.clone(), CLUSTER.into(), Arc::new(FrozenClock)), quorum, log)
 }
 
 /// Returns the request of an observer whose log ends at `offset` with a record of `epoch`. `current` is the
@@ -107,7 +107,7 @@ async fn returns_whole_batches_and_records_the_observer() {
     let reply = ask(&node, 18, request(1, 1, 1).with_max_bytes(1)).await;
     let partition = &reply.topics[0].partitions[0];
     let first = log.batches.lock()[1].bytes.clone();
-    assert_eq!(partition.records.iter().map(ottla_net::Part::len).sum::<usize>(), first.len());
+    assert_eq!(partition.records.iter().map(ottla_net::FramePart::len).sum::<usize>(), first.len());
     assert_eq!((partition.high_watermark, partition.error), (3, ErrorCode::NONE));
     assert_eq!(quorum.observers.lock()[..], [(99, Uuid::from_u128(9), 1)]);
 }
@@ -127,14 +127,14 @@ async fn returns_the_snapshot_when_offset_is_before_the_log() {
     let log = FakeLog { snapshots: vec![(id, Bytes::from_static(b"snapshot"))], ..FakeLog::new(10, &[4, 4]) };
     let (node, ..) = node(true, log);
     node.served.leader.quorum.status();
-    let place = |offset, epoch| place(&*node.served.log, offset, epoch);
-    assert_eq!(place(0, 0), Place::Snapshot(id));
-    assert_eq!(place(9, 3), Place::Snapshot(id));
-    assert_eq!(place(10, 2), Place::Snapshot(id));
-    assert_eq!(place(10, 4), Place::Snapshot(id));
-    assert_eq!(place(10, 3), Place::Valid);
-    assert_eq!(place(11, 4), Place::Valid);
-    assert_eq!(place(12, 5), Place::Diverging(EpochEnd { epoch: 4, end_offset: 12 }));
+    let place = |offset, epoch| validate_fetch_position(&*node.served.log, offset, epoch);
+    assert_eq!(place(0, 0), FetchValidation::Snapshot(id));
+    assert_eq!(place(9, 3), FetchValidation::Snapshot(id));
+    assert_eq!(place(10, 2), FetchValidation::Snapshot(id));
+    assert_eq!(place(10, 4), FetchValidation::Snapshot(id));
+    assert_eq!(place(10, 3), FetchValidation::Valid);
+    assert_eq!(place(11, 4), FetchValidation::Valid);
+    assert_eq!(place(12, 5), FetchValidation::Diverging(EpochEnd { epoch: 4, end_offset: 12 }));
     let reply = ask(&node, 18, request(0, 0, 1)).await;
     assert_eq!(reply.topics[0].partitions[0].snapshot, Some((10, 3)));
 }
@@ -211,7 +211,7 @@ impl MetadataLogView for Changing {
         &self,
         from: Offset,
         max_bytes: usize,
-    ) -> std::io::Result<smallvec::SmallVec<[ottla_net::Part; 2]>> {
+    ) -> std::io::Result<smallvec::SmallVec<[ottla_net::FramePart; 2]>> {
         self.0.read(from, max_bytes)
     }
 
@@ -234,7 +234,7 @@ impl MetadataLogView for Changing {
 async fn does_not_hold_the_status_while_reading_the_log() {
     let quorum = FakeQuorum::new(true);
     let log = Arc::new(Changing(FakeLog::new(0, &[1]), quorum.clone()));
-    let node = Fetch::new(quorum, image(), log, CLUSTER.into(), Arc::new(Stopped));
+    let node = Fetch::new(quorum, image(), log, CLUSTER.into(), Arc::new(FrozenClock));
     assert_eq!(response(&node, request(0, 0, 0)).await, refusal(74));
     assert!(!ask(&node, 18, request(0, 0, 1)).await.topics[0].partitions[0].records.is_empty());
 }

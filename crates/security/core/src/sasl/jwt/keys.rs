@@ -9,7 +9,7 @@ use base64::{
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 
-use super::{TokenError, shown};
+use super::{TokenError, truncate_for_log};
 
 /// Supported lengths of an RSA modulus in bytes. Other keys are ignored.
 const MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
@@ -81,13 +81,13 @@ impl KeySet {
                 false => Err("the signature of the token is wrong".into()),
             };
         }
-        let name = |id: Option<&str>| shown(id.unwrap_or_default());
+        let name = |id: Option<&str>| truncate_for_log(id.unwrap_or_default());
         let text = match named().find_map(|key| Some((key.id.as_deref(), key.material.as_ref().err()?))) {
             Some((id, why)) => format!("the key {:?} of the identity provider is ignored: {why}", name(id)),
             None => format!(
                 "the identity provider has no key {:?} for the algorithm {:?}",
                 name(id),
-                shown(algorithm)
+                truncate_for_log(algorithm)
             ),
         };
         Err(TokenError::NoKey(text))
@@ -120,7 +120,7 @@ impl Material {
         match key["kty"].as_str().unwrap_or_default() {
             "RSA" => Self::rsa(number(key, "n")?, number(key, "e")?),
             "EC" => Self::ec(key["crv"].as_str().unwrap_or_default(), [number(key, "x")?, number(key, "y")?]),
-            other => Err(format!("its type {:?} is neither RSA nor EC", shown(other))),
+            other => Err(format!("its type {:?} is neither RSA nor EC", truncate_for_log(other))),
         }
     }
 
@@ -139,7 +139,9 @@ impl Material {
         let length: usize = match curve {
             "P-256" => 32,
             "P-384" => 48,
-            other => return Err(format!("its curve {:?} is neither P-256 nor P-384", shown(other))),
+            other => {
+                return Err(format!("its curve {:?} is neither P-256 nor P-384", truncate_for_log(other)));
+            }
         };
         // The prefix 4 marks an uncompressed point.
         let mut point = vec![4];
@@ -256,8 +258,8 @@ mod tests {
                 key[name] = value.clone();
             }
             let set = KeySet::parse(json!({ "keys": [key] }).to_string().as_bytes()).expect("valid");
-            let fault = set.verify("RS256", Some("k"), b"", b"").expect_err(cause);
-            assert!(fault.to_string().contains(cause), "{changes}: {fault:?}");
+            let error = set.verify("RS256", Some("k"), b"", b"").expect_err(cause);
+            assert!(error.to_string().contains(cause), "{changes}: {error:?}");
         }
     }
 }

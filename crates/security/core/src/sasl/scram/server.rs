@@ -7,7 +7,7 @@
 use std::{hint::black_box, sync::Arc};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use ottla_config::SaslRules;
+use ottla_config::SaslMechanismConfig;
 use ottla_metadata::{Image, feature::METADATA_VERSION};
 use ottla_types::Millis;
 use subtle::ConstantTimeEq;
@@ -16,7 +16,7 @@ use super::{ClientFinal, ClientFirst, Credential, Hash, MIN_ITERATIONS, ServerFi
 use crate::{
     sasl::{
         Random,
-        exchange::{Identity, Refusal, Step, Surroundings},
+        exchange::{Identity, Refusal, SaslContext, Step},
     },
     token,
 };
@@ -31,12 +31,12 @@ const SALT: usize = 25;
 pub(crate) struct Server {
     hash: Hash,
     /// State after the first message. `None` before it.
-    proof: Option<Proof>,
+    proof: Option<ExpectedProof>,
 }
 
 /// The state that is needed to verify the client's proof.
 #[derive(Debug)]
-struct Proof {
+struct ExpectedProof {
     credential: Arc<Credential>,
     /// `None` if the user does not exist. The exchange then fails at its end.
     identity: Option<Identity>,
@@ -56,8 +56,8 @@ impl Server {
     pub(crate) fn step(
         &mut self,
         token: &[u8],
-        rules: &SaslRules,
-        around: &Surroundings<'_>,
+        rules: &SaslMechanismConfig,
+        around: &SaslContext<'_>,
     ) -> Result<Step, Refusal> {
         match self.proof.take() {
             None => self.first(token, rules, around),
@@ -65,9 +65,14 @@ impl Server {
         }
     }
 
-    fn first(&mut self, token: &[u8], rules: &SaslRules, around: &Surroundings<'_>) -> Result<Step, Refusal> {
+    fn first(
+        &mut self,
+        token: &[u8],
+        rules: &SaslMechanismConfig,
+        around: &SaslContext<'_>,
+    ) -> Result<Step, Refusal> {
         let message = ClientFirst::parse(token)
-            .ok_or_else(|| Refusal::Hidden("Invalid SCRAM client first message format".into()))?;
+            .ok_or_else(|| Refusal::LogOnly("Invalid SCRAM client first message format".into()))?;
         let id = message.authorization_id;
         let user = &message.username;
         // Kafka compares the still-escaped id with the unescaped name, so a client whose name needs escaping
@@ -75,7 +80,7 @@ impl Server {
         if !id.is_empty() && id != user {
             let text =
                 "Authentication failed: Client requested an authorization id that is different from username";
-            return Err(Refusal::Told(text.into()));
+            return Err(Refusal::Public(text.into()));
         }
         // Compute a decoy for known users too, so that timing does not reveal which users exist.
         let decoy = Arc::new(decoy(self.hash, user, around.image));
@@ -95,12 +100,12 @@ impl Server {
         let nonce = format!("{client_nonce}{}", random_text(&around.random));
         let answer = ServerFirst::write(&nonce, &credential.salt, credential.iterations);
         let messages = format!("{},{answer}", message.bare);
-        self.proof = Some(Proof { credential, identity, client_nonce, nonce, messages });
+        self.proof = Some(ExpectedProof { credential, identity, client_nonce, nonce, messages });
         Ok(Step::Challenge(answer.into_bytes()))
     }
 }
 
-impl Proof {
+impl ExpectedProof {
     /// True if the client's last message has the nonce of this exchange.
     ///
     /// librdkafka before 2.6.1 prepends its own nonce a second time. Kafka 3 accepted any prefix
@@ -111,7 +116,7 @@ impl Proof {
     }
 
     fn check(self, hash: Hash, token: &[u8]) -> Result<Step, Refusal> {
-        let hidden = |text: &str| Refusal::Hidden(text.into());
+        let hidden = |text: &str| Refusal::LogOnly(text.into());
         let message =
             ClientFinal::parse(token).ok_or_else(|| hidden("Invalid SCRAM client final message format"))?;
         if !self.has_nonce(message.nonce) {
@@ -133,10 +138,10 @@ impl Proof {
 }
 
 /// A credential, and the identity of the client that proves it.
-type Known = (Arc<Credential>, Identity);
+type KnownCredential = (Arc<Credential>, Identity);
 
 /// Returns the credential of a user.
-fn of_user(hash: Hash, user: &str, image: &Image, decoy: &Credential) -> Option<Known> {
+fn of_user(hash: Hash, user: &str, image: &Image, decoy: &Credential) -> Option<KnownCredential> {
     let record = image.security.scram.get(&(user.to_owned(), hash.id()));
     // Cloning the credential takes a microsecond, which clients can measure, so do the same for unknown
     // users.
@@ -147,7 +152,7 @@ fn of_user(hash: Hash, user: &str, image: &Image, decoy: &Credential) -> Option<
 
 /// Returns the credential of a delegation token and the identity of its owner (KIP-48). The session ends when
 /// the token expires.
-fn of_token(hash: Hash, id: &str, around: &Surroundings<'_>, decoy: &Credential) -> Option<Known> {
+fn of_token(hash: Hash, id: &str, around: &SaslContext<'_>, decoy: &Credential) -> Option<KnownCredential> {
     let secret = around.token_secret?;
     let record = around.image.security.tokens.get(id)?;
     if token::has_expired(record, around.wall) {
@@ -162,7 +167,13 @@ fn of_token(hash: Hash, id: &str, around: &Surroundings<'_>, decoy: &Credential)
 /// Returns the credential of the user that nodes use to connect to each other, but only while this node has
 /// no metadata. SCRAM credentials are stored in the metadata, so new controllers could otherwise never
 /// authenticate each other to replicate it.
-fn of_node(hash: Hash, user: &str, rules: &SaslRules, image: &Image, decoy: &Credential) -> Option<Known> {
+fn of_node(
+    hash: Hash,
+    user: &str,
+    rules: &SaslMechanismConfig,
+    image: &Image,
+    decoy: &Credential,
+) -> Option<KnownCredential> {
     let is_new = image.feature_level(METADATA_VERSION) == 0;
     let password = if is_new { rules.users.get(user)? } else { return None };
     let credential = Credential::of_password(hash, &password.0, &decoy.salt, decoy.iterations);
@@ -203,7 +214,7 @@ fn first_32(block: &[u8]) -> Random {
 #[cfg(test)]
 mod tests {
     use ottla_codec::persisted::metadata::{DelegationTokenRecord, RegisterBrokerRecord};
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
     use uuid::Uuid;
 
     use super::*;
@@ -212,7 +223,7 @@ mod tests {
         let mut image = Image::new();
         for (user, salt, iterations) in users {
             let credential = Credential::new(Hash::Sha256, user.as_bytes(), salt, *iterations);
-            image.apply(&Fact::at_level(credential.record(Hash::Sha256, user), i16::MAX));
+            image.apply(&MetadataEntry::at_level(credential.record(Hash::Sha256, user), i16::MAX));
         }
         image
     }
@@ -225,7 +236,7 @@ mod tests {
         let last = ClientFinal::write_without_proof(nonce);
         let signature = hash.hmac(&credential.stored_key, format!("first,{last}").as_bytes());
         let proof: Vec<u8> = hash.client_key(b"salted").iter().zip(signature).map(|(a, b)| a ^ b).collect();
-        let expected = Proof {
+        let expected = ExpectedProof {
             credential,
             identity: Some(Identity::user("ann")),
             client_nonce: "own".into(),
@@ -282,7 +293,7 @@ mod tests {
             let mut image = image(&[("ann", b"0123456789", 4096)]);
             let register =
                 RegisterBrokerRecord::default().with_broker_id(1).with_log_dirs(vec![Uuid::from_u128(dir)]);
-            image.apply(&Fact::at_level(register, i16::MAX));
+            image.apply(&MetadataEntry::at_level(register, i16::MAX));
             decoy(Hash::Sha256, "eve", &image).salt
         };
         assert_eq!(salt(1), salt(1));
@@ -290,13 +301,13 @@ mod tests {
     }
 
     #[test]
-    fn logins_with_the_same_token_share_a_credential() {
+    fn authentications_with_the_same_token_share_a_credential() {
         let token = DelegationTokenRecord::default().with_token_id("id".into()).with_owner("User:ann".into());
         let mut image = Image::new();
-        image.apply(&Fact::at_level(token, i16::MAX));
-        let around = Surroundings::of(&image);
+        image.apply(&MetadataEntry::at_level(token, i16::MAX));
+        let around = SaslContext::of(&image);
         let decoy = decoy(Hash::Sha256, "id", &image);
-        let login = || of_token(Hash::Sha256, "id", &around, &decoy).expect("a valid token").0;
-        assert!(Arc::ptr_eq(&login(), &login()));
+        let authenticate = || of_token(Hash::Sha256, "id", &around, &decoy).expect("a valid token").0;
+        assert!(Arc::ptr_eq(&authenticate(), &authenticate()));
     }
 }

@@ -74,7 +74,7 @@ mod tests {
     use std::cell::Cell;
 
     use ottla_codec::persisted::metadata::DelegationTokenRecord;
-    use ottla_metadata::Fact;
+    use ottla_metadata::MetadataEntry;
 
     use super::*;
 
@@ -82,7 +82,7 @@ mod tests {
         let mut image = Image::new();
         for id in ids {
             let record = DelegationTokenRecord::default().with_token_id((*id).to_owned().into());
-            image.apply(&Fact::at_level(record, i16::MAX));
+            image.apply(&MetadataEntry::at_level(record, i16::MAX));
         }
         image
     }

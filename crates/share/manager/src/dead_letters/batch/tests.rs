@@ -27,7 +27,7 @@ impl Letter {
 }
 
 fn rejected(offsets: Range<Offset>) -> DeadLetter {
-    DeadLetter { offsets, delivery_count: 1, cause: Cause::Rejected }
+    DeadLetter { offsets, delivery_count: 1, cause: DeadLetterCause::Rejected }
 }
 
 /// Returns a compressed batch up to `last`. Each record has a key, a header and a value of `bytes`.
@@ -47,17 +47,17 @@ fn marker(offset: Offset) -> Batch {
     Batch::parse(&builder.build(), 0).expect("a batch")
 }
 
-fn build(log: &[Batch], letters: &[DeadLetter], copies_record: bool, limits: Limits) -> Built {
+fn build(log: &[Batch], letters: &[DeadLetter], copies_record: bool, limits: Limits) -> EncodedLetters {
     let source = TopicPartition { topic: "orders".into(), partition: 3 };
-    let sender = Sender { source: &source, group: "workers", copies_record, now: NOW };
-    let mut batch = LetterBatch::new(sender, letters, limits);
+    let sender = LetterContext { source: &source, group: "workers", copies_record, now: NOW };
+    let mut batch = LetterBatchBuilder::new(sender, letters, limits);
     for one in log {
         batch.add_batch(one);
     }
     batch.build()
 }
 
-fn read(built: &Built) -> Vec<Letter> {
+fn read(built: &EncodedLetters) -> Vec<Letter> {
     let target = TopicPartition { topic: "dlq.orders".into(), partition: 0 };
     check_produce(&built.bytes, &ProduceRules::new(&target, 13, NOW)).expect("a leader takes it");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -78,7 +78,7 @@ fn read(built: &Built) -> Vec<Letter> {
 }
 
 /// Returns each dead letter as `offset:key`.
-fn keys(built: &Built) -> Vec<String> {
+fn keys(built: &EncodedLetters) -> Vec<String> {
     let show = |letter: Letter| {
         let offset = letter.header("__dlq.errors.offset").expect("an offset");
         format!("{offset}:{}", letter.key.as_deref().unwrap_or_default())
@@ -88,8 +88,10 @@ fn keys(built: &Built) -> Vec<String> {
 
 #[test]
 fn puts_headers_of_record_before_those_of_kafka() {
-    let letters =
-        [rejected(7..8), DeadLetter { offsets: 8..9, delivery_count: 5, cause: Cause::LimitReached }];
+    let letters = [
+        rejected(7..8),
+        DeadLetter { offsets: 8..9, delivery_count: 5, cause: DeadLetterCause::LimitReached },
+    ];
     let found = read(&build(&[source(&[7, 8], 8, 1)], &letters, false, ROOMY));
     let headers = [
         "trace=t",

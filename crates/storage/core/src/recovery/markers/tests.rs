@@ -3,12 +3,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::Marker::{Abort, Commit};
+use crate::TransactionOutcome::{Abort, Commit};
 
 type Log = Vec<(BatchInfo, Option<TransactionEnd>)>;
 
 /// Returns a log with one offset for each step: a producer's record, or its marker.
-fn log_of(steps: &[(ProducerId, Option<Marker>)]) -> Log {
+fn log_of(steps: &[(ProducerId, Option<TransactionOutcome>)]) -> Log {
     let batches = steps.iter().zip(0..).map(|(&(producer_id, marker), offset)| {
         let batch = BatchInfo {
             producer_id,
@@ -27,7 +27,7 @@ fn log_of(steps: &[(ProducerId, Option<Marker>)]) -> Log {
 }
 
 /// Returns the snapshot at `end`. The older half of its aborted transactions is in the store.
-fn snapshot(log: &Log, end: Offset) -> Outcomes {
+fn snapshot(log: &Log, end: Offset) -> KnownOutcomes {
     let mut producers = ProducerTable::default();
     for (batch, marker) in log.iter().filter(|(batch, _)| batch.base_offset < end) {
         match marker {
@@ -37,24 +37,24 @@ fn snapshot(log: &Log, end: Offset) -> Outcomes {
     }
     let stored = producers.all_aborted().iter().filter(|one| one.last_offset < end / 2).copied().collect();
     producers.release_aborted(end / 2);
-    Outcomes { end, producers, stored }
+    KnownOutcomes { end, producers, stored }
 }
 
 /// Returns the log after a salvage of the gaps, and the undecided producers.
-fn recover(log: &Log, gaps: &[(Offset, Offset)], known: &Outcomes) -> (Log, BTreeSet<ProducerId>) {
+fn recover(log: &Log, gaps: &[(Offset, Offset)], known: &KnownOutcomes) -> (Log, BTreeSet<ProducerId>) {
     let gaps = gaps.iter().map(|(start, end)| *start..*end);
     let mut rest = log.clone();
     rest.retain(|(batch, _)| !gaps.clone().any(|gap| gap.contains(&batch.base_offset)));
     let mut lost = LostMarkers::new(&ProducerTable::default(), gaps);
     rest.iter().for_each(|(batch, end)| lost.record(batch, *end));
-    let Substitutes { by_gap, undecided } = lost.decide(known);
+    let SyntheticMarkers { by_gap, undecided } = lost.decide(known);
     rest.extend(by_gap.iter().flatten().map(|one| (one.batch, Some(one.end))));
     rest.sort_by_key(|(batch, _)| batch.base_offset);
     assert!(rest.is_sorted_by(|(a, _), (b, _)| a.base_offset < b.base_offset));
     (rest, undecided)
 }
 
-fn outcome(log: &Log, of: &BatchInfo) -> Option<Marker> {
+fn outcome(log: &Log, of: &BatchInfo) -> Option<TransactionOutcome> {
     let later =
         log.iter().filter(|(it, _)| it.producer_id == of.producer_id && it.base_offset > of.base_offset);
     later.filter_map(|(_, end)| *end).map(|end| end.marker).next()
@@ -95,6 +95,6 @@ fn aborts_the_older_epoch_when_only_one_marker_fits() {
     let mut log = log_of(&[(7, None), (8, None), (8, Some(Abort)), (7, Some(Commit)), (8, Some(Commit))]);
     log[3].0.epoch = 1;
     log[4].0.epoch = 2;
-    let (rest, undecided) = recover(&log, &[(2, 3)], &Outcomes::default());
+    let (rest, undecided) = recover(&log, &[(2, 3)], &KnownOutcomes::default());
     assert_eq!((outcome(&rest, &log[1].0), undecided), (Some(Abort), [7].into()));
 }

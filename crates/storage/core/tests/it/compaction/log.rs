@@ -5,8 +5,8 @@ use std::{collections::HashMap, hash::RandomState};
 use bytes::Bytes;
 use ottla_records::{Batch, BatchBuilder, Codec, Producer};
 use ottla_storage_core::{
-    AbortedTransaction, BatchInfo, Marker, ProducerTable, TransactionEnd,
-    compaction::{BatchOutcome, Cleaning, CleaningFacts, OffsetMap},
+    AbortedTransaction, BatchInfo, ProducerTable, TransactionEnd, TransactionOutcome,
+    compaction::{BatchOutcome, Cleaning, CleaningParams, OffsetMap},
 };
 use ottla_types::{Millis, Offset};
 
@@ -67,7 +67,7 @@ impl Log {
             .transactional(true)
             .control(true);
         builder.append(5, Some(&[0, 0, 0, u8::from(commit)]), Some(&[0; 6]), &[]);
-        let marker = if commit { Marker::Commit } else { Marker::Abort };
+        let marker = if commit { TransactionOutcome::Commit } else { TransactionOutcome::Abort };
         self.add(&builder.build(), Some(TransactionEnd { marker, coordinator_epoch: 0 }));
     }
 
@@ -104,7 +104,7 @@ impl Log {
 
     /// Cleans the log up to `end`, with at most `keys` keys. Returns the end of the cleaning.
     pub(crate) fn clean(&mut self, (from, end): (Offset, Offset), keys: usize, now: i64) -> Offset {
-        let facts = CleaningFacts {
+        let params = CleaningParams {
             now: Millis(now),
             delete_retention_ms: RETENTION_MS,
             high_watermark: self.end,
@@ -114,7 +114,7 @@ impl Log {
             memory_limit: usize::MAX,
         };
         let map = OffsetMap::new(RandomState::new(), from, u64::MAX, (keys + 1) * 16, 0.99);
-        let mut cleaning = Cleaning::new(map, from, facts);
+        let mut cleaning = Cleaning::new(map, from, params);
         if self.lacks_a_replica {
             cleaning.keep_deletions();
         }

@@ -6,22 +6,22 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use ottla_records::{Batch, BatchBuilder, Stamped};
+use ottla_records::{Batch, BatchBuilder, StampedBatch};
 use ottla_types::{SystemClock, TopicId, TopicPartition};
 
 use super::*;
-use crate::{Collect, DirOptions, Log, LogConfig, LogDir, MetaProperties, disk::power_cuts};
+use crate::{CollectingLoader, DirOptions, Log, LogConfig, LogDir, MetaProperties, disk::power_failures};
 
 struct NoPauses;
 
-impl Transfers for NoPauses {
-    type End = Fault;
+impl IoThrottle for NoPauses {
+    type End = StorageError;
 
     fn next_bytes(&self) -> usize {
         1 << 20
     }
 
-    fn transferred(&self, _: usize) -> Result<(), Fault> {
+    fn transferred(&self, _: usize) -> Result<(), StorageError> {
         Ok(())
     }
 }
@@ -31,7 +31,7 @@ fn open(path: &Path) -> LogDir {
     LogDir::open(path, options, Arc::new(SystemClock::new())).expect("opens")
 }
 
-fn nth(offset: Offset) -> Stamped {
+fn nth(offset: Offset) -> StampedBatch {
     let mut builder = BatchBuilder::new(offset);
     builder.append(1, None, Some(&[7; 3000]), &[]);
     Batch::parse(&builder.build(), 0).expect("parses").stamped()
@@ -77,7 +77,7 @@ fn replace(old: &[SealedSegment], offsets: &[Offset]) {
 fn after_cuts(log: &Log, work: impl FnOnce()) -> BTreeSet<Vec<Offset>> {
     let start = |cut: tempfile::TempDir| {
         let dir = open(cut.path());
-        let collect = Collect::new(LogConfig::default());
+        let collect = CollectingLoader::new(LogConfig::default());
         dir.load(&collect).expect("loads");
         let log = collect.into_logs().pop().expect("the log is usable");
         let modified = fs::metadata(log.reader().segment_path(0)).and_then(|file| file.modified());
@@ -86,7 +86,7 @@ fn after_cuts(log: &Log, work: impl FnOnce()) -> BTreeSet<Vec<Offset>> {
         let intact = batches.inspect(|batch| batch.verify_crc().expect("is intact"));
         intact.map(|batch| batch.header.base_offset).collect()
     };
-    power_cuts::during(&log.reader().path(), work).into_iter().map(start).collect()
+    power_failures::during(&log.reader().path(), work).into_iter().map(start).collect()
 }
 
 #[test]

@@ -8,13 +8,13 @@
 use std::time::Duration;
 
 /// Length of a pause, as a multiple of the delay that caused it.
-const REST_PER_DELAY: u32 = 3;
+const PAUSE_PER_DELAY: u32 = 3;
 /// Longest pause, as a multiple of the preceding transfer. This guarantees background work a quarter of the
 /// time.
-const REST_PER_TRANSFER: u32 = 3;
+const PAUSE_PER_TRANSFER: u32 = 3;
 /// Upper limit on both the wait after a transfer and the total pause that is owed. Further delays are
 /// ignored.
-const MAX_REST: Duration = Duration::from_millis(500);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// How long a sync or a delay counts as recent.
 const LATELY: Duration = Duration::from_secs(1);
 /// Duration from which an append has probably waited for the disk. Shorter ones only copy to the page cache.
@@ -32,7 +32,7 @@ const STEP_PER_MICRO: u128 = 128;
 /// The throttling state of one disk, derived from its background transfers and its foreground appends and
 /// syncs.
 #[derive(Debug, Default)]
-pub(super) struct Rests {
+pub(super) struct ThrottleState {
     /// Number of running transfers.
     running: usize,
     /// Time up to which transfer time has been accounted for: when a transfer last ended, or began while no
@@ -51,7 +51,7 @@ pub(super) struct Rests {
     total: Duration,
 }
 
-impl Rests {
+impl ThrottleState {
     /// Records the beginning of a transfer.
     pub(super) fn begin(&mut self, now: Duration) {
         if self.running == 0 {
@@ -72,11 +72,11 @@ impl Rests {
     /// Schedules the pause after a transfer that took `busy`, and returns how long the caller must wait
     /// before its next transfer. Pauses are scheduled back to back, so concurrent callers take turns, and
     /// together get no more disk time than a single caller.
-    pub(super) fn rest_after(&mut self, busy: Duration, now: Duration) -> Duration {
-        let rest = self.owed.min(busy * REST_PER_TRANSFER);
-        self.owed -= rest;
+    pub(super) fn pause_after(&mut self, busy: Duration, now: Duration) -> Duration {
+        let pause = self.owed.min(busy * PAUSE_PER_TRANSFER);
+        self.owed -= pause;
         let from = self.resume.max(now);
-        self.resume = (from + rest).min(now + MAX_REST);
+        self.resume = (from + pause).min(now + MAX_PAUSE);
         self.total += self.resume.saturating_sub(from);
         self.resume - now
     }
@@ -134,7 +134,7 @@ impl Rests {
         }
         // Overlapping delays of concurrent calls are counted only once.
         let new = self.last_delay.map_or(delay, |last| delay.min(now.saturating_sub(last)));
-        self.owed = (self.owed + new * REST_PER_DELAY).min(MAX_REST);
+        self.owed = (self.owed + new * PAUSE_PER_DELAY).min(MAX_PAUSE);
         self.last_delay = Some(now);
     }
 }
@@ -152,103 +152,103 @@ mod tests {
     }
 
     /// Returns the state of a disk whose syncs take `usual`. The last one has ended at one second.
-    fn with_syncs_of(usual: Duration) -> Rests {
-        let mut rests = Rests::default();
-        rests.synced(usual, ms(1000));
-        rests
+    fn with_syncs_of(usual: Duration) -> ThrottleState {
+        let mut state = ThrottleState::default();
+        state.synced(usual, ms(1000));
+        state
     }
 
     /// Ends a transfer and schedules its pause. Returns the time to wait.
-    fn end_and_rest(rests: &mut Rests, now: Duration) -> Duration {
-        let busy = rests.end(now);
-        rests.rest_after(busy, now)
+    fn end_and_pause(state: &mut ThrottleState, now: Duration) -> Duration {
+        let busy = state.end(now);
+        state.pause_after(busy, now)
     }
 
     /// Runs a 10 ms transfer starting at `at`. A sync that took `sync` ends at the same time. Returns the
     /// pause.
-    fn transfer(rests: &mut Rests, at: Duration, sync: Duration) -> Duration {
-        rests.begin(at);
-        rests.synced(sync, at + ms(10));
-        end_and_rest(rests, at + ms(10))
+    fn transfer(state: &mut ThrottleState, at: Duration, sync: Duration) -> Duration {
+        state.begin(at);
+        state.synced(sync, at + ms(10));
+        end_and_pause(state, at + ms(10))
     }
 
     #[test]
-    fn rests_as_much_as_syncs_have_become_slower() {
-        let rest = |sync| transfer(&mut with_syncs_of(ms(4)), ms(2000), ms(sync));
-        assert_eq!([4, 6, 7, 10].map(rest), [0, 0, 3, 12].map(ms));
+    fn pauses_as_much_as_syncs_have_become_slower() {
+        let pause = |sync| transfer(&mut with_syncs_of(ms(4)), ms(2000), ms(sync));
+        assert_eq!([4, 6, 7, 10].map(pause), [0, 0, 3, 12].map(ms));
     }
 
     #[test]
     fn keeps_a_quarter_of_the_time_when_all_syncs_are_slow() {
-        let mut rests = with_syncs_of(ms(4));
+        let mut state = with_syncs_of(ms(4));
         let mut now = ms(2000);
         for _ in 0..100 {
-            now += ms(10) + transfer(&mut rests, now, ms(900));
+            now += ms(10) + transfer(&mut state, now, ms(900));
         }
-        assert_eq!((now, rests.total()), (ms(2000 + 100 * 40), ms(100 * 30)));
+        assert_eq!((now, state.total()), (ms(2000 + 100 * 40), ms(100 * 30)));
     }
 
     #[test]
-    fn stops_resting_when_the_delays_end() {
-        let mut rests = with_syncs_of(ms(4));
+    fn stops_throttling_when_the_delays_end() {
+        let mut state = with_syncs_of(ms(4));
         let mut now = ms(2000);
-        now += ms(10) + transfer(&mut rests, now, ms(60_000));
-        rests.read_from_disk(now);
-        assert!(rests.is_delaying(now));
+        now += ms(10) + transfer(&mut state, now, ms(60_000));
+        state.read_from_disk(now);
+        assert!(state.is_delaying(now));
         for _ in 0..100 {
-            now += ms(10) + transfer(&mut rests, now, ms(4));
+            now += ms(10) + transfer(&mut state, now, ms(4));
         }
-        assert_eq!(rests.total(), MAX_REST);
-        rests.read_from_disk(now);
-        assert!(!rests.is_delaying(now));
+        assert_eq!(state.total(), MAX_PAUSE);
+        state.read_from_disk(now);
+        assert!(!state.is_delaying(now));
     }
 
     #[test]
-    fn lets_concurrent_transfers_rest_one_after_the_other() {
-        let mut rests = with_syncs_of(ms(4));
-        (0..3).for_each(|_| rests.begin(ms(2000)));
-        rests.synced(ms(400), ms(2005));
-        let resumes = [2010, 2020, 2030].map(|now| ms(now) + end_and_rest(&mut rests, ms(now)));
+    fn lets_concurrent_transfers_pause_one_after_the_other() {
+        let mut state = with_syncs_of(ms(4));
+        (0..3).for_each(|_| state.begin(ms(2000)));
+        state.synced(ms(400), ms(2005));
+        let resumes = [2010, 2020, 2030].map(|now| ms(now) + end_and_pause(&mut state, ms(now)));
         assert_eq!(resumes, [2040, 2070, 2100].map(ms));
     }
 
     #[test]
-    fn keeps_its_quarter_when_other_transfers_never_rest() {
-        let mut rests = with_syncs_of(ms(4));
+    fn keeps_its_quarter_when_other_transfers_never_pause() {
+        let mut state = with_syncs_of(ms(4));
         for at in (2000..3000).step_by(10) {
-            rests.begin(ms(at));
-            rests.synced(ms(900), ms(at + 10));
-            assert_eq!(rests.end(ms(at + 10)), ms(10));
+            state.begin(ms(at));
+            state.synced(ms(900), ms(at + 10));
+            assert_eq!(state.end(ms(at + 10)), ms(10));
         }
-        assert_eq!(transfer(&mut rests, ms(3000), ms(900)), ms(30));
-        assert_eq!(rests.total(), ms(30));
+        assert_eq!(transfer(&mut state, ms(3000), ms(900)), ms(30));
+        assert_eq!(state.total(), ms(30));
     }
 
     #[test]
     fn counts_concurrent_delays_once() {
-        let mut rests = with_syncs_of(ms(4));
-        rests.begin(ms(2000));
-        (0..50).for_each(|_| rests.synced(ms(10), ms(2100)));
-        assert_eq!(end_and_rest(&mut rests, ms(2100)), ms(12));
+        let mut state = with_syncs_of(ms(4));
+        state.begin(ms(2000));
+        (0..50).for_each(|_| state.synced(ms(10), ms(2100)));
+        assert_eq!(end_and_pause(&mut state, ms(2100)), ms(12));
     }
 
     #[test]
     fn owes_nothing_for_calls_that_no_transfer_overlaps() {
-        let mut rests = with_syncs_of(ms(4));
-        rests.synced(ms(500), ms(1600));
-        rests.appended(ms(500), ms(1600));
-        assert_eq!(transfer(&mut rests, ms(2000), ms(4)), ms(0));
-        assert!(transfer(&mut rests, ms(3000), ms(10)) > ms(0), "the stall has not become usual");
+        let mut state = with_syncs_of(ms(4));
+        state.synced(ms(500), ms(1600));
+        state.appended(ms(500), ms(1600));
+        assert_eq!(transfer(&mut state, ms(2000), ms(4)), ms(0));
+        assert!(transfer(&mut state, ms(3000), ms(10)) > ms(0), "the stall has not become usual");
     }
 
     #[test]
-    fn rests_after_a_slow_append_that_ends_later() {
-        let mut rests = Rests::default();
-        rests.begin(ms(1000));
-        assert_eq!(end_and_rest(&mut rests, ms(1010)), ms(0));
-        rests.appended(ms(15), ms(1020));
-        rests.begin(ms(1020));
-        assert_eq!(end_and_rest(&mut rests, ms(1030)), ms(15));
+    fn pauses_after_a_slow_append_that_ends_later() {
+        let mut state = ThrottleState::default();
+        state.begin(ms(1000));
+        assert_eq!(end_and_pause(&mut state, ms(1010)), ms(0));
+        state.appended(ms(15), ms(1020));
+        state.begin(ms(1020));
+        assert_eq!(end_and_pause(&mut state, ms(1030)), ms(15));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use ottla_records::{Batch, BatchBuilder};
 use ottla_types::{SystemClock, TopicId, TopicPartition};
 
 use super::*;
-use crate::{DetachedHead, DirOptions, Log, LogConfig, LogDir, MetaProperties, Part, Slice};
+use crate::{DetachedSegments, DirOptions, Log, LogConfig, LogDir, LogSlice, MetaProperties, SliceChunk};
 
 /// Size of each batch's value in bytes. Each segment has one batch.
 const VALUE: usize = 5_000_000;
@@ -60,14 +60,14 @@ fn append(log: &mut Log, count: usize) {
     log.flush().expect("syncs");
 }
 
-fn read(log: &Log, from: Offset) -> Slice {
+fn read(log: &Log, from: Offset) -> LogSlice {
     let slice = log.reader().read(from, 1, Offset::MAX, true).expect("reads");
-    assert!(matches!(slice.parts[..], [Part::File { .. }]));
+    assert!(matches!(slice.parts[..], [SliceChunk::File { .. }]));
     slice
 }
 
-fn detach(log: &mut Log, before: Offset) -> DetachedHead {
-    let mut head = DetachedHead::default();
+fn detach(log: &mut Log, before: Offset) -> DetachedSegments {
+    let mut head = DetachedSegments::default();
     log.advance_log_start(before, b"").expect("moves");
     log.reader().detach_below_start(&mut head).expect("detaches");
     head
@@ -131,10 +131,10 @@ fn syncs_new_names_before_a_file_is_shortened() {
     let (_files, mut log) = Files::create();
     let head = detach(&mut log, 2);
     let reader = log.reader();
-    assert!(reader.state.read().names_unsynced);
+    assert!(reader.state.read().dir_unsynced);
     let synced = std::cell::Cell::new(None);
     let gently = || {
-        synced.set(synced.get().or(Some(!reader.state.read().names_unsynced)));
+        synced.set(synced.get().or(Some(!reader.state.read().dir_unsynced)));
         true
     };
     head.remove_files(&gently).expect("removes");

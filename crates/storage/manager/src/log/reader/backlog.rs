@@ -11,8 +11,8 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::{
     cache::read_ahead::{Lease, MIN_READ},
-    error::Fault,
-    log::reader::{LogReader, view::View},
+    error::StorageError,
+    log::reader::{LogReader, view::SegmentView},
 };
 
 /// Maximum number of bytes per `fadvise` request. Cloud disks count up to this size as one I/O operation.
@@ -24,20 +24,20 @@ const LOAD_STEP: u64 = 128 << 10;
 
 /// The read-ahead lease and the disk time of a backlog read, which the caller must hold and report.
 #[derive(Clone, Debug)]
-pub struct Backlog {
+pub struct BacklogRead {
     /// Keep this value until the batches are sent.
     pub lease: Arc<Lease>,
-    /// Duration of the transfer, for [`Background::rest_after`](crate::Background::rest_after). `None` if
+    /// Duration of the transfer, for [`BackgroundThrottle::pause_after`](crate::BackgroundThrottle::pause_after). `None` if
     /// the page cache had all bytes.
     pub busy: Option<Duration>,
 }
 
 /// Bytes that a read may send.
-pub(crate) struct Loaded {
+pub(crate) struct VerifiedRange {
     /// The segment, as if it ended after these bytes.
-    pub(crate) view: View,
+    pub(crate) view: SegmentView,
     /// `None` if the bytes were written or verified recently.
-    pub(crate) backlog: Option<Backlog>,
+    pub(crate) backlog: Option<BacklogRead>,
 }
 
 /// Returns the number of bytes read from disks for this thread, including the kernel's read-ahead, or `None`
@@ -54,20 +54,21 @@ impl LogReader {
     /// read-ahead budget, unless `must_advance` is set.
     pub(crate) fn load(
         &self,
-        view: &View,
+        view: &SegmentView,
         wanted: Range<u64>,
         bound: Offset,
         must_advance: bool,
-    ) -> Result<Option<Loaded>, Fault> {
+    ) -> Result<Option<VerifiedRange>, StorageError> {
         let verify = |bytes| {
-            self.verified(view, bytes)?.map_err(|damage| self.unreadable(damage.segment, damage.bytes.start))
+            self.verified(view, bytes)?
+                .map_err(|corruption| self.unreadable(corruption.segment, corruption.bytes.start))
         };
         let start = wanted.start;
         let wanted = self.whole_blocks(view, wanted, bound)?;
         let shared = &self.shared;
         let now = shared.clock.monotonic();
         if self.recent(&view.handle, view.size, now).contains(&wanted) {
-            return Ok(Some(Loaded { view: verify(wanted)?, backlog: None }));
+            return Ok(Some(VerifiedRange { view: verify(wanted)?, backlog: None }));
         }
         // While backlog reads are delaying current traffic, keep them short, because a long one would occupy
         // the disk without a pause.
@@ -86,15 +87,20 @@ impl LogReader {
         if used_disk {
             shared.background.read_from_disk();
         }
-        Ok(Some(Loaded {
+        Ok(Some(VerifiedRange {
             view,
-            backlog: Some(Backlog { lease: Arc::new(lease), busy: used_disk.then_some(busy) }),
+            backlog: Some(BacklogRead { lease: Arc::new(lease), busy: used_disk.then_some(busy) }),
         }))
     }
 
     /// Drops the last block from the range if the range covers it only partly, because the read would not
     /// send it. The first block is always kept, and so is the block in which the read ends at `bound`.
-    fn whole_blocks(&self, view: &View, bytes: Range<u64>, bound: Offset) -> Result<Range<u64>, Fault> {
+    fn whole_blocks(
+        &self,
+        view: &SegmentView,
+        bytes: Range<u64>,
+        bound: Offset,
+    ) -> Result<Range<u64>, StorageError> {
         let last =
             self.with_index(view, |index| index.blocks(view.handle.base, bytes.clone()).next_back())?;
         let Some(last) = last else { return Ok(bytes) };
@@ -105,7 +111,7 @@ impl LogReader {
 
     /// Prefetches exactly this range. The following read then finds its pages cached, which keeps the kernel
     /// from reading ahead beyond them.
-    fn load_exactly(&self, view: &View, bytes: &Range<u64>) {
+    fn load_exactly(&self, view: &SegmentView, bytes: &Range<u64>) {
         // The verification reports a file that cannot be opened.
         let Ok(file) = self.open_segment(&view.handle) else { return };
         for step in bytes.start / LOAD_STEP..bytes.end.div_ceil(LOAD_STEP) {

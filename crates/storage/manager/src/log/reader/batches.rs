@@ -7,7 +7,7 @@ use ottla_types::Offset;
 
 use crate::{
     error::ReadError,
-    log::reader::{LogReader, slice::Part},
+    log::reader::{LogReader, slice::SliceChunk},
     segment::scan,
 };
 
@@ -40,10 +40,10 @@ impl Batches {
         let mut bytes = bytes::BytesMut::with_capacity(slice.bytes);
         for part in &slice.parts {
             match part {
-                Part::Memory(memory) => bytes.extend_from_slice(memory),
-                Part::File { file, offset, len } => {
+                SliceChunk::Memory(memory) => bytes.extend_from_slice(memory),
+                SliceChunk::File { file, offset, len } => {
                     let range = scan::read_range(file, *offset, *len)
-                        .map_err(crate::error::Fault::io("read", self.reader.path()))?;
+                        .map_err(crate::error::StorageError::io("read", self.reader.path()))?;
                     bytes.extend_from_slice(&range);
                 }
             }
@@ -68,7 +68,7 @@ impl Iterator for Batches {
                     let path = self.reader.segment_path(state.segments[state.segment_of(self.next)].base);
                     let what = "a batch cannot be parsed: check the disk for errors";
                     self.ready = ottla_records::batches(bytes::Bytes::new());
-                    return Some(Err(crate::error::Fault::Segment { path, position: 0, what }.into()));
+                    return Some(Err(crate::error::StorageError::Segment { path, position: 0, what }.into()));
                 }
                 None => match self.refill() {
                     Ok(true) => {}

@@ -9,17 +9,17 @@ use smallvec::SmallVec;
 
 use crate::{
     cache::tail::TailBatch,
-    error::{Fault, ReadError},
+    error::{ReadError, StorageError},
     log::{
         reader::{
             LogReader,
-            backlog::Loaded,
-            slice::{Part, Slice},
-            view::View,
+            backlog::VerifiedRange,
+            slice::{LogSlice, SliceChunk},
+            view::SegmentView,
         },
-        state::{NONE, State},
+        state::{LogState, NO_TIMESTAMP},
     },
-    segment::scan::{HEADERS, Scanner},
+    segment::scan::{HEADER_WINDOW, Scanner},
 };
 
 /// Maximum number of cached batches that a read returns without copying any. Each batch is a separate slice
@@ -30,8 +30,8 @@ const UNJOINED_BATCHES: usize = 256;
 const JOINED_MAX: usize = 1 << 10;
 
 /// Location of a batch in a segment.
-struct Located {
-    view: View,
+struct BatchLocation {
+    view: SegmentView,
     position: u64,
     offset: Offset,
 }
@@ -47,7 +47,7 @@ impl LogReader {
     /// unless `at_least_one_batch` is set.
     ///
     /// # Errors
-    /// [`ReadError::OutOfRange`] if `from` is below the log start or beyond the log end; [`ReadError::Fault`]
+    /// [`ReadError::OutOfRange`] if `from` is below the log start or beyond the log end; [`ReadError::StorageError`]
     /// if the disk fails or the first batch is corrupt. If a later batch is corrupt, the read ends before it.
     pub fn read(
         &self,
@@ -55,7 +55,7 @@ impl LogReader {
         max_bytes: usize,
         upper_bound: Offset,
         at_least_one_batch: bool,
-    ) -> Result<Slice, ReadError> {
+    ) -> Result<LogSlice, ReadError> {
         let args = ReadArgs { from, max_bytes, upper_bound, at_least_one_batch };
         loop {
             let truncations = {
@@ -66,17 +66,17 @@ impl LogReader {
                     return Err(ReadError::OutOfRange { offset: from, log_start, log_end });
                 }
                 if from >= upper_bound.min(state.log_end) {
-                    return Ok(Slice::default());
+                    return Ok(LogSlice::default());
                 }
                 if let Some(slice) = self.read_tail(&state, &args) {
                     return Ok(slice);
                 }
-                state.truncations
+                state.file_generation
             };
             let result = self.read_files(&args);
             // Retry if the log's files changed during the read, because a truncation may have removed the
             // file.
-            if self.state.read().truncations == truncations {
+            if self.state.read().file_generation == truncations {
                 return Ok(result?);
             }
         }
@@ -91,7 +91,7 @@ impl LogReader {
         max_bytes: usize,
         upper_bound: Offset,
         at_least_one_batch: bool,
-    ) -> Option<Slice> {
+    ) -> Option<LogSlice> {
         let state = self.state.read();
         let args = ReadArgs { from, max_bytes, upper_bound, at_least_one_batch };
         (state.log_start..state.log_end).contains(&from).then(|| self.read_tail(&state, &args))?
@@ -101,16 +101,16 @@ impl LogReader {
     /// read-ahead and does not count toward the demand for the tail cache.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails or the batch is corrupt.
-    pub fn header_at(&self, offset: Offset) -> Result<Option<BatchHeader>, Fault> {
+    /// [`StorageError`] if the disk fails or the batch is corrupt.
+    pub fn header_at(&self, offset: Offset) -> Result<Option<BatchHeader>, StorageError> {
         let find = || {
             let Some(found) = self.locate(offset)? else { return Ok(None) };
             self.walk(&found.view, (found.position, offset), |_, _, header| Ok(Some(header)))
         };
         loop {
-            let truncations = self.state.read().truncations;
+            let truncations = self.state.read().file_generation;
             let result = find();
-            if self.state.read().truncations == truncations {
+            if self.state.read().file_generation == truncations {
                 return result;
             }
         }
@@ -118,15 +118,15 @@ impl LogReader {
 
     /// Reads from the tail cache. Returns `None` if the cache does not reach back to `from`, or if unsent
     /// responses hold too much of it.
-    fn read_tail(&self, state: &State, args: &ReadArgs) -> Option<Slice> {
+    fn read_tail(&self, state: &LogState, args: &ReadArgs) -> Option<LogSlice> {
         if state.tail.front()?.base > args.from {
             return None;
         }
         let first = state.tail.partition_point(|batch| batch.next <= args.from);
         if let Some(batch) = state.tail.get(first) {
-            self.shared.tail.demand.read_at(batch.place);
+            self.shared.tail.demand.read_at(batch.append_position);
         }
-        let mut slice = Slice::default();
+        let mut slice = LogSlice::default();
         let mut count = 0;
         for batch in state.tail.range(first..) {
             let fits =
@@ -142,26 +142,26 @@ impl LogReader {
             count += 1;
         }
         slice.parts = parts_of(state.tail.range(first..first + count));
-        let Some(Part::Memory(last)) = slice.parts.last_mut() else { return Some(slice) };
+        let Some(SliceChunk::Memory(last)) = slice.parts.last_mut() else { return Some(slice) };
         let loans = &self.shared.tail.loans;
         let joined = (count > UNJOINED_BATCHES).then(|| loans.count(slice.bytes));
         let buffers = state.tail.range(first..first + count).flat_map(|batch| &batch.buffers);
         loans.lend(last, buffers.flatten().chain(&joined)).then_some(slice)
     }
 
-    fn read_files(&self, args: &ReadArgs) -> Result<Slice, Fault> {
-        let Some(found) = self.locate(args.from)? else { return Ok(Slice::default()) };
+    fn read_files(&self, args: &ReadArgs) -> Result<LogSlice, StorageError> {
+        let Some(found) = self.locate(args.from)? else { return Ok(LogSlice::default()) };
         if found.offset >= args.upper_bound {
-            return Ok(Slice::default());
+            return Ok(LogSlice::default());
         }
         self.note_miss(&found);
         if args.max_bytes == 0 && !args.at_least_one_batch {
-            return Ok(Slice::default());
+            return Ok(LogSlice::default());
         }
         let wanted = found.position..found.position.saturating_add(args.max_bytes.max(1) as u64);
         let loaded = self.load(&found.view, wanted, args.upper_bound, args.at_least_one_batch)?;
-        let Some(Loaded { view, backlog }) = loaded else { return Ok(Slice::default()) };
-        let found = Located { view, ..found };
+        let Some(VerifiedRange { view, backlog }) = loaded else { return Ok(LogSlice::default()) };
+        let found = BatchLocation { view, ..found };
         let file = self.open_segment(&found.view.handle)?;
         let end = if args.upper_bound >= found.view.end {
             found.view.size
@@ -174,12 +174,12 @@ impl LogReader {
         } else {
             self.cut_to(&found, &file, args, end)?
         };
-        let mut slice = Slice::default();
+        let mut slice = LogSlice::default();
         if let Some(len) = usize::try_from(len).ok().filter(|&len| len > 0) {
             slice.bytes = len;
             slice.first_batch_offset = found.offset;
             slice.end = end_offset;
-            slice.parts.push(Part::File { file, offset: found.position, len });
+            slice.parts.push(SliceChunk::File { file, offset: found.position, len });
             slice.backlog = backlog;
         }
         Ok(slice)
@@ -187,7 +187,7 @@ impl LogReader {
 
     /// Counts a read from the active segment's file as a cache miss, because a larger tail cache could have
     /// served it.
-    fn note_miss(&self, found: &Located) {
+    fn note_miss(&self, found: &BatchLocation) {
         let state = self.state.read();
         if Arc::ptr_eq(&state.active().handle, &found.view.handle) {
             self.shared.tail.demand.missed(state.active().size.saturating_sub(found.position));
@@ -198,18 +198,18 @@ impl LogReader {
     /// them. Ends at an index entry if there is one, so that the next read begins without a search.
     fn cut_to(
         &self,
-        found: &Located,
+        found: &BatchLocation,
         file: &File,
         args: &ReadArgs,
         end: u64,
-    ) -> Result<(u64, Offset), Fault> {
+    ) -> Result<(u64, Offset), StorageError> {
         let last = (found.position + args.max_bytes as u64).min(end);
         if let Some(entry) = self.with_index(&found.view, |index| index.cut(found.position, last))? {
             let next_batch = found.view.handle.base + i64::from(entry.relative);
             return Ok((u64::from(entry.position) - found.position, next_batch));
         }
         let mut window = Vec::new();
-        let mut scanner = Scanner::new(file, end, HEADERS, &mut window);
+        let mut scanner = Scanner::new(file, end, HEADER_WINDOW, &mut window);
         let mut at = found.position;
         let mut end_offset = found.offset;
         while let Some(header) = self.header(&mut scanner, &found.view, at)? {
@@ -229,10 +229,16 @@ impl LogReader {
 
     /// Returns the end position of the last batch that ends at or before `bound`. The search begins at
     /// position `from`.
-    fn end_before(&self, view: &View, file: &File, from: u64, bound: Offset) -> Result<u64, Fault> {
+    fn end_before(
+        &self,
+        view: &SegmentView,
+        file: &File,
+        from: u64,
+        bound: Offset,
+    ) -> Result<u64, StorageError> {
         let start = self.start_for(view, bound)?.map_or(0, |(position, _)| position).max(from);
         let mut window = Vec::new();
-        let mut scanner = Scanner::new(file, view.size, HEADERS, &mut window);
+        let mut scanner = Scanner::new(file, view.size, HEADER_WINDOW, &mut window);
         let mut at = start;
         while let Some(header) = self.header(&mut scanner, view, at)? {
             if header.next_offset() > bound {
@@ -244,7 +250,7 @@ impl LogReader {
     }
 
     /// Returns the first batch that ends after `offset`.
-    fn locate(&self, offset: Offset) -> Result<Option<Located>, Fault> {
+    fn locate(&self, offset: Offset) -> Result<Option<BatchLocation>, StorageError> {
         let mut place = self.state.read().segment_of(offset);
         loop {
             let Some(view) = self.state.read().view(place) else { return Ok(None) };
@@ -257,19 +263,23 @@ impl LogReader {
         }
     }
 
-    fn locate_in(&self, view: &View, offset: Offset) -> Result<Option<Located>, Fault> {
-        let (start, first) = self.start_for(view, offset)?.unwrap_or((0, NONE));
+    fn locate_in(&self, view: &SegmentView, offset: Offset) -> Result<Option<BatchLocation>, StorageError> {
+        let (start, first) = self.start_for(view, offset)?.unwrap_or((0, NO_TIMESTAMP));
         if first == offset {
-            return Ok(Some(Located { view: view.clone(), position: start, offset }));
+            return Ok(Some(BatchLocation { view: view.clone(), position: start, offset }));
         }
         self.walk(view, (start, offset), |_, position, header| {
-            let found = || Located { view: view.clone(), position, offset: header.base_offset };
+            let found = || BatchLocation { view: view.clone(), position, offset: header.base_offset };
             Ok((header.next_offset() > offset).then(found))
         })
     }
 
     /// Returns position and offset of the last indexed batch at or before `offset`.
-    pub(crate) fn start_for(&self, view: &View, offset: Offset) -> Result<Option<(u64, Offset)>, Fault> {
+    pub(crate) fn start_for(
+        &self,
+        view: &SegmentView,
+        offset: Offset,
+    ) -> Result<Option<(u64, Offset)>, StorageError> {
         let base = view.handle.base;
         let relative =
             u32::try_from(offset.saturating_sub(base).clamp(0, i64::from(u32::MAX))).unwrap_or(u32::MAX);
@@ -279,7 +289,7 @@ impl LogReader {
 }
 
 /// Returns the bytes of cached batches. Among many batches, each run of small ones becomes one part.
-fn parts_of<'a>(batches: impl ExactSizeIterator<Item = &'a TailBatch> + Clone) -> SmallVec<[Part; 2]> {
+fn parts_of<'a>(batches: impl ExactSizeIterator<Item = &'a TailBatch> + Clone) -> SmallVec<[SliceChunk; 2]> {
     let are_many = batches.len() > UNJOINED_BATCHES;
     let is_joined = |batch: &&TailBatch| are_many && batch.len() <= JOINED_MAX;
     let mut run = BytesMut::with_capacity(batches.clone().filter(is_joined).map(TailBatch::len).sum());
@@ -291,15 +301,15 @@ fn parts_of<'a>(batches: impl ExactSizeIterator<Item = &'a TailBatch> + Clone) -
             continue;
         }
         if !run.is_empty() {
-            parts.push(Part::Memory(run.split().freeze()));
+            parts.push(SliceChunk::Memory(run.split().freeze()));
         }
-        parts.push(Part::Memory(batch.head.clone()));
+        parts.push(SliceChunk::Memory(batch.head.clone()));
         if !batch.rest.is_empty() {
-            parts.push(Part::Memory(batch.rest.clone()));
+            parts.push(SliceChunk::Memory(batch.rest.clone()));
         }
     }
     if !run.is_empty() {
-        parts.push(Part::Memory(run.freeze()));
+        parts.push(SliceChunk::Memory(run.freeze()));
     }
     parts
 }

@@ -8,13 +8,13 @@ use ottla_types::Offset;
 use smallvec::SmallVec;
 
 use crate::{
-    Backlog, Fault, LogReader,
-    segment::scan::{At, HEADERS, Scanner, read_range},
+    BacklogRead, LogReader, StorageError,
+    segment::scan::{HEADER_WINDOW, ScanResult, Scanner, read_range},
 };
 
 /// A contiguous run of bytes to send.
 #[derive(Clone, Debug)]
-pub enum Part {
+pub enum SliceChunk {
     /// Recently appended batches, still in memory.
     Memory(Bytes),
     /// A range of a segment file. The file stays open as long as this value exists, even if the log closes or
@@ -29,7 +29,7 @@ pub enum Part {
     },
 }
 
-impl Part {
+impl SliceChunk {
     /// Returns the length in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -48,9 +48,9 @@ impl Part {
 
 /// Whole batches, in order.
 #[derive(Clone, Debug, Default)]
-pub struct Slice {
+pub struct LogSlice {
     /// The batches' bytes, to be sent one after the other.
-    pub parts: SmallVec<[Part; 2]>,
+    pub parts: SmallVec<[SliceChunk; 2]>,
     /// Total size in bytes.
     pub bytes: usize,
     /// Base offset of the first batch, which may be lower than the requested offset. 0 if there is no batch.
@@ -59,10 +59,10 @@ pub struct Slice {
     /// offset. 0 if there is no batch.
     pub end: Offset,
     /// Set if the batches were not written or read recently.
-    pub backlog: Option<Backlog>,
+    pub backlog: Option<BacklogRead>,
 }
 
-impl Slice {
+impl LogSlice {
     /// True if there is no batch.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -71,27 +71,29 @@ impl Slice {
 }
 
 impl LogReader {
-    /// Returns the headers of the batches of a [`Part::File`]. The list ends early if the log was truncated.
+    /// Returns the headers of the batches of a [`SliceChunk::File`]. The list ends early if the log was truncated.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn headers(&self, file: &File, bytes: Range<u64>) -> Result<Vec<BatchHeader>, Fault> {
+    /// [`StorageError`] if the disk fails.
+    pub fn headers(&self, file: &File, bytes: Range<u64>) -> Result<Vec<BatchHeader>, StorageError> {
         let mut window = Vec::new();
         let mut headers = Vec::new();
         let mut at = bytes.start;
-        let mut scanner = Scanner::new(file, bytes.end, HEADERS, &mut window);
-        while let At::Batch(header) = scanner.at(at).map_err(|e| Fault::io("read", self.path())(e))? {
+        let mut scanner = Scanner::new(file, bytes.end, HEADER_WINDOW, &mut window);
+        while let ScanResult::Batch(header) =
+            scanner.at(at).map_err(|e| StorageError::io("read", self.path())(e))?
+        {
             at += header.size_in_bytes() as u64;
             headers.push(header);
         }
         Ok(headers)
     }
 
-    /// Returns the bytes of a [`Part::File`], or fewer if the log was truncated.
+    /// Returns the bytes of a [`SliceChunk::File`], or fewer if the log was truncated.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails.
-    pub fn bytes(&self, file: &File, offset: u64, len: usize) -> Result<Bytes, Fault> {
-        read_range(file, offset, len).map_err(|e| Fault::io("read", self.path())(e))
+    /// [`StorageError`] if the disk fails.
+    pub fn bytes(&self, file: &File, offset: u64, len: usize) -> Result<Bytes, StorageError> {
+        read_range(file, offset, len).map_err(|e| StorageError::io("read", self.path())(e))
     }
 }

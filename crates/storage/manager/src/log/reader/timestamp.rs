@@ -1,15 +1,15 @@
 //! Finds records by timestamp.
 
-use ottla_records::{BatchHeader, Room};
+use ottla_records::{BatchHeader, ReserveMemory};
 use ottla_types::Offset;
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{
-        reader::{LogReader, TimestampHit, view::View},
-        state::NONE,
+        reader::{LogReader, TimestampHit, view::SegmentView},
+        state::NO_TIMESTAMP,
     },
-    segment::scan::WHOLE,
+    segment::scan::CHECKSUM_WINDOW,
 };
 
 impl LogReader {
@@ -18,12 +18,12 @@ impl LogReader {
     /// there is no such record.
     ///
     /// # Errors
-    /// [`Fault`] if the disk fails or the search reaches a corrupt batch.
+    /// [`StorageError`] if the disk fails or the search reaches a corrupt batch.
     pub fn find_by_timestamp(
         &self,
         timestamp: i64,
-        room: &mut Room<'_>,
-    ) -> Result<Option<TimestampHit>, Fault> {
+        room: &mut ReserveMemory<'_>,
+    ) -> Result<Option<TimestampHit>, StorageError> {
         self.retrying(|| {
             let log_start = self.log_start();
             for view in self.views() {
@@ -43,22 +43,23 @@ impl LogReader {
     ///
     /// # Errors
     /// Same as [`LogReader::find_by_timestamp`].
-    pub fn max_timestamp(&self, room: &mut Room<'_>) -> Result<Option<TimestampHit>, Fault> {
-        let max = self.views().iter().map(|view| view.max_timestamp).max().unwrap_or(NONE);
-        let find =
-            |max, room: &mut Room<'_>| if max == NONE { Ok(None) } else { self.find_by_timestamp(max, room) };
+    pub fn max_timestamp(&self, room: &mut ReserveMemory<'_>) -> Result<Option<TimestampHit>, StorageError> {
+        let max = self.views().iter().map(|view| view.max_timestamp).max().unwrap_or(NO_TIMESTAMP);
+        let find = |max, room: &mut ReserveMemory<'_>| {
+            if max == NO_TIMESTAMP { Ok(None) } else { self.find_by_timestamp(max, room) }
+        };
         match find(max, room)? {
             // The record with a segment's greatest timestamp may be below the log start.
-            None if max != NONE => find(self.retrying(|| self.max_after_log_start(room))?, room),
+            None if max != NO_TIMESTAMP => find(self.retrying(|| self.max_after_log_start(room))?, room),
             hit => Ok(hit),
         }
     }
 
     /// Returns the greatest timestamp at or after the log start. Reads only the segment that contains the log
     /// start.
-    fn max_after_log_start(&self, room: &mut Room<'_>) -> Result<i64, Fault> {
+    fn max_after_log_start(&self, room: &mut ReserveMemory<'_>) -> Result<i64, StorageError> {
         let log_start = self.log_start();
-        let mut max = NONE;
+        let mut max = NO_TIMESTAMP;
         for view in self.views().iter().rev().filter(|view| view.end > log_start) {
             if view.handle.base >= log_start {
                 max = max.max(view.max_timestamp);
@@ -70,9 +71,14 @@ impl LogReader {
     }
 
     /// Returns the greatest timestamp of a segment at or after the log start.
-    fn max_in(&self, view: &View, log_start: Offset, room: &mut Room<'_>) -> Result<i64, Fault> {
+    fn max_in(
+        &self,
+        view: &SegmentView,
+        log_start: Offset,
+        room: &mut ReserveMemory<'_>,
+    ) -> Result<i64, StorageError> {
         let start = self.start_for(view, log_start)?.map_or(0, |(position, _)| position);
-        let mut max = NONE;
+        let mut max = NO_TIMESTAMP;
         self.walk(view, (start, log_start), |scanner, at, header| {
             if header.next_offset() <= log_start {
                 return Ok(None);
@@ -89,17 +95,20 @@ impl LogReader {
         Ok(max)
     }
 
-    fn bad_record(&self, view: &View, position: u64) -> Fault {
+    fn bad_record(&self, view: &SegmentView, position: u64) -> StorageError {
         let what = "a record cannot be parsed: check the disk for errors";
-        Fault::Segment { path: self.segment_path(view.handle.base), position, what }
+        StorageError::Segment { path: self.segment_path(view.handle.base), position, what }
     }
 
     /// Repeats a search through files if the log was truncated meanwhile.
-    pub(crate) fn retrying<R>(&self, mut walk: impl FnMut() -> Result<R, Fault>) -> Result<R, Fault> {
+    pub(crate) fn retrying<R>(
+        &self,
+        mut walk: impl FnMut() -> Result<R, StorageError>,
+    ) -> Result<R, StorageError> {
         loop {
-            let truncations = self.state.read().truncations;
+            let truncations = self.state.read().file_generation;
             let result = walk();
-            if self.state.read().truncations == truncations {
+            if self.state.read().file_generation == truncations {
                 return result;
             }
         }
@@ -107,11 +116,11 @@ impl LogReader {
 
     fn search(
         &self,
-        view: &View,
+        view: &SegmentView,
         timestamp: i64,
         log_start: Offset,
-        room: &mut Room<'_>,
-    ) -> Result<Option<TimestampHit>, Fault> {
+        room: &mut ReserveMemory<'_>,
+    ) -> Result<Option<TimestampHit>, StorageError> {
         let entry = self.with_index(view, |index| index.before_time(timestamp))?;
         let start = entry.map_or(0, |entry| u64::from(entry.position));
         self.walk(view, (start, log_start), |scanner, at, header| {
@@ -122,7 +131,7 @@ impl LogReader {
                 let batch = self.batch(scanner, view, at, header)?;
                 batch.first_at(timestamp, log_start, room).map_err(|_| self.bad_record(view, at))?
             } else {
-                Some(header.first_at_most(log_start))
+                Some(header.approximate_first_at(log_start))
             };
             let leader_epoch = header.partition_leader_epoch;
             Ok(found.map(|(offset, timestamp)| TimestampHit { offset, timestamp, leader_epoch }))
@@ -132,6 +141,6 @@ impl LogReader {
 
 /// True if a search may load this batch into memory. A large batch needs permission from `room`, while a
 /// small one takes no more memory than its verification did.
-fn may_read(header: &BatchHeader, room: &mut Room<'_>) -> bool {
-    header.size_in_bytes() <= WHOLE || room(header.size_in_bytes())
+fn may_read(header: &BatchHeader, room: &mut ReserveMemory<'_>) -> bool {
+    header.size_in_bytes() <= CHECKSUM_WINDOW || room(header.size_in_bytes())
 }

@@ -12,16 +12,16 @@ use ottla_types::Offset;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{
-        reader::{LogReader, view::View},
-        state::Damage,
+        reader::{LogReader, view::SegmentView},
+        state::CorruptRange,
     },
     segment::{
         checksums::Block,
-        file_cache::Handle,
-        recently_verified::Recent,
-        scan::{HEADERS, Scanner, WHOLE, read_full},
+        file_cache::SegmentHandle,
+        recently_verified::RecentRanges,
+        scan::{CHECKSUM_WINDOW, HEADER_WINDOW, Scanner, read_full},
         write::PAGE,
     },
 };
@@ -37,10 +37,10 @@ impl LogReader {
     /// Returns the known corrupt ranges after the log start, in order. Adjacent ranges of a segment are
     /// merged.
     #[must_use]
-    pub fn damage(&self) -> Vec<Damage> {
+    pub fn corruption(&self) -> Vec<CorruptRange> {
         let state = self.state.read();
-        let mut joined: Vec<Damage> = Vec::new();
-        for next in state.damage.iter().filter(|damage| damage.offsets.end > state.log_start) {
+        let mut joined: Vec<CorruptRange> = Vec::new();
+        for next in state.corruption.iter().filter(|corruption| corruption.offsets.end > state.log_start) {
             match joined.last_mut() {
                 Some(last) if last.segment == next.segment && last.bytes.end == next.bytes.start => {
                     last.bytes.end = next.bytes.end;
@@ -55,7 +55,11 @@ impl LogReader {
     /// Verifies the blocks that overlap `bytes`, which must begin with a batch. Returns a view of the segment
     /// that ends after these blocks, or at the first corrupt batch. The inner error is returned if the range
     /// begins with a corrupt batch.
-    pub(crate) fn verified(&self, view: &View, bytes: Range<u64>) -> Result<Result<View, Damage>, Fault> {
+    pub(crate) fn verified(
+        &self,
+        view: &SegmentView,
+        bytes: Range<u64>,
+    ) -> Result<Result<SegmentView, CorruptRange>, StorageError> {
         let base = view.handle.base;
         let (span, size) = self.with_index(view, |index| {
             let mut blocks = index.blocks(base, bytes.clone());
@@ -67,36 +71,40 @@ impl LogReader {
         let (start, last) = span.ok_or_else(|| self.unreadable(base, bytes.start))?;
         self.verify_unless_recent(view, start..last.bytes.end, size)?;
         let state = self.state.read();
-        let damage =
-            state.damage.iter().find(|damage| damage.segment == base && damage.bytes.end > bytes.start);
-        let (size, end) = match damage {
-            Some(damage) if damage.bytes.start <= bytes.start => return Ok(Err(damage.clone())),
-            Some(damage) if damage.bytes.start < last.bytes.end => (damage.bytes.start, damage.offsets.start),
+        let corruption = state
+            .corruption
+            .iter()
+            .find(|corruption| corruption.segment == base && corruption.bytes.end > bytes.start);
+        let (size, end) = match corruption {
+            Some(corruption) if corruption.bytes.start <= bytes.start => return Ok(Err(corruption.clone())),
+            Some(corruption) if corruption.bytes.start < last.bytes.end => {
+                (corruption.bytes.start, corruption.offsets.start)
+            }
             _ => (last.bytes.end, last.offsets.end),
         };
-        Ok(Ok(if size < view.size { View { size, end, ..view.clone() } } else { view.clone() }))
+        Ok(Ok(if size < view.size { SegmentView { size, end, ..view.clone() } } else { view.clone() }))
     }
 
     /// Passes the verified batches from the position `at` on to `visit`, until it returns a value. Skips
     /// corrupt ranges that end at or before the offset `from`, and fails at any other.
     pub(crate) fn walk<T>(
         &self,
-        view: &View,
+        view: &SegmentView,
         (mut at, from): (u64, Offset),
-        mut visit: impl FnMut(&mut Scanner<'_>, u64, BatchHeader) -> Result<Option<T>, Fault>,
-    ) -> Result<Option<T>, Fault> {
+        mut visit: impl FnMut(&mut Scanner<'_>, u64, BatchHeader) -> Result<Option<T>, StorageError>,
+    ) -> Result<Option<T>, StorageError> {
         let mut window = Vec::new();
         while at < view.size {
             let whole = match self.verified(view, at..at + 1)? {
                 Ok(whole) => whole,
-                Err(damage) if damage.offsets.end <= from => {
-                    at = damage.bytes.end;
+                Err(corruption) if corruption.offsets.end <= from => {
+                    at = corruption.bytes.end;
                     continue;
                 }
                 Err(_) => return Err(self.unreadable(view.handle.base, at)),
             };
             let file = self.open_segment(&view.handle)?;
-            let mut scanner = Scanner::new(&file, whole.size, HEADERS, &mut window);
+            let mut scanner = Scanner::new(&file, whole.size, HEADER_WINDOW, &mut window);
             while let Some(header) = self.header(&mut scanner, view, at)? {
                 if let Some(found) = visit(&mut scanner, at, header)? {
                     return Ok(Some(found));
@@ -111,19 +119,24 @@ impl LogReader {
     /// `now`.
     pub(crate) fn recent<'a>(
         &self,
-        handle: &'a Handle,
+        handle: &'a SegmentHandle,
         size: u64,
         now: Duration,
-    ) -> MappedMutexGuard<'a, Recent> {
+    ) -> MappedMutexGuard<'a, RecentRanges> {
         MutexGuard::map(handle.recent.lock(), |slot| {
-            let recent = &mut **slot.get_or_insert_with(|| Recent::new(now, size));
+            let recent = &mut **slot.get_or_insert_with(|| RecentRanges::new(now, size));
             recent.update(now, size, self.shared.verify_interval);
             recent
         })
     }
 
     /// Verifies the blocks in `span`, except recent ones. `size` is the segment's size.
-    fn verify_unless_recent(&self, view: &View, span: Range<u64>, size: u64) -> Result<(), Fault> {
+    fn verify_unless_recent(
+        &self,
+        view: &SegmentView,
+        span: Range<u64>,
+        size: u64,
+    ) -> Result<(), StorageError> {
         let handle = &view.handle;
         if self.recent(handle, size, self.shared.clock.monotonic()).contains(&span) {
             return Ok(());
@@ -135,7 +148,8 @@ impl LogReader {
         }
         // Adjacent blocks share one read, as long as they fit into the CPU cache.
         let share_read = |a: &Block, b: &Block| {
-            a.bytes.end == b.bytes.start && a.bytes.start / WHOLE as u64 == b.bytes.start / WHOLE as u64
+            a.bytes.end == b.bytes.start
+                && a.bytes.start / CHECKSUM_WINDOW as u64 == b.bytes.start / CHECKSUM_WINDOW as u64
         };
         for run in blocks.chunk_by(share_read) {
             self.verify_run(view, run)?;
@@ -146,7 +160,7 @@ impl LogReader {
         Ok(())
     }
 
-    fn verify_run(&self, view: &View, run: &[Block]) -> Result<(), Fault> {
+    fn verify_run(&self, view: &SegmentView, run: &[Block]) -> Result<(), StorageError> {
         thread_local! {
             static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
         }
@@ -157,7 +171,8 @@ impl LogReader {
             if len > KEPT_BUFFER
                 && let Ok(file) = self.open_segment(&view.handle)
             {
-                let mut scanner = Scanner::new(&file, run[0].bytes.start + len as u64, WHOLE, buffer);
+                let mut scanner =
+                    Scanner::new(&file, run[0].bytes.start + len as u64, CHECKSUM_WINDOW, buffer);
                 if run.iter().all(|block| block.is_whole_in(&mut scanner).unwrap_or(false)) {
                     return Ok(());
                 }
@@ -173,10 +188,16 @@ impl LogReader {
     }
 
     /// Fills `out` from a segment file. Bytes that are missing or unreadable are returned as zeros.
-    pub(crate) fn read_stored(&self, view: &View, position: u64, out: &mut [u8]) -> Result<(), Fault> {
+    pub(crate) fn read_stored(
+        &self,
+        view: &SegmentView,
+        position: u64,
+        out: &mut [u8],
+    ) -> Result<(), StorageError> {
         self.read_or_zeros(position, out, |at, out| {
             let file = self.open_segment(&view.handle)?;
-            read_full(&file, out, at).map_err(|e| Fault::io("read", self.segment_path(view.handle.base))(e))
+            read_full(&file, out, at)
+                .map_err(|e| StorageError::io("read", self.segment_path(view.handle.base))(e))
         })
     }
 
@@ -185,13 +206,13 @@ impl LogReader {
         &self,
         position: u64,
         out: &mut [u8],
-        read: impl Fn(u64, &mut [u8]) -> Result<usize, Fault> + Copy,
-    ) -> Result<(), Fault> {
+        read: impl Fn(u64, &mut [u8]) -> Result<usize, StorageError> + Copy,
+    ) -> Result<(), StorageError> {
         let got = match read(position, out) {
-            Err(fault) if self.is_removed() || !(fault.is_damage() || fault.is_not_found()) => {
-                return Err(fault);
+            Err(error) if self.is_removed() || !(error.is_corruption() || error.is_not_found()) => {
+                return Err(error);
             }
-            Err(fault) if fault.is_damage() => {
+            Err(error) if error.is_corruption() => {
                 // Bisect the range at page boundaries until the unreadable pages are isolated.
                 let middle = (position + out.len() as u64 / 2) / PAGE * PAGE;
                 let first = (middle.max(position / PAGE * PAGE + PAGE) - position) as usize;
@@ -210,11 +231,16 @@ impl LogReader {
     }
 
     /// Verifies adjacent blocks, whose content is `bytes`, and records any corruption.
-    pub(crate) fn examine(&self, view: &View, run: &[Block], mut bytes: &[u8]) -> Result<(), Fault> {
+    pub(crate) fn examine(
+        &self,
+        view: &SegmentView,
+        run: &[Block],
+        mut bytes: &[u8],
+    ) -> Result<(), StorageError> {
         for block in run {
             let (own, rest) = bytes.split_at(block.len());
-            if !block.is_whole(own) {
-                self.note_damage(view, block, own)?;
+            if !block.is_intact(own) {
+                self.record_corruption(view, block, own)?;
             }
             bytes = rest;
         }
@@ -223,22 +249,27 @@ impl LogReader {
 
     /// Replaces the known corrupt ranges of a block with those found in `bytes`. Fails if the log's files
     /// have changed since `view` was taken, because the bytes may then belong to another segment.
-    pub(crate) fn note_damage(&self, view: &View, block: &Block, bytes: &[u8]) -> Result<(), Fault> {
+    pub(crate) fn record_corruption(
+        &self,
+        view: &SegmentView,
+        block: &Block,
+        bytes: &[u8],
+    ) -> Result<(), StorageError> {
         let segment = view.handle.base;
         let start = block.bytes.start;
-        let found = block.damage(bytes, &self.epochs()).into_iter().map(|(span, offsets)| Damage {
+        let found = block.corruption(bytes, &self.epochs()).into_iter().map(|(span, offsets)| CorruptRange {
             segment,
             bytes: start + span.start as u64..start + span.end as u64,
             offsets,
         });
         let mut state = self.state.write();
-        if state.truncations != view.truncations || self.is_removed() {
+        if state.file_generation != view.file_generation || self.is_removed() {
             return Err(self.unreadable(segment, start));
         }
         let place =
-            |at| state.damage.partition_point(|known| (known.segment, known.bytes.start) < (segment, at));
+            |at| state.corruption.partition_point(|known| (known.segment, known.bytes.start) < (segment, at));
         let known = place(start)..place(block.bytes.end);
-        state.damage.splice(known, found);
+        state.corruption.splice(known, found);
         Ok(())
     }
 }

@@ -8,48 +8,48 @@ use rustix::io::Errno;
 use smallvec::SmallVec;
 
 use crate::{
-    error::Fault,
+    error::StorageError,
     log::{
         reader::LogReader,
-        state::{Segment, State},
+        state::{LogState, Segment},
     },
     names,
     segment::{
-        file_cache::{Handle, SealedIndex},
+        file_cache::{SealedIndex, SegmentHandle},
         index::Index,
-        scan::{At, HEADERS, NOT_FOLLOWED, Scanner, WHOLE},
+        scan::{CHECKSUM_WINDOW, HEADER_WINDOW, NOT_FOLLOWED, ScanResult, Scanner},
     },
     store::Family,
 };
 
 /// A copy of a segment's state, with which readers use the file without the log's lock.
 #[derive(Clone)]
-pub(crate) struct View {
-    pub(crate) handle: Arc<Handle>,
+pub(crate) struct SegmentView {
+    pub(crate) handle: Arc<SegmentHandle>,
     pub(crate) size: u64,
     /// Base offset of the following segment, or the log end.
     pub(crate) end: Offset,
     pub(crate) max_timestamp: i64,
-    /// Value of `State::truncations` when the copy was made.
-    pub(crate) truncations: u32,
+    /// Value of `LogState::file_generation` when the copy was made.
+    pub(crate) file_generation: u32,
 }
 
-impl State {
-    pub(crate) fn view(&self, place: usize) -> Option<View> {
+impl LogState {
+    pub(crate) fn view(&self, place: usize) -> Option<SegmentView> {
         let segment = self.segments.get(place)?;
-        Some(View {
+        Some(SegmentView {
             handle: Arc::clone(&segment.handle),
             size: segment.size,
             end: self.segments.get(place + 1).map_or(self.log_end, |next| next.base),
             max_timestamp: segment.max_timestamp,
-            truncations: self.truncations,
+            file_generation: self.file_generation,
         })
     }
 }
 
 impl LogReader {
     /// Returns all segments, oldest first.
-    pub(crate) fn views(&self) -> SmallVec<[View; 4]> {
+    pub(crate) fn views(&self) -> SmallVec<[SegmentView; 4]> {
         let state = self.state.read();
         (0..state.segments.len()).filter_map(|place| state.view(place)).collect()
     }
@@ -58,16 +58,18 @@ impl LogReader {
     pub(crate) fn header(
         &self,
         scanner: &mut Scanner<'_>,
-        view: &View,
+        view: &SegmentView,
         at: u64,
-    ) -> Result<Option<BatchHeader>, Fault> {
+    ) -> Result<Option<BatchHeader>, StorageError> {
         let path = || self.segment_path(view.handle.base);
-        let damage = |what| Err(Fault::Segment { path: path(), position: at, what });
-        match scanner.at(at).map_err(|e| Fault::io("read", path())(e))? {
-            At::Batch(header) => Ok(Some(header)),
-            At::End => Ok(None),
-            At::Torn(what) => damage(what),
-            At::OldFormat => damage("a message in a format older than 2: convert the topic with Kafka first"),
+        let corruption = |what| Err(StorageError::Segment { path: path(), position: at, what });
+        match scanner.at(at).map_err(|e| StorageError::io("read", path())(e))? {
+            ScanResult::Batch(header) => Ok(Some(header)),
+            ScanResult::End => Ok(None),
+            ScanResult::Torn(what) => corruption(what),
+            ScanResult::OldFormat => {
+                corruption("a message in a format older than 2: convert the topic with Kafka first")
+            }
         }
     }
 
@@ -76,28 +78,32 @@ impl LogReader {
     pub(crate) fn batch(
         &self,
         scanner: &mut Scanner<'_>,
-        view: &View,
+        view: &SegmentView,
         at: u64,
         header: BatchHeader,
-    ) -> Result<Batch, Fault> {
+    ) -> Result<Batch, StorageError> {
         let path = || self.segment_path(view.handle.base);
-        let is_large = header.size_in_bytes() > WHOLE;
-        if is_large && !scanner.is_followed(at, &header).map_err(|e| Fault::io("read", path())(e))? {
-            return Err(Fault::Segment { path: path(), position: at, what: NOT_FOLLOWED });
+        let is_large = header.size_in_bytes() > CHECKSUM_WINDOW;
+        if is_large && !scanner.is_followed(at, &header).map_err(|e| StorageError::io("read", path())(e))? {
+            return Err(StorageError::Segment { path: path(), position: at, what: NOT_FOLLOWED });
         }
-        let bytes = scanner.whole(at, &header).map_err(|e| Fault::io("read", path())(e))?;
+        let bytes = scanner.read_batch(at, &header).map_err(|e| StorageError::io("read", path())(e))?;
         Ok(Batch { header, bytes })
     }
 
-    pub(crate) fn open_segment(&self, handle: &Arc<Handle>) -> Result<Arc<File>, Fault> {
+    pub(crate) fn open_segment(&self, handle: &Arc<SegmentHandle>) -> Result<Arc<File>, StorageError> {
         let path = || self.segment_path(handle.base);
         let file = self.shared.files.get(handle, false, path)?;
         // If the log was removed, the file may belong to a new log with the same name.
-        if self.is_removed() { Err(Fault::os("open", path())(Errno::NOENT)) } else { Ok(file) }
+        if self.is_removed() { Err(StorageError::os("open", path())(Errno::NOENT)) } else { Ok(file) }
     }
 
     /// Queries the index of a segment, wherever it is stored.
-    pub(crate) fn with_index<R>(&self, view: &View, ask: impl Fn(&Index) -> R) -> Result<R, Fault> {
+    pub(crate) fn with_index<R>(
+        &self,
+        view: &SegmentView,
+        ask: impl Fn(&Index) -> R,
+    ) -> Result<R, StorageError> {
         {
             let state = self.state.read();
             if Arc::ptr_eq(&state.active().handle, &view.handle) {
@@ -109,10 +115,10 @@ impl LogReader {
 
     /// Returns the index of a sealed segment from memory or from the store, or rebuilds it from batch
     /// headers.
-    pub(crate) fn sealed_index(&self, view: &View) -> Result<Arc<Index>, Fault> {
+    pub(crate) fn sealed_index(&self, view: &SegmentView) -> Result<Arc<Index>, StorageError> {
         let mut slot = view.handle.index.lock();
         match &*slot {
-            SealedIndex::Held(index) => return Ok(Arc::clone(index)),
+            SealedIndex::Unstored(index) => return Ok(Arc::clone(index)),
             SealedIndex::Stored(index) => {
                 if let Some(index) = index.upgrade() {
                     return Ok(index);
@@ -135,7 +141,7 @@ impl LogReader {
                 let mut slot = view.handle.index.lock();
                 if matches!(&*slot, SealedIndex::Stored(other) if other.strong_count() == 0) {
                     // Keep the index in memory, so that the next checkpoint writes it to the store again.
-                    *slot = SealedIndex::Held(Arc::clone(&index));
+                    *slot = SealedIndex::Unstored(Arc::clone(&index));
                 }
                 drop(slot);
                 self.shared.mark_dirty(self.partition());
@@ -144,15 +150,16 @@ impl LogReader {
         }
     }
 
-    fn rebuild_index(&self, view: &View) -> Result<Index, Fault> {
+    fn rebuild_index(&self, view: &SegmentView) -> Result<Index, StorageError> {
         let file = self.open_segment(&view.handle)?;
         let mut window = Vec::new();
-        let mut scanner = Scanner::new(&file, view.size, HEADERS, &mut window);
+        let mut scanner = Scanner::new(&file, view.size, HEADER_WINDOW, &mut window);
         let mut index = Index::default();
         let mut segment = Segment::new(view.handle.base, 0);
         while let Some(header) = self.header(&mut scanner, view, segment.size)? {
             let is_ordered = header.base_offset >= segment.base + i64::from(index.end().relative);
-            if !is_ordered || header.next_offset() > view.end || !segment.note(&mut index, &header, 4096) {
+            if !is_ordered || header.next_offset() > view.end || !segment.add_batch(&mut index, &header, 4096)
+            {
                 return Err(self.unreadable(segment.base, segment.size));
             }
         }
@@ -160,8 +167,8 @@ impl LogReader {
     }
 
     /// Returns the error for a read of corrupt batches.
-    pub(crate) fn unreadable(&self, base: Offset, position: u64) -> Fault {
-        Fault::Segment {
+    pub(crate) fn unreadable(&self, base: Offset, position: u64) -> StorageError {
+        StorageError::Segment {
             path: self.segment_path(base),
             position,
             what: "a batch is corrupt: check the disk for errors",

@@ -4,9 +4,9 @@
 
 use std::{fs, ops::Range, path::PathBuf};
 
-use ottla_records::{Batch, Stamped};
+use ottla_records::{Batch, StampedBatch};
 use ottla_storage::Log;
-use ottla_storage_core::recovery::Loss;
+use ottla_storage_core::recovery::LogLoss;
 use ottla_types::Offset;
 use proptest::{prelude::*, sample::Index};
 
@@ -48,18 +48,18 @@ pub(super) fn plan() -> impl Strategy<Value = Plan> {
 struct File {
     path: PathBuf,
     offsets: Range<Offset>,
-    batches: Vec<Stamped>,
+    batches: Vec<StampedBatch>,
     /// The present size. `None` if the file is gone.
     size: Option<usize>,
 }
 
 impl File {
     fn bytes(&self) -> Vec<u8> {
-        self.batches.iter().flat_map(Stamped::to_bytes).collect()
+        self.batches.iter().flat_map(StampedBatch::to_bytes).collect()
     }
 
     fn size_of(&self, batches: usize) -> usize {
-        self.batches[..batches].iter().map(Stamped::size_in_bytes).sum()
+        self.batches[..batches].iter().map(StampedBatch::size_in_bytes).sum()
     }
 
     fn is_whole(&self) -> bool {
@@ -242,7 +242,7 @@ impl Run {
             Outcome::Opens(_) => {}
             Outcome::Empty => assert!(log.loss().is_some() && log.log_start() == log.log_end()),
             Outcome::Closed => {
-                assert!(log.loss().is_some_and(Loss::is_closed));
+                assert!(log.loss().is_some_and(LogLoss::is_closed));
                 dir.checkpoint().expect("checkpoints");
                 dir.write_kafka_checkpoints().expect("writes");
                 assert!(self.files.log_files() == before, "a closed log has changed");
@@ -260,7 +260,7 @@ impl Run {
         self.model.synced = self.model.batches.len();
         self.model.known = self.model.batches.len();
         self.check();
-        assert_eq!(self.log().loss(), (first > 0).then_some(Loss::Start { former_start: disk.start }));
+        assert_eq!(self.log().loss(), (first > 0).then_some(LogLoss::Start { former_start: disk.start }));
         let expected = self.model.bytes_from(self.model.log_start);
         assert!(records(self.log(), &[]) == expected);
 
@@ -279,11 +279,11 @@ impl Run {
         assert_eq!(lost, disk.lost());
         let all = disk.files[disk.begin()..].iter().flat_map(|file| &file.batches);
         let stays = |last: Offset| last >= disk.start && !lost.contains(&last);
-        let left: Vec<&Stamped> = all.filter(|batch| stays(batch.header.last_offset())).collect();
+        let left: Vec<&StampedBatch> = all.filter(|batch| stays(batch.header.last_offset())).collect();
         let expected: Vec<u8> = left.iter().flat_map(|batch| batch.to_bytes()).collect();
         for killed in [Some(true), Some(false), None] {
             let log = self.log();
-            assert!(matches!(log.loss(), Some(Loss::Salvaged { .. })), "{:?}", log.loss());
+            assert!(matches!(log.loss(), Some(LogLoss::Salvaged { .. })), "{:?}", log.loss());
             assert!(records(log, &lost) == expected);
             assert!(left.last().is_none_or(|last| last.header.next_offset() == log.log_end()));
             if let Some(killed) = killed {

@@ -15,10 +15,10 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use ottla_records::{Batch, BatchBuilder, BatchHeader, Codec, Producer, Stamped};
+use ottla_records::{Batch, BatchBuilder, BatchHeader, Codec, Producer, StampedBatch};
 use ottla_storage::{
-    Collect, DirOptions, LoadReport, Loader, Log, LogConfig, LogDir, LogReader, MetaProperties, Part,
-    PartitionLoader, Salvage, Slice,
+    CollectingLoader, DirOptions, LoadReport, Loader, Log, LogConfig, LogDir, LogReader, LogSlice,
+    MetaProperties, PartitionLoader, SalvagePlan, SliceChunk,
 };
 use ottla_types::{Clock, Millis, Offset, TopicId, TopicPartition};
 
@@ -67,7 +67,7 @@ impl TestDir {
     /// Opens the log directory and its only log.
     pub fn reopen(&self, options: DirOptions, config: &LogConfig) -> (LogDir, Log, LoadReport) {
         let dir = self.open(options);
-        let collect = Collect::new(config.clone());
+        let collect = CollectingLoader::new(config.clone());
         let report = dir.load(&collect).expect("loads");
         let mut logs = collect.into_logs();
         assert_eq!(logs.len(), 1);
@@ -95,9 +95,9 @@ pub fn contents(dir: &Path) -> Contents {
 }
 
 /// Replaces a closed log by the salvaged one. Returns what the salvage has discarded and aborted.
-pub fn salvage(log: &mut Log) -> Salvage {
+pub fn salvage(log: &mut Log) -> SalvagePlan {
     assert!(log.is_closed());
-    let collect = Collect::new(LogConfig::clone(log.config()));
+    let collect = CollectingLoader::new(LogConfig::clone(log.config()));
     let mut price = None;
     let loader = collect.begin(log.partition(), log.topic_id());
     assert!(log.salvage(loader, &mut |shown| price.replace(shown.clone()).is_none()).expect("salvages"));
@@ -151,16 +151,16 @@ pub fn batch(
 }
 
 /// Builds a batch with one record of `size` bytes.
-pub fn simple(base: Offset, size: usize) -> Stamped {
+pub fn simple(base: Offset, size: usize) -> StampedBatch {
     batch(base, 0, &[base], &vec![7; size], Producer::NONE, Codec::None).stamped()
 }
 
-pub fn bytes_of(slice: &Slice) -> Bytes {
+pub fn bytes_of(slice: &LogSlice) -> Bytes {
     let mut out = BytesMut::new();
     for part in &slice.parts {
         match part {
-            Part::Memory(bytes) => out.extend_from_slice(bytes),
-            Part::File { file, offset, len } => {
+            SliceChunk::Memory(bytes) => out.extend_from_slice(bytes),
+            SliceChunk::File { file, offset, len } => {
                 let mut bytes = vec![0; *len];
                 file.read_exact_at(&mut bytes, *offset).expect("reads");
                 out.extend_from_slice(&bytes);

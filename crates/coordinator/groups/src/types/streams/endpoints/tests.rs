@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{EndpointPartitions, Endpoints};
 use crate::types::{
-    modern::Current,
+    modern::CurrentAssignment,
     streams::{
         Endpoint, Role, Streams, Task,
         topology::tests::{image, topology},
@@ -26,10 +26,10 @@ fn lists_only_existing_partitions_of_input_topics() {
         task(Role::Standby, "1", 2),
         task(Role::Warmup, "1", 1),
     ];
-    let current: Current<Streams> = Current {
+    let current: CurrentAssignment<Streams> = CurrentAssignment {
         assigned: tasks.into_iter().map(|task| (task, 0)).collect(),
         revoking: BTreeMap::from([(task(Role::Active, "0", 1), 0)]),
-        ..Current::default()
+        ..CurrentAssignment::default()
     };
     let endpoint = Endpoint { host: "host".into(), port: 80 };
     let endpoints = Endpoints {

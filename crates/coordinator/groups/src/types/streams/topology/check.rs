@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_types::ApiError;
 
-use super::{Subtopology, Topology, invalid, short};
+use super::{Subtopology, Topology, invalid, truncate_name};
 use crate::types::streams::MAX_SUBTOPOLOGY_ID;
 
 /// Checks counts, indexes and duplicates.
@@ -17,7 +17,7 @@ pub(super) fn check_form(topology: &Topology) -> Result<(), ApiError> {
         if id.len() > MAX_SUBTOPOLOGY_ID {
             return Err(invalid(format!(
                 "Subtopology id {} is longer than {MAX_SUBTOPOLOGY_ID} bytes.",
-                short(id)
+                truncate_name(id)
             )));
         }
         check_internal_topics(subtopology)?;
@@ -34,7 +34,7 @@ fn check_internal_topics(subtopology: &Subtopology) -> Result<(), ApiError> {
     if let Some(topic) = subtopology.changelog_topics.iter().find(|it| it.partitions != 0) {
         return Err(invalid(format!(
             "Changelog topic {} must have an undefined partition count, but it is set to {}.",
-            short(&topic.name),
+            truncate_name(&topic.name),
             topic.partitions
         )));
     }
@@ -42,17 +42,20 @@ fn check_internal_topics(subtopology: &Subtopology) -> Result<(), ApiError> {
         if let Some(name) = first_repeated(topics.iter().map(|it| &it.name)) {
             return Err(invalid(format!(
                 "Internal topic {} is listed twice in one subtopology.",
-                short(name)
+                truncate_name(name)
             )));
         }
     }
     for topic in subtopology.internal_topics() {
-        let name = short(&topic.name);
+        let name = truncate_name(&topic.name);
         if topic.partitions < 0 {
             return Err(invalid(format!("Internal topic {name} has a negative partition count.")));
         }
         if let Some(key) = first_repeated(topic.configs.iter().map(|(key, _)| key)) {
-            return Err(invalid(format!("Internal topic {name} has the config {} twice.", short(key))));
+            return Err(invalid(format!(
+                "Internal topic {name} has the config {} twice.",
+                truncate_name(key)
+            )));
         }
     }
     Ok(())

@@ -10,8 +10,8 @@ use ottla_metadata::Image;
 use ottla_types::CollectTree;
 
 use super::{
-    ConfiguredSubtopology, ConfiguredTopology, Obstacle, Subtopology, TopicInfo, Topology, counts::Counts,
-    existing_count, short,
+    ConfigureError, ConfiguredSubtopology, ConfiguredTopology, Subtopology, TopicInfo, Topology,
+    counts::PartitionCounts, existing_count, truncate_name,
 };
 use crate::types::streams::{Status, StatusCode};
 
@@ -26,15 +26,15 @@ const MAX_NAMED_TOPICS: usize = 3;
 type Subtopologies = BTreeMap<Arc<str>, ConfiguredSubtopology>;
 
 /// Returns the topology with its partition counts. The topology has passed `check_form`.
-pub(super) fn configure(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, Obstacle> {
+pub(super) fn configure(topology: &Topology, image: &Image) -> Result<ConfiguredTopology, ConfigureError> {
     let sources = topology.subtopologies.values().flat_map(|it| &it.source_topics);
     let missing: BTreeSet<&Arc<str>> =
         sources.filter(|name| existing_count(image, name).is_none()).collect_tree();
     if !missing.is_empty() {
         let detail = format!("Source topics {} are missing.", summary(missing.into_iter())).into();
-        return Err(Obstacle::Topics(Status { code: StatusCode::MissingSourceTopics, detail }));
+        return Err(ConfigureError::Topics(Status { code: StatusCode::MissingSourceTopics, detail }));
     }
-    let counts = Counts::derive(topology, image)?;
+    let counts = PartitionCounts::derive(topology, image)?;
     let subtopologies: Subtopologies =
         topology.subtopologies.iter().map(|(id, it)| (id.clone(), with_counts(it, &counts))).collect_tree();
     let missing_topics = missing_internal_topics(&subtopologies, image)?;
@@ -47,7 +47,7 @@ pub(super) fn configure(topology: &Topology, image: &Image) -> Result<Configured
     Ok(ConfiguredTopology { problem, subtopologies, missing_topics })
 }
 
-fn with_counts(subtopology: &Subtopology, counts: &Counts<'_>) -> ConfiguredSubtopology {
+fn with_counts(subtopology: &Subtopology, counts: &PartitionCounts<'_>) -> ConfiguredSubtopology {
     let mut topics = subtopology.clone();
     for topic in topics.repartition_source_topics.iter_mut().chain(&mut topics.changelog_topics) {
         if topic.partitions == 0 {
@@ -59,7 +59,10 @@ fn with_counts(subtopology: &Subtopology, counts: &Counts<'_>) -> ConfiguredSubt
 
 /// Returns the internal topics that do not exist, sorted by name. Fails if an existing one has the wrong
 /// partition count.
-fn missing_internal_topics(subtopologies: &Subtopologies, image: &Image) -> Result<Vec<TopicInfo>, Obstacle> {
+fn missing_internal_topics(
+    subtopologies: &Subtopologies,
+    image: &Image,
+) -> Result<Vec<TopicInfo>, ConfigureError> {
     let internal = subtopologies.values().flat_map(|it| it.topics.internal_topics());
     let internal: BTreeMap<&str, &TopicInfo> = internal.map(|topic| (&*topic.name, topic)).collect_tree();
     let mut missing = Vec::new();
@@ -68,7 +71,7 @@ fn missing_internal_topics(subtopologies: &Subtopologies, image: &Image) -> Resu
             None => missing.push(topic.clone()),
             Some(found) if found == topic.partitions => {}
             Some(found) => {
-                return Err(Obstacle::wrong_partitions(format!(
+                return Err(ConfigureError::wrong_partitions(format!(
                     "Existing topic {name} has different number of partitions: expected {}, found {found}",
                     topic.partitions
                 )));
@@ -80,7 +83,7 @@ fn missing_internal_topics(subtopologies: &Subtopologies, image: &Image) -> Resu
 
 /// Checks the limits that bound the size of assignments and endpoint lists, and the number of partitions to
 /// create.
-fn check_size(subtopologies: &Subtopologies, image: &Image) -> Result<(), Obstacle> {
+fn check_size(subtopologies: &Subtopologies, image: &Image) -> Result<(), ConfigureError> {
     let mut tasks = 0_i64;
     let mut partitions = 0_i64;
     for subtopology in subtopologies.values() {
@@ -96,11 +99,13 @@ fn check_size(subtopologies: &Subtopologies, image: &Image) -> Result<(), Obstac
     } else {
         return Ok(());
     };
-    Err(Obstacle::wrong_partitions(format!("The topology needs {excess}. Use topics with fewer partitions.")))
+    Err(ConfigureError::wrong_partitions(format!(
+        "The topology needs {excess}. Use topics with fewer partitions."
+    )))
 }
 
 fn summary<'a>(names: impl ExactSizeIterator<Item = &'a Arc<str>>) -> String {
     let further = names.len().saturating_sub(MAX_NAMED_TOPICS);
-    let named = names.take(MAX_NAMED_TOPICS).map(|name| short(name)).collect::<Vec<_>>().join(", ");
+    let named = names.take(MAX_NAMED_TOPICS).map(|name| truncate_name(name)).collect::<Vec<_>>().join(", ");
     if further == 0 { named } else { format!("{named} and {further} additional topics") }
 }

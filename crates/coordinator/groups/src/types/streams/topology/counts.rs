@@ -8,7 +8,9 @@ use std::{
 use ottla_metadata::Image;
 use ottla_types::{CollectTree, java_string_hash};
 
-use super::{CopartitionGroup, Obstacle, Subtopology, Topology, existing_count, invalid, short};
+use super::{
+    ConfigureError, CopartitionGroup, Subtopology, Topology, existing_count, invalid, truncate_name,
+};
 
 /// Maximum number of topics that the message about unequal partition counts lists.
 const MAX_LISTED_TOPICS: usize = 20;
@@ -17,7 +19,7 @@ const MAX_LISTED_TOPICS: usize = 20;
 type ByTopic<'a> = BTreeMap<&'a str, i32>;
 
 /// The partition counts of a topology's topics.
-pub(super) struct Counts<'a> {
+pub(super) struct PartitionCounts<'a> {
     image: &'a Image,
     /// The counts that the internal topics should have.
     derived: ByTopic<'a>,
@@ -32,9 +34,9 @@ struct Repartitions<'a> {
     fixed_counts: BTreeSet<i32>,
 }
 
-impl<'a> Counts<'a> {
+impl<'a> PartitionCounts<'a> {
     /// Derives all counts. The source topics must exist.
-    pub(super) fn derive(topology: &'a Topology, image: &'a Image) -> Result<Self, Obstacle> {
+    pub(super) fn derive(topology: &'a Topology, image: &'a Image) -> Result<Self, ConfigureError> {
         let ordered = in_kafka_order(topology);
         let subtopologies: Vec<&'a Subtopology> = ordered.iter().map(|&(_, it)| it).collect();
         let mut counts = Self { image, derived: BTreeMap::new() };
@@ -51,7 +53,7 @@ impl<'a> Counts<'a> {
         let mut changelogs = ByTopic::new();
         for (id, subtopology) in ordered {
             let Some(tasks) = counts.tasks(subtopology) else {
-                return Err(Obstacle::Topology(invalid(format!(
+                return Err(ConfigureError::Topology(invalid(format!(
                     "No source topics found for subtopology {id}"
                 ))));
             };
@@ -114,7 +116,7 @@ impl<'a> Counts<'a> {
     }
 
     /// Checks that each repartition topic has a count.
-    fn check_repartitions(&self, subtopologies: &[&Subtopology]) -> Result<(), Obstacle> {
+    fn check_repartitions(&self, subtopologies: &[&Subtopology]) -> Result<(), ConfigureError> {
         let mut sinks = subtopologies.iter().flat_map(|it| &it.repartition_sink_topics);
         let mut sources = subtopologies.iter().flat_map(|it| &it.repartition_source_topics);
         let reason = if sinks.any(|name| self.derived(name).is_none()) {
@@ -125,7 +127,7 @@ impl<'a> Counts<'a> {
             return Ok(());
         };
         let message = format!("Failed to compute number of partitions for all repartition topics{reason}");
-        Err(Obstacle::Topology(invalid(message)))
+        Err(ConfigureError::Topology(invalid(message)))
     }
 
     fn repartitions(&self, subtopologies: &[&'a Subtopology]) -> Repartitions<'a> {
@@ -143,7 +145,11 @@ impl<'a> Counts<'a> {
     }
 
     /// Gives the repartition topics of a copartition group the count of its other topics.
-    fn copartition(&mut self, topics: &[&'a str], repartitions: &Repartitions<'_>) -> Result<(), Obstacle> {
+    fn copartition(
+        &mut self,
+        topics: &[&'a str],
+        repartitions: &Repartitions<'_>,
+    ) -> Result<(), ConfigureError> {
         let (internal, external): (ByTopic<'a>, ByTopic<'a>) = topics
             .iter()
             .filter_map(|&name| Some((name, self.actual(name)?)))
@@ -165,10 +171,10 @@ impl<'a> Counts<'a> {
         };
         for (name, count) in internal {
             if count != wanted && repartitions.fixed.contains(name) {
-                return Err(Obstacle::wrong_partitions(format!(
+                return Err(ConfigureError::wrong_partitions(format!(
                     "Number of partitions [{count}] of repartition topic [{}] doesn't match number of \
                      partitions [{wanted}] of the source topic.",
-                    short(name)
+                    truncate_name(name)
                 )));
             }
             self.derived.insert(name, wanted);
@@ -199,12 +205,12 @@ fn topics_of<'a>(group: &CopartitionGroup, subtopology: &'a Subtopology) -> Vec<
     sources.chain(internal.map(|it| &it.name)).map(|name| &**name).collect()
 }
 
-fn unequal(topics: &ByTopic<'_>) -> Obstacle {
+fn unequal(topics: &ByTopic<'_>) -> ConfigureError {
     let listed =
-        topics.iter().take(MAX_LISTED_TOPICS).map(|(name, count)| format!("{}={count}", short(name)));
+        topics.iter().take(MAX_LISTED_TOPICS).map(|(name, count)| format!("{}={count}", truncate_name(name)));
     let listed = listed.collect::<Vec<_>>().join(", ");
     let rest = if topics.len() > MAX_LISTED_TOPICS { ", ..." } else { "" };
-    Obstacle::wrong_partitions(format!(
+    ConfigureError::wrong_partitions(format!(
         "Following topics do not have the same number of partitions: [{{{listed}{rest}}}]"
     ))
 }

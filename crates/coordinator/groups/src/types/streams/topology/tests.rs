@@ -6,7 +6,7 @@ use ottla_codec::{
     StrBytes,
     persisted::metadata::{MetadataRecord, PartitionRecord, TopicRecord},
 };
-use ottla_metadata::{Fact, Image};
+use ottla_metadata::{Image, MetadataEntry};
 use ottla_types::ErrorCode;
 use proptest::{collection::vec, prelude::*};
 use uuid::Uuid;
@@ -34,10 +34,10 @@ pub(crate) fn image(topics: &str) -> Image {
         let name = StrBytes::from_string(topic.name.to_string());
         let topic_id = Uuid::from_u128(number);
         let record = TopicRecord { name, topic_id, ..Default::default() };
-        image.apply(&Fact::Record(MetadataRecord::Topic(record), 0));
+        image.apply(&MetadataEntry::Record(MetadataRecord::Topic(record), 0));
         for partition_id in 0..topic.partitions {
             let record = PartitionRecord { topic_id, partition_id, ..Default::default() };
-            image.apply(&Fact::Record(MetadataRecord::Partition(record), 0));
+            image.apply(&MetadataEntry::Record(MetadataRecord::Partition(record), 0));
         }
     }
     image

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use super::FetcherDriver;
 use crate::{
     Replica,
-    replication::fetcher::{memory::HeldResponse, message::FetchedPartition, turn::Turn},
+    replication::fetcher::{memory::ResponseBuffer, message::FetchedPartition, takeover::TaskDiskUse},
 };
 
 /// One partition of a response, which the core has accepted.
@@ -21,7 +21,7 @@ pub(super) struct Append {
     /// The request that `fetched` answers.
     pub(super) sent: PartitionFetch,
     pub(super) fetched: FetchedPartition,
-    pub(super) response: Arc<HeldResponse>,
+    pub(super) response: Arc<ResponseBuffer>,
 }
 
 impl Append {
@@ -47,13 +47,13 @@ pub(super) struct Appenders {
 }
 
 struct Appender {
-    turn: Arc<Turn>,
+    turn: Arc<TaskDiskUse>,
     /// The partition that the job has taken last.
     partition: Option<TopicPartitionId>,
 }
 
 /// Returns the maximum number of jobs of one fetcher. One worker stays free for the sockets.
-pub(super) fn most(runtime: &Handle) -> usize {
+pub(super) fn max_jobs(runtime: &Handle) -> usize {
     runtime.metrics().num_workers().saturating_sub(1).max(1)
 }
 
@@ -68,8 +68,8 @@ impl FetcherDriver {
     /// Starts jobs for the waiting partitions.
     pub(super) fn start_appenders(self: &Arc<Self>, runtime: &Handle) {
         let mut appenders = self.appenders.lock();
-        let missing = most(runtime).saturating_sub(appenders.running.len()).min(appenders.queue.len());
-        let turns: Vec<_> = std::iter::repeat_with(|| Arc::new(Turn::new())).take(missing).collect();
+        let missing = max_jobs(runtime).saturating_sub(appenders.running.len()).min(appenders.queue.len());
+        let turns: Vec<_> = std::iter::repeat_with(|| Arc::new(TaskDiskUse::new())).take(missing).collect();
         appenders
             .running
             .extend(turns.iter().map(|turn| Appender { turn: Arc::clone(turn), partition: None }));
@@ -92,7 +92,7 @@ impl FetcherDriver {
         self.start_appenders(runtime);
     }
 
-    async fn run_appender(&self, turn: &Arc<Turn>) {
+    async fn run_appender(&self, turn: &Arc<TaskDiskUse>) {
         let mut slice = TimeSlice::begin();
         while let Some(append) = self.next_append(turn) {
             if self.append(turn, &append, self.clock.ticks()).is_err() {
@@ -111,7 +111,7 @@ impl FetcherDriver {
     }
 
     /// Returns the next partition for a job. The job must end after `None`.
-    fn next_append(&self, turn: &Arc<Turn>) -> Option<Append> {
+    fn next_append(&self, turn: &Arc<TaskDiskUse>) -> Option<Append> {
         let mut appenders = self.appenders.lock();
         if self.is_stopped() {
             appenders.queue.clear();

@@ -6,8 +6,8 @@
 use std::{sync::Arc, task::Poll};
 
 use ottla_codec::messages::ListOffsetsResponse;
-use ottla_replica_core::{Event, fetcher::Position};
-use ottla_storage_core::RemoteHead;
+use ottla_replica_core::{Event, fetcher::LogPosition};
+use ottla_storage_core::RemotePrefix;
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, TopicPartitionId};
 
 use super::FetcherDriver;
@@ -15,15 +15,15 @@ use crate::{
     Replica,
     partition::append::follower::{FollowError, LeaderRef},
     replication::fetcher::{
-        link::{LeaderLink, LinkError},
+        connection::{LeaderConnection, LeaderRequestError},
         message,
+        takeover::{Replaced, TaskDiskUse},
         truncation::{self, Correction},
-        turn::{Replaced, Turn},
     },
 };
 
 /// A partition whose fetch offset is out of range.
-struct Lost {
+struct OutOfRangePartition {
     name: TopicPartition,
     leader_epoch: LeaderEpoch,
     /// True if the leader may have remote records, which remain even after tiering is disabled for the topic.
@@ -34,7 +34,7 @@ struct Lost {
 }
 
 /// The range of a leader's log.
-struct Range {
+struct LeaderOffsets {
     start: Offset,
     end: Offset,
     /// An offset up to which remote storage has the records, and the epoch of the last one.
@@ -43,10 +43,10 @@ struct Range {
 
 impl FetcherDriver {
     /// Requests the range of the leader's logs, and brings the replicas' logs into it.
-    pub(super) async fn locate(
+    pub(super) async fn handle_out_of_range(
         &self,
-        turn: &Turn,
-        link: &dyn LeaderLink,
+        turn: &TaskDiskUse,
+        link: &dyn LeaderConnection,
         keys: &[(TopicPartitionId, LeaderEpoch)],
     ) -> Result<(), Replaced> {
         let Some((node, lost)) = self.lost(keys) else { return Ok(()) };
@@ -57,12 +57,12 @@ impl FetcherDriver {
             Ok(ranges) => ranges,
             Err(error) => {
                 tracing::debug!("Offsets from leader {}: {error}", self.leader);
-                self.core.lock().unanswered(now);
+                self.core.lock().request_failed(now);
                 return Ok(());
             }
         };
         let mut known = Vec::new();
-        for (Lost { name, leader_epoch: epoch, .. }, range) in lost.into_iter().zip(ranges) {
+        for (OutOfRangePartition { name, leader_epoch: epoch, .. }, range) in lost.into_iter().zip(ranges) {
             let Some(replica) = registry.by_name(&name) else { continue };
             match range {
                 Some(range) => known.push((replica, LeaderRef { node: self.leader, epoch }, range)),
@@ -75,8 +75,8 @@ impl FetcherDriver {
     /// Brings the logs into their leader's ranges, and reports the results to the core.
     fn enter_ranges(
         &self,
-        turn: &Turn,
-        known: &[(Arc<Replica>, LeaderRef, Range)],
+        turn: &TaskDiskUse,
+        known: &[(Arc<Replica>, LeaderRef, LeaderOffsets)],
         now: Millis,
     ) -> Result<(), Replaced> {
         let wanted = known.iter().map(|(replica, leader, range)| Correction {
@@ -88,7 +88,7 @@ impl FetcherDriver {
         for ((replica, leader, range), result) in known.iter().zip(results) {
             let key = replica.id();
             match turn.with(replica, || skip_remote(replica, turn, *leader, range, result?))? {
-                Ok(Some(position)) => self.core.lock().located(&key, leader.epoch, position, now),
+                Ok(Some(position)) => self.core.lock().range_adjusted(&key, leader.epoch, position, now),
                 Ok(None) => self.core.lock().pause(&key, true, now),
                 Err(FollowError::Offline) => self.core.lock().failed(&key),
                 Err(_) => self.core.lock().pause(&key, false, now),
@@ -98,7 +98,7 @@ impl FetcherDriver {
     }
 
     /// Returns this broker's id, and the partitions that it still has.
-    fn lost(&self, keys: &[(TopicPartitionId, LeaderEpoch)]) -> Option<(NodeId, Vec<Lost>)> {
+    fn lost(&self, keys: &[(TopicPartitionId, LeaderEpoch)]) -> Option<(NodeId, Vec<OutOfRangePartition>)> {
         let registry = self.registry.upgrade()?;
         let mut lost = Vec::new();
         for &(key, leader_epoch) in keys {
@@ -111,7 +111,12 @@ impl FetcherDriver {
             let is_empty = view.log_start == view.log_end;
             let skips_copied = is_tiered && is_empty && registry.config().remote.follows_last_tiered;
             let may_be_remote = is_tiered || replica.remote().is_some();
-            lost.push(Lost { name: replica.name.clone(), leader_epoch, may_be_remote, skips_copied });
+            lost.push(OutOfRangePartition {
+                name: replica.name.clone(),
+                leader_epoch,
+                may_be_remote,
+                skips_copied,
+            });
         }
         Some((registry.node, lost))
     }
@@ -119,8 +124,12 @@ impl FetcherDriver {
 
 /// Asks the leader for the range of each partition. A range is `None` if the leader has answered with an
 /// error.
-async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Vec<Option<Range>>, LinkError> {
-    let ask = async |timestamp: &(dyn Fn(&Lost) -> Option<i64> + Sync)| {
+async fn ranges(
+    link: &dyn LeaderConnection,
+    node: NodeId,
+    lost: &[OutOfRangePartition],
+) -> Result<Vec<Option<LeaderOffsets>>, LeaderRequestError> {
+    let ask = async |timestamp: &(dyn Fn(&OutOfRangePartition) -> Option<i64> + Sync)| {
         let wanted: Vec<_> =
             lost.iter().filter_map(|one| Some((&one.name, one.leader_epoch, timestamp(one)?))).collect();
         match wanted.is_empty() {
@@ -138,7 +147,8 @@ async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Ve
     for one in lost {
         let [start, end, local, uncopied] =
             [&starts, &ends, &locals, &uncopied].map(|response| message::offset_of(response, &one.name));
-        let mut range = start.zip(end).map(|((start, _), (end, _))| Range { start, end, remote_end: None });
+        let mut range =
+            start.zip(end).map(|((start, _), (end, _))| LeaderOffsets { start, end, remote_end: None });
         if let Some(known) = &mut range
             && one.may_be_remote
         {
@@ -158,12 +168,12 @@ async fn ranges(link: &dyn LeaderLink, node: NodeId, lost: &[Lost]) -> Result<Ve
 
 /// Asks the leader for the epoch of the record before `offset`. `epoch` is the one at `offset`.
 async fn epoch_before(
-    link: &dyn LeaderLink,
+    link: &dyn LeaderConnection,
     node: NodeId,
-    lost: &Lost,
+    lost: &OutOfRangePartition,
     offset: Offset,
     epoch: LeaderEpoch,
-) -> Result<Option<LeaderEpoch>, LinkError> {
+) -> Result<Option<LeaderEpoch>, LeaderRequestError> {
     if epoch <= 0 {
         return Ok((epoch == 0).then_some(0));
     }
@@ -176,17 +186,19 @@ async fn epoch_before(
 /// `None` while waiting for remote storage.
 fn skip_remote(
     replica: &Replica,
-    turn: &Turn,
+    turn: &TaskDiskUse,
     leader: LeaderRef,
-    range: &Range,
-    position: Position,
-) -> Result<Option<Position>, FollowError> {
+    range: &LeaderOffsets,
+    position: LogPosition,
+) -> Result<Option<LogPosition>, FollowError> {
     let Some((end, epoch)) = range.remote_end.filter(|(end, _)| *end > position.log_end) else {
         return Ok(Some(position));
     };
     let Some(Poll::Ready(Ok(head))) = replica.remote().map(|remote| remote.head(replica, end, epoch)) else {
         return Ok(None);
     };
-    let head = RemoteHead { log_start: range.start, local_start: end, ..head };
-    replica.correct(leader, Event::MovedToRemote(Box::new(head)), &|| turn.is_replaced()).map(Some)
+    let head = RemotePrefix { log_start: range.start, local_start: end, ..head };
+    replica
+        .reconcile_with_leader(leader, Event::MovedToRemote(Box::new(head)), &|| turn.is_replaced())
+        .map(Some)
 }

@@ -1,0 +1,101 @@
+//! Accounts for the memory of the metadata, offsets and reports that a page reads (ADR 0071).
+//!
+//! Before a response is read, its memory is estimated as a multiple of its size. A response that would exceed
+//! the page's limit is refused, and the page is then restarted with a larger reservation.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
+
+use ottla_codec::api;
+use ottla_net::peer::ResponseCheck;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// Estimate of a page's memory for each byte of a report in JSON.
+const PER_REPORT_BYTE: usize = 3;
+/// The same estimate for Kafka's responses. A partition takes 26 bytes on the wire, but several vectors once
+/// it is decoded.
+const PER_RESPONSE_BYTE: usize = 12;
+
+/// Tracks the responses of one page. They stay accounted for until the page ends, because it may keep their
+/// contents.
+#[derive(Debug, Default)]
+pub(crate) struct ResponseBudget {
+    /// Bytes beyond which responses are refused.
+    limit: usize,
+    /// Bytes that the page has reserved for responses, and that are therefore already accounted for.
+    reserved: usize,
+    bytes: Mutex<usize>,
+    refused: watch::Sender<usize>,
+    of_all_pages: Arc<AtomicUsize>,
+}
+
+impl ResponseBudget {
+    pub(crate) fn new(of_all_pages: Arc<AtomicUsize>, reserved: usize, limit: usize) -> Arc<Self> {
+        let refused = watch::Sender::new(0);
+        Arc::new(Self { limit, reserved, bytes: Mutex::new(0), refused, of_all_pages })
+    }
+
+    /// True if a response was refused, which makes the page's result useless.
+    pub(crate) fn has_refused(&self) -> bool {
+        *self.refused.borrow() > 0
+    }
+
+    /// Waits for the first refusal.
+    pub(crate) async fn refusal(&self) {
+        let _ = self.refused.subscribe().wait_for(|refused| *refused > 0).await;
+    }
+
+    /// Returns the estimated memory of all responses, including the refused ones.
+    pub(crate) fn wanted(&self) -> usize {
+        let admitted = *self.bytes.lock();
+        admitted + *self.refused.borrow()
+    }
+}
+
+impl ResponseCheck for ResponseBudget {
+    fn admits(&self, key: i16, length: usize) -> bool {
+        let more = match key {
+            api::API_VERSIONS => length,
+            api::OTTLA_RAFT.. => length * PER_REPORT_BYTE,
+            _ => length * PER_RESPONSE_BYTE,
+        };
+        let mut bytes = self.bytes.lock();
+        if *bytes + more > self.limit {
+            self.refused.send_modify(|refused| *refused += more);
+            return false;
+        }
+        *bytes += more;
+        self.of_all_pages.fetch_add(more.min(bytes.saturating_sub(self.reserved)), Ordering::Relaxed);
+        true
+    }
+}
+
+impl Drop for ResponseBudget {
+    fn drop(&mut self) {
+        self.of_all_pages.fetch_sub(self.bytes.get_mut().saturating_sub(self.reserved), Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refuses_a_response_only_when_the_page_is_limited() {
+        let all = Arc::<AtomicUsize>::default();
+        let small = ResponseBudget::new(all.clone(), 0, 1_000_000);
+        let large = ResponseBudget::new(all.clone(), 1_000_000, usize::MAX);
+        assert_eq!(
+            [&small, &small, &large, &large].map(|it| it.admits(api::METADATA, 50_000)),
+            [true, false, true, true]
+        );
+        assert!(small.has_refused() && !large.has_refused());
+        assert_eq!([small.wanted(), large.wanted()], [1_200_000; 2]);
+        assert_eq!(all.load(Ordering::Relaxed), 600_000 + 200_000);
+        drop((small, large));
+        assert_eq!(all.load(Ordering::Relaxed), 0);
+    }
+}

@@ -1,0 +1,178 @@
+//! Runs a page with a memory reservation and on a suitable thread (ADR 0066 and 0071).
+//!
+//! How much memory a page needs only becomes known from the responses that it reads, but it must not wait for
+//! memory while it holds them. Each page therefore starts with a small limit, and if it exceeds that, it is
+//! canceled and restarted with a reservation. It then runs on the record thread, so that such pages reuse the
+//! same memory. The largest pages get no limit, but run one at a time.
+
+use std::{collections::BTreeMap, hash::BuildHasher as _, sync::Arc, time::Duration};
+
+use axum::{
+    http::StatusCode,
+    response::{IntoResponse as _, Response},
+};
+use futures::FutureExt as _;
+use tokio::{
+    sync::{Mutex, OwnedMutexGuard, watch},
+    time::timeout,
+};
+
+use super::{PAGE_BYTES, Page, render};
+use crate::{
+    ConsoleState,
+    memory::{Reservation, ResponseBudget},
+    pages::export,
+    request::Request,
+};
+
+/// Maximum estimated bytes of responses for a page without a reservation. A page that needs more is
+/// restarted.
+const SMALL_PAGE: usize = 1 << 20;
+/// Maximum number of pages whose size is remembered. Beyond it, one is forgotten.
+const MAX_SIZES: usize = 256;
+/// Maximum wait for other pages to release memory. After that, the request is rejected.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(8);
+/// Maximum time that a very large page waits for its turn behind other such pages.
+const TURN_TIMEOUT: Duration = Duration::from_secs(12);
+
+type Refusal = (StatusCode, &'static str);
+
+const BUSY: Refusal =
+    (StatusCode::TOO_MANY_REQUESTS, "The console's memory is in use by other pages. Try again in a moment.");
+
+/// Tracks the pages that read a lot of metadata or many offsets.
+#[derive(Default)]
+pub(crate) struct LargePages {
+    turn: Arc<Mutex<()>>,
+    /// The bytes that each of these pages needed last time, keyed by a hash of the request, so that the next
+    /// request can skip the attempt with the small limit.
+    sizes: parking_lot::Mutex<BTreeMap<u64, usize>>,
+}
+
+impl LargePages {
+    fn remember(&self, page: u64, bytes: usize) {
+        let mut sizes = self.sizes.lock();
+        sizes.remove(&page);
+        if bytes > SMALL_PAGE {
+            if sizes.len() >= MAX_SIZES {
+                sizes.pop_first();
+            }
+            sizes.insert(page, bytes);
+        }
+    }
+}
+
+/// The resources granted to one attempt to render a page.
+struct Grant {
+    share: Option<Reservation>,
+    turn: Option<OwnedMutexGuard<()>>,
+    intake: Arc<ResponseBudget>,
+}
+
+/// Runs a page, restarting it until it has enough memory. `upload` is the reservation that was made for a
+/// large form.
+pub(super) async fn run(
+    page: Page,
+    request: Request,
+    mut upload: Option<Reservation>,
+) -> Result<Response, Refusal> {
+    let shared = &request.shared;
+    let key = shared.hash_key.hash_one((
+        &request.user,
+        &request.path,
+        request.text("topic"),
+        request.text("group"),
+    ));
+    let mut expected = shared.large_pages.sizes.lock().get(&key).copied().unwrap_or(0);
+    loop {
+        let grant = grant(&request, upload.take(), expected).await?;
+        let intake = grant.intake.clone();
+        let response = attempt(page, &request, grant).await;
+        let has_refused = intake.has_refused();
+        expected = intake.wanted();
+        if !request.is_change() {
+            shared.large_pages.remember(key, expected);
+        }
+        if !has_refused {
+            shared.parts.counts.pages.add(1);
+            let stopping =
+                (StatusCode::SERVICE_UNAVAILABLE, "This node is stopping. Use the console of another one.");
+            return Ok(response.unwrap_or_else(|| stopping.into_response()));
+        }
+    }
+}
+
+/// Waits for the memory of a page whose responses are `expected` to take this many bytes.
+async fn grant(request: &Request, upload: Option<Reservation>, expected: usize) -> Result<Grant, Refusal> {
+    let shared = &request.shared;
+    let medium = shared.memory.page_limit / 6;
+    let (reserved, limit, turn) = if expected <= SMALL_PAGE || upload.is_some() {
+        (0, SMALL_PAGE, None)
+    } else if expected <= medium {
+        (medium, medium, None)
+    } else {
+        let turn = timeout(TURN_TIMEOUT, shared.large_pages.turn.clone().lock_owned()).await;
+        (shared.memory.page_limit / 2, usize::MAX, Some(turn.map_err(|_| BUSY)?))
+    };
+    // These requests get no limit, because they cannot be restarted: a change must not run twice, and a large
+    // form cannot release its reservation.
+    let limit = if request.is_change() || upload.is_some() { usize::MAX } else { limit };
+    let share = match (upload, reserved + bytes_for_records(request).unwrap_or(0)) {
+        (None, bytes @ 1..) => Some(reserve(shared, bytes).await?),
+        (upload, _) => upload,
+    };
+    Ok(Grant { share, turn, intake: ResponseBudget::new(shared.memory.intakes.clone(), reserved, limit) })
+}
+
+/// Renders the page once. Returns `None` if it was canceled.
+async fn attempt(page: Page, request: &Request, Grant { share, turn, intake }: Grant) -> Option<Response> {
+    let place = request.shared.pages.clone().acquire_owned().await;
+    request.shared.memory.make_room(0).await;
+    // Closing the connection drops this future and with it the receiver, which marks the request as
+    // abandoned.
+    let (connection, _is_open) = watch::channel(());
+    let request = request.begin(connection, intake.clone());
+    let has_share = share.is_some();
+    // Rendering can take long enough to block a runtime worker.
+    let rendered = tokio::task::spawn_blocking(move || {
+        let work = async move |request: &Request| {
+            let _held = (place, share, turn);
+            Ok(render(page, request).await)
+        };
+        let work =
+            if has_share { request.with_records(work).boxed_local() } else { work(&request).boxed_local() };
+        let done = request.shared.run(async {
+            tokio::select! {
+                biased;
+                () = intake.refusal() => None,
+                // A change continues even if the browser disconnects, because a half-finished change would be
+                // missing from the audit log.
+                () = request.abandoned(), if !request.is_change() => None,
+                done = work => Some(done),
+            }
+        });
+        Some(done??.unwrap_or_else(|error| (error.status, error.text).into_response()))
+    });
+    rendered.await.ok().flatten()
+}
+
+pub(super) async fn reserve(shared: &ConsoleState, bytes: usize) -> Result<Reservation, Refusal> {
+    timeout(MEMORY_TIMEOUT, shared.memory.reserve(bytes)).await.map_err(|_| BUSY)
+}
+
+/// Returns the memory that a page needs if it holds or renders records or schemas.
+fn bytes_for_records(request: &Request) -> Option<usize> {
+    let record = request.shared.memory.record_limit;
+    request.user.as_ref()?;
+    match &*request.path {
+        // A resent record is in memory three times: in its chunk, in its batch and in its request.
+        "/topics/resend" if request.is_change() => Some(3 * record),
+        "/topics/download" => Some(record),
+        "/topics/export" => Some(export::file_limit(record)),
+        "/topics/records" | "/topics/tail" | "/topics/record" | "/topics/write" | "/topics/resend" => {
+            Some(PAGE_BYTES)
+        }
+        path if path.starts_with("/schemas") || path == "/topics/schemas" => Some(PAGE_BYTES),
+        _ => None,
+    }
+}

@@ -1,0 +1,101 @@
+//! Compare-and-set writes of the [internal state](ottla_config::state) that Ottla stores in dynamic configs,
+//! and the request that carries them (ADR 0082).
+//!
+//! The request is an IncrementalAlterConfigs for the cluster-wide broker defaults, in which each config has a
+//! private tagged field with the expected value. Kafka's controllers ignore the field, so they write without
+//! comparing.
+
+use ottla_codec::{
+    messages::{
+        IncrementalAlterConfigsRequest,
+        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
+    },
+    text::wire,
+};
+use ottla_config::{
+    schema_ids,
+    state::{LOCAL, StateWrite, keys_with},
+};
+use ottla_metadata::{ConfigResource, MetadataEntry, ResourceType};
+use ottla_types::{ApiError, ErrorCode};
+
+use super::{DELETE, MAX_VALUE_LENGTH, SET, invalid_request, record};
+use crate::State;
+
+/// Tag of the field with the expected value. The field is empty if the key must not exist.
+const EXPECTED_TAG: i32 = 10_000;
+/// The expected value of a deletion that removes all keys with a prefix, whatever they hold.
+const ANY: &str = "*";
+/// Prefixes of the keys that requests may write. The state of mirrors is excluded, because only the
+/// controller's own decisions may change it, and because a comparison would let a client confirm a guessed
+/// secret.
+const WRITABLE: [&str; 2] = [LOCAL, schema_ids::PREFIX];
+
+/// Returns the request that applies all these writes atomically. If a stored value differs from the expected
+/// one, the controller responds with INVALID_UPDATE_VERSION.
+pub fn state_request(writes: &[StateWrite]) -> IncrementalAlterConfigsRequest {
+    let config = |write: &StateWrite| {
+        let expected = write.expected.as_deref().unwrap_or_default().to_owned();
+        AlterableConfig::default()
+            .with_name(wire(&write.key))
+            .with_config_operation(if write.value.is_some() { SET } else { DELETE })
+            .with_value(write.value.as_deref().map(wire))
+            .with_unknown_tagged_fields([(EXPECTED_TAG, expected.into())].into())
+    };
+    let defaults = AlterConfigsResource::default()
+        .with_resource_type(ResourceType::BROKER.0)
+        .with_configs(writes.iter().map(config).collect());
+    IncrementalAlterConfigsRequest::default().with_resources(vec![defaults])
+}
+
+/// Returns the request with which an operator deletes all keys that begin with `prefix`.
+pub fn delete_state_request(prefix: &str) -> IncrementalAlterConfigsRequest {
+    state_request(&[StateWrite { key: prefix.into(), expected: Some(ANY.into()), value: None }])
+}
+
+/// True if this resource of a request writes internal state, for which the sender needs `ClusterAction`.
+pub fn writes_state(wanted: &AlterConfigsResource) -> bool {
+    wanted.configs.iter().any(|config| config.unknown_tagged_fields.contains_key(&EXPECTED_TAG))
+}
+
+/// Compares the expected values and returns the records, for a resource for which [`writes_state`] is true.
+pub(super) fn decide(
+    state: &State,
+    resource: &ConfigResource,
+    configs: &[AlterableConfig],
+) -> Result<Vec<MetadataEntry>, ApiError> {
+    let stored = state.image.configs.get(resource);
+    let mut records = Vec::new();
+    for config in configs {
+        let key = config.name.as_str();
+        let is_writable =
+            *resource == ConfigResource::broker_default() && WRITABLE.iter().any(|it| key.starts_with(it));
+        let (true, Some(expected)) = (is_writable, config.unknown_tagged_fields.get(&EXPECTED_TAG)) else {
+            return Err(invalid_request("This key of Ottla's internal state is not writable."));
+        };
+        let value = config.value.as_deref().filter(|text| config.config_operation == SET && !text.is_empty());
+        if value.is_none() && *expected == ANY {
+            for key in keys_with(stored, key) {
+                records.push(entry(state, resource, key, None)?);
+            }
+        } else if *expected == stored.get(key).map_or("", |text| &**text) {
+            records.push(entry(state, resource, key, value)?);
+        } else {
+            return Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, "The state changed concurrently."));
+        }
+    }
+    Ok(records)
+}
+
+/// Returns the record that sets or deletes a key of the state.
+pub(crate) fn entry(
+    state: &State,
+    resource: &ConfigResource,
+    key: &str,
+    value: Option<&str>,
+) -> Result<MetadataEntry, ApiError> {
+    if key.len().max(value.map_or(0, str::len)) > MAX_VALUE_LENGTH {
+        return Err(invalid_request(format!("A value needs more than {MAX_VALUE_LENGTH} bytes as JSON.")));
+    }
+    Ok(state.entry(record(resource, &wire(key), value)))
+}

@@ -1,0 +1,191 @@
+//! Probes unresponsive brokers, and makes this broker fence itself when it is isolated (ADR 0048).
+//!
+//! An isolated broker would otherwise keep serving stale metadata, so that its clients would never move to
+//! the new leaders. The rules are behind [`SharedConnectivity`], and this module is their driver.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use ottla_codec::{
+    messages::{ApiVersionsRequest, DescribeClusterRequest},
+    text::wire,
+};
+use ottla_metadata::{Image, ImageCell};
+use ottla_net::peer::{Connections, Peer, PeerError, PeerOptions};
+use ottla_replica_manager::{
+    CONNECTIVITY_TAG, ReachabilityReport, ReplicaManager, SharedConnectivity, is_only_others_unfenced,
+};
+use ottla_service::Task;
+use ottla_types::{NodeId, Offset, millis};
+use tokio::time::{MissedTickBehavior, interval};
+use tracing::{debug, info, warn};
+
+use crate::{PeerHealth, quorum::Quorum};
+
+/// How long a probe waits without progress. After that, the next probe opens a new connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Padding of a probe, which the response echoes. It makes the probe exceed Ethernet's usual MTU, so that the
+/// probe fails on a link that drops large packets, as records would. More padding would delay probes on slow
+/// links.
+const PADDING: &[u8] = &[0; 1_500];
+
+/// The components of a broker that the connectivity check needs.
+pub struct ConnectivityContext {
+    /// This broker's replica manager, which holds the shared connectivity state.
+    pub replicas: Arc<ReplicaManager>,
+    /// The metadata image that this node has applied.
+    pub image: Arc<ImageCell>,
+    /// Knows which brokers' processes have exited.
+    pub health: Arc<PeerHealth>,
+    /// Settings of connections to the inter-broker listener.
+    pub peers: PeerOptions,
+    /// The metadata quorum, if this node is a controller.
+    pub quorum: Option<Arc<dyn Quorum>>,
+    /// Aborts the pending requests. Called when this broker has fenced itself.
+    pub end_requests: Box<dyn Fn() + Send + Sync>,
+}
+
+/// Starts tracking this broker's connectivity. The task sleeps until the cluster has a second broker.
+pub fn start(parts: ConnectivityContext) -> Task {
+    Task::start("connectivity", async move {
+        parts.image.watch().until(|image| image.brokers.len() > 1).await;
+        let options = PeerOptions { request_timeout: PROBE_TIMEOUT, ..parts.peers.clone() };
+        let connections = Connections::new(options, 0);
+        let (asked, failures, probes, report) = Default::default();
+        Driver { parts, connections, asked, failures, probes, report }.run().await;
+    })
+}
+
+/// The result of [`probe`].
+type ProbeResult = Result<bool, PeerError>;
+
+struct Driver {
+    parts: ConnectivityContext,
+    connections: Connections<NodeId>,
+    /// The brokers with a probe in flight.
+    asked: BTreeSet<NodeId>,
+    /// The brokers whose last probe failed. Their connections are kept, because authentication may still be
+    /// in progress.
+    failures: BTreeSet<NodeId>,
+    probes: FuturesUnordered<BoxFuture<'static, (NodeId, ProbeResult)>>,
+    /// The last report for which the heartbeat task was notified.
+    report: ReachabilityReport,
+}
+
+impl Driver {
+    async fn run(mut self) {
+        let mut ticks = interval(millis(SharedConnectivity::TICK_MS));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => self.tick(),
+                Some((id, probed)) = self.probes.next() => self.note(id, probed),
+            }
+            self.publish();
+        }
+    }
+
+    fn tick(&mut self) {
+        let image = self.parts.image.get();
+        let responses = self.parts.replicas.leader_responses();
+        let fetched = |id| responses.get(&id).copied();
+        let has_ended = |id, epoch| self.parts.health.has_ended((id, epoch));
+        let replicas = &self.parts.replicas;
+        let node = replicas.node();
+        let mut rules = replicas.connectivity().state.lock();
+        let due = rules.tick_with(replicas.connectivity().now(), node, &image, &has_ended, &fetched);
+        if rules.heartbeats_are_failing()
+            && let Some(quorum) = &self.parts.quorum
+        {
+            let voters: Vec<NodeId> = quorum.view().voters.iter().map(|voter| voter.id).collect();
+            rules.set_voters(node, &voters);
+        }
+        let newer_than = if rules.heartbeats_are_failing() { image.position.offset } else { Offset::MAX };
+        drop(rules);
+        self.failures.retain(|id| image.broker(*id).is_some());
+        self.connections
+            .retain(|id| due.contains(id) || self.asked.contains(id) || self.failures.contains(id));
+        for id in due {
+            self.send(&image, id, newer_than);
+        }
+    }
+
+    /// Sends a probe, unless one is in flight.
+    fn send(&mut self, image: &Image, id: NodeId, newer_than: Offset) {
+        let replicas = &self.parts.replicas;
+        let Some(peer) = self.connections.to_broker(image, id, &replicas.config().listeners.to_brokers)
+        else {
+            return;
+        };
+        // A slow identity provider does not make the other broker unreachable. A self-fenced broker needs to
+        // authenticate, however, to learn whether the controller has fenced it.
+        if peer.waits_for_credential() && !replicas.is_self_fenced() {
+            replicas.connectivity().state.lock().answered(id);
+        }
+        if self.asked.insert(id) {
+            self.probes
+                .push(probe(peer, replicas.node(), newer_than).map(move |probed| (id, probed)).boxed());
+        }
+    }
+
+    fn note(&mut self, id: NodeId, probed: ProbeResult) {
+        self.asked.remove(&id);
+        self.failures.remove(&id);
+        match probed {
+            Ok(shows_fenced) => {
+                let mut rules = self.parts.replicas.connectivity().state.lock();
+                rules.answered(id);
+                if shows_fenced {
+                    rules.seen_fenced(id);
+                }
+            }
+            Err(error) => {
+                debug!("Broker {id} did not answer a probe: {error}");
+                self.failures.insert(id);
+            }
+        }
+    }
+
+    /// Puts the decisions of the rules into effect.
+    fn publish(&mut self) {
+        let connectivity = self.parts.replicas.connectivity();
+        let report = connectivity.state.lock().report();
+        if report != self.report {
+            self.report = report;
+            connectivity.report_changed.notify_one();
+        }
+        let node = self.parts.replicas.node();
+        let self_fence_reason = connectivity.state.lock().self_fence_reason();
+        match (self_fence_reason, connectivity.set_self_fenced(self_fence_reason.is_some())) {
+            (Some(why), false) => {
+                warn!(
+                    "Broker {node} has fenced itself: it has no session with the controller, and {why}. It \
+                     reports itself as not ready and closes client connections. Check the network between \
+                     this node and the others"
+                );
+                (self.parts.end_requests)();
+            }
+            (None, true) => info!("Broker {node} serves clients again"),
+            _ => {}
+        }
+    }
+}
+
+/// Checks that a broker is alive. Returns true if its metadata has an offset above `newer_than` and shows
+/// `node` as fenced. Kafka's brokers support both requests too.
+async fn probe(peer: Peer, node: NodeId, newer_than: Offset) -> ProbeResult {
+    let mut request = ApiVersionsRequest::default()
+        .with_client_software_name(wire("ottla"))
+        .with_client_software_version(wire(env!("CARGO_PKG_VERSION")));
+    request.unknown_tagged_fields.insert(CONNECTIVITY_TAG, Bytes::from_static(PADDING));
+    let (_, versions) = peer.request(3..=3, |_| request).await?;
+    // The finalized features epoch is the offset of the broker's metadata image.
+    if versions.finalized_features_epoch <= newer_than {
+        return Ok(false);
+    }
+    let cluster = peer.request(0..=0, |_| DescribeClusterRequest::default()).await;
+    Ok(cluster.is_ok_and(|(_, it)| {
+        is_only_others_unfenced(node, it.brokers.iter().map(|one| one.broker_id.0).collect())
+    }))
+}

@@ -1,0 +1,63 @@
+//! Handles OttlaNetwork requests from other nodes and from operators.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::{BoxFuture, join_all};
+use ottla_codec::messages::{OttlaNetworkRequest, OttlaNetworkResponse};
+use ottla_net::peer::{PeerId, PeerState};
+use ottla_report::network::{NodeView, UnreachablePeer};
+use ottla_types::Clock as _;
+use tokio::time::timeout;
+
+use super::NetworkWatch;
+
+/// Timeout for fetching a controller's view. After that, the response to the operator omits that view.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of unreachable peers in a view. Further ones are left out.
+const MAX_UNREACHABLE: usize = 1000;
+
+impl NetworkWatch {
+    /// Answers a request that the caller has authorized.
+    pub fn answer(self: Arc<Self>, request: OttlaNetworkRequest) -> BoxFuture<'static, OttlaNetworkResponse> {
+        Box::pin(async move {
+            let mut views = vec![self.view()];
+            if request.node_id < 0 {
+                // Include the controllers' views, because operators can usually reach only the brokers.
+                let controllers = self.other_controllers();
+                let asked = controllers.iter().map(|one| timeout(VIEW_TIMEOUT, self.ask_view(one)));
+                let answers = join_all(asked).await;
+                views.extend(answers.into_iter().filter_map(|answer| Some(answer.ok()?.ok()??.0)));
+            }
+            OttlaNetworkResponse::default().with_views(serde_json::to_vec(&views).unwrap_or_default().into())
+        })
+    }
+
+    fn view(&self) -> NodeView {
+        let clock = &self.parts.clock;
+        let keeper = clock.corrector();
+        let now = clock.ticks();
+        let peers = self.parts.controllers.network.peers();
+        NodeView {
+            id: self.parts.config.node_id,
+            build: Some(self.parts.build.clone()),
+            machine_ms: clock.machine().at(now).0,
+            confirmed_ms: keeper.confirmed().map(|confirmed| confirmed.at(now).0),
+            skew_ms: keeper.skew_ms(),
+            is_skewed: keeper.is_skewed(),
+            unreachable: peers.into_iter().filter_map(unreachable).take(MAX_UNREACHABLE).collect(),
+        }
+    }
+}
+
+fn unreachable(peer: PeerState) -> Option<UnreachablePeer> {
+    let outage = peer.outage?;
+    let (host, port) = peer.address;
+    Some(UnreachablePeer {
+        id: peer.id.map(PeerId::node),
+        // Only controllers have bootstrap addresses.
+        role: peer.id.map_or("controller", PeerId::role).to_owned(),
+        address: if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") },
+        cause: outage.cause,
+        seconds: outage.duration.as_secs(),
+    })
+}

@@ -1,0 +1,72 @@
+//! Starts and stops a classic group when it is loaded, or converted to or from another group type.
+
+use std::{mem, sync::Arc};
+
+use ottla_state_machine::TimerQueue;
+use ottla_types::ErrorCode;
+
+use super::ClassicGroup;
+use crate::{ClassicGroupState, ClassicTimer, GroupSnapshot, Timer, turn::DecisionContext};
+
+impl ClassicGroup {
+    /// Returns the stable classic group that results from downgrading a consumer group.
+    pub(crate) fn converted(id: Arc<str>, snapshot: &GroupSnapshot) -> Self {
+        Self { is_converted: true, ..Self::restore(id, snapshot) }
+    }
+
+    /// Starts a rebalance without these members.
+    pub(crate) fn rebalance_without(&mut self, turn: &mut DecisionContext<'_, '_>, members: &[Arc<str>]) {
+        for member_id in members {
+            self.remove(turn, member_id);
+        }
+        self.rebalance(turn, "the group has changed to the classic protocol");
+    }
+
+    /// Starts the session timers of all members, and the timer of the current rebalance phase.
+    pub(crate) fn start_timers(&self, turn: &mut DecisionContext<'_, '_>) {
+        for member_id in self.members.keys() {
+            self.restart_session(turn, member_id);
+        }
+        let phase = match self.state {
+            ClassicGroupState::PreparingRebalance => ClassicTimer::Join,
+            _ if !self.pending_syncs.is_empty() || self.state == ClassicGroupState::CompletingRebalance => {
+                ClassicTimer::Sync
+            }
+            _ => return,
+        };
+        turn.timers.set(self.timer(phase), turn.after(self.rebalance_timeout_ms()));
+    }
+
+    pub(crate) fn cancel_timers(&self, timers: &mut TimerQueue<Timer>) {
+        let sessions =
+            self.members.keys().chain(&self.pending_member_ids).cloned().map(ClassicTimer::Session);
+        for timer in sessions.chain([ClassicTimer::Join, ClassicTimer::Sync]) {
+            timers.cancel(&self.timer(timer));
+        }
+    }
+
+    /// Cancels all timers, and fails pending requests with `REBALANCE_IN_PROGRESS` so that their members
+    /// rejoin.
+    pub(crate) fn stop(&mut self, turn: &mut DecisionContext<'_, '_>) {
+        self.cancel_timers(turn.timers);
+        self.pending_member_ids.clear();
+        self.joining = 0;
+        for member in self.members.values_mut() {
+            if let Some(waiting) = mem::take(&mut member.join) {
+                turn.refuse_join(waiting, &member.id, ErrorCode::REBALANCE_IN_PROGRESS);
+            }
+            if let Some(waiting) = mem::take(&mut member.sync) {
+                turn.refuse_sync(waiting, ErrorCode::REBALANCE_IN_PROGRESS);
+                self.pending_syncs.insert(member.id.clone());
+            }
+        }
+    }
+
+    pub(crate) fn on_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ClassicTimer) {
+        match timer {
+            ClassicTimer::Session(member_id) => self.on_session_timeout(turn, member_id),
+            ClassicTimer::Join => self.on_join_timeout(turn),
+            ClassicTimer::Sync => self.on_sync_timeout(turn),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Estimates for the coordinator's memory limit: the size of all groups of a partition, and the size of the
+//! group that a command would create.
+
+use super::Groups;
+use crate::{
+    ClassicCommand, Command, JoinGroup, OffsetCommit, OffsetsCommand,
+    consumer::ConsumerCommand,
+    group::{Group, GroupMembership},
+    memory::{self, GROUP, MEMBER, MEMBER_MAPS},
+    modern::MemberHeartbeat,
+    offsets::first_commit_memory,
+    share::ShareCommand,
+    streams::{StreamsCommand, topology_memory},
+};
+
+impl Groups {
+    pub(super) fn count_memory(&self) -> usize {
+        self.groups.values().map(Group::memory).sum::<usize>() + self.open.memory()
+    }
+
+    /// Estimates the size in bytes of the group that `command` creates, with its first member or offsets.
+    /// Returns 0 for an existing group, which may always grow, because refusing it would stop an application
+    /// that has not caused the shortage.
+    pub(super) fn growth_of(&self, command: &Command) -> usize {
+        match command {
+            Command::Classic(ClassicCommand::Join(join)) => self.growth_of_join(join),
+            Command::Consumer(ConsumerCommand::Heartbeat(beat)) => {
+                self.growth_of_beat(&beat.member, &|| beat.topics.as_deref().map_or(0, memory::texts))
+            }
+            Command::Share(ShareCommand::Heartbeat(beat)) => {
+                self.growth_of_beat(&beat.member, &|| beat.topics.as_deref().map_or(0, memory::texts))
+            }
+            Command::Streams(StreamsCommand::Heartbeat(beat)) => {
+                self.growth_of_beat(&beat.member, &|| beat.topology.as_deref().map_or(0, topology_memory))
+            }
+            Command::Share(ShareCommand::AlterOffsets(alter)) => self.if_new(&alter.group_id, &|| 0),
+            Command::Offsets(OffsetsCommand::Commit(commit)) => self.growth_of_commit(commit),
+            Command::Offsets(OffsetsCommand::TxnCommit(txn)) => self.growth_of_commit(&txn.commit),
+            Command::Offsets(OffsetsCommand::Copy(copy)) => self.growth_of_commit(&copy.commit),
+            _ => 0,
+        }
+    }
+
+    fn growth_of_commit(&self, commit: &OffsetCommit) -> usize {
+        self.if_new(&commit.group_id, &|| first_commit_memory(commit))
+    }
+
+    fn growth_of_join(&self, join: &JoinGroup) -> usize {
+        self.if_new(&join.group_id, &|| {
+            // The client id counts twice, because the member id begins with it.
+            let names = 2 * memory::text(&join.client_id) + memory::texts(&join.group_instance_id);
+            MEMBER_MAPS + MEMBER + names + memory::protocols(&join.protocols)
+        })
+    }
+
+    fn growth_of_beat(&self, member: &MemberHeartbeat, subscription: &dyn Fn() -> usize) -> usize {
+        if !member.joins() {
+            return 0;
+        }
+        self.if_new(&member.group_id, &|| {
+            let ids = memory::text(&member.member_id) + memory::texts(&member.instance_id);
+            MEMBER_MAPS + MEMBER + ids + memory::text(&member.client_id) + subscription()
+        })
+    }
+
+    /// Returns the bytes of a group with this content, or 0 if the group exists.
+    fn if_new(&self, group: &str, content: &dyn Fn() -> usize) -> usize {
+        if self.groups.contains_key(group) { 0 } else { GROUP + memory::text(group) + content() }
+    }
+}
+
+impl Group {
+    fn memory(&self) -> usize {
+        let members = match &self.members {
+            GroupMembership::Classic(group) => group.memory(),
+            GroupMembership::Consumer(group) => group.memory(),
+            GroupMembership::Streams(group) => group.memory(),
+            GroupMembership::Share(group) => group.memory(),
+        };
+        GROUP + memory::text(&self.id) + members + self.offsets.memory()
+    }
+}

@@ -1,0 +1,194 @@
+//! Rolls back decisions whose records the log refuses, and writes tombstones that are missing from the log.
+//!
+//! A decision changes the members of a group before its records are appended (ADR 0030). The [`UndoJournal`]
+//! remembers how to reverse each change, so that the group in memory can be brought back in line with the log
+//! if an append fails.
+
+use std::{collections::HashMap, mem, sync::Arc};
+
+use ottla_state_machine::Ctx;
+use ottla_types::ErrorCode;
+
+use super::{GroupDecision, Groups};
+use crate::{
+    ClassicGroupState, GroupResponse, Record, Timer,
+    group::{Group, GroupMembership},
+    modern::{MAX_INLINE_ASSIGNMENT_SIZE, ModernRecord},
+    turn::{DecisionContext, Undo},
+};
+
+/// Delay in milliseconds before a repair is retried.
+const REPAIR_PAUSE_MS: i64 = 5_000;
+
+/// The undo log of the latest decision, which is used if the log refuses the decision's records.
+#[derive(Clone, Debug, Default)]
+pub(super) struct UndoJournal {
+    pub(super) group: Arc<str>,
+    /// Number of the decision's records.
+    pub(super) records: usize,
+    pub(super) undo: Vec<(usize, Undo)>,
+    /// The members for each [`Undo::Restore`], in the same order.
+    pub(super) replaced: Vec<GroupMembership>,
+    /// The missing tombstones that the decision writes.
+    pub(super) repair: Option<Vec<Record>>,
+}
+
+impl UndoJournal {
+    /// Undoes the changes whose records have the index `first` or a higher one.
+    pub(super) fn undo_from(
+        &mut self,
+        first: usize,
+        groups: &mut HashMap<Arc<str>, Group>,
+        turn: &mut DecisionContext<'_, '_>,
+    ) {
+        let Some(group) = groups.get_mut(&self.group) else { return };
+        let undone = self.undo.split_off(self.undo.partition_point(|(index, _)| *index < first));
+        // A failed request has changed at most a member's profile. Undoing only that must not restart the
+        // group's timers and background work.
+        let is_slight = undone.iter().all(|(_, undo)| {
+            matches!(
+                undo,
+                Undo::Apply(
+                    Record::Consumer(_, ModernRecord::Member(..))
+                        | Record::Streams(_, ModernRecord::Member(..))
+                        | Record::Share(_, ModernRecord::Member(..))
+                )
+            )
+        });
+        let mut ids = Vec::new();
+        let mut is_restored = false;
+        for (_, undo) in undone.into_iter().rev() {
+            match undo {
+                Undo::Apply(record) => {
+                    if let Record::Consumer(_, ModernRecord::Current(id, _))
+                    | Record::Streams(_, ModernRecord::Current(id, _))
+                    | Record::Share(_, ModernRecord::Current(id, _)) = &record
+                    {
+                        ids.push(id.clone());
+                    }
+                    group.members.apply(record);
+                }
+                Undo::Restore => {
+                    let members = self.replaced.pop().expect("each change of type has kept the members");
+                    mem::replace(&mut group.members, members).stop(turn);
+                    is_restored = true;
+                }
+                Undo::Remove => {
+                    group.members.stop(turn);
+                    turn.timers.cancel(&Timer::Expiry(self.group.clone()));
+                    groups.remove(&self.group);
+                    return;
+                }
+            }
+        }
+        match &mut group.members {
+            members if is_restored => {
+                members.start_timers(turn);
+                // The downgrade also canceled the timer that removes inconsistent members.
+                if let GroupMembership::Consumer(restored) = members {
+                    restored.expel_inconsistent(turn);
+                }
+                group.schedule_expiry(turn);
+            }
+            GroupMembership::Consumer(group) if !is_slight => group.resume(turn, &ids),
+            GroupMembership::Streams(group) if !is_slight => group.resume(turn, &ids),
+            GroupMembership::Share(group) if !is_slight => group.resume(turn, &ids),
+            _ => {}
+        }
+    }
+}
+
+impl Groups {
+    /// Undoes the changes whose records the log refused, and turns the responses into errors.
+    pub(super) fn undo(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        decision: GroupDecision,
+        error: ErrorCode,
+    ) -> GroupDecision {
+        let mut turn = self.shared.turn(ctx);
+        turn.answers
+            .extend(decision.responses.into_iter().map(|(token, answer)| (token, answer.failed(error))));
+        if let Some(missing) = self.journal.repair.take() {
+            self.missing_tombstones.insert(self.journal.group.clone(), missing);
+            turn.timers
+                .set(Timer::MissingTombstones(self.journal.group.clone()), turn.after(REPAIR_PAUSE_MS));
+            return turn.finish();
+        }
+        if !self.journal.undo.is_empty() {
+            for (_, answer) in &mut turn.answers {
+                // A new member id is undone too, so the client must not learn it.
+                if let GroupResponse::Join(join) = answer {
+                    join.member_id = Arc::default();
+                }
+            }
+        }
+        if let Some(Record::Share(id, _)) = decision.records.last()
+            && let Some(GroupMembership::Share(group)) =
+                self.groups.get_mut(id).map(|group| &mut group.members)
+        {
+            group.cancel_refused_job(&mut turn, &decision.records, error);
+        }
+        let accepted = self.journal.records.saturating_sub(decision.records.len());
+        let changed_type = self.journal.undo.iter().any(|(_, undo)| matches!(undo, Undo::Restore));
+        self.journal.undo_from(accepted, &mut self.groups, &mut turn);
+        // `UNKNOWN_SERVER_ERROR` is the code for a batch that is too large. If a large assignment was refused
+        // with it, pause reconciliation instead of retrying on every heartbeat.
+        let is_large = |record: &Record| match record {
+            Record::Consumer(_, ModernRecord::Current(_, Some(current))) => {
+                current.assigned.len() > MAX_INLINE_ASSIGNMENT_SIZE
+            }
+            Record::Streams(_, ModernRecord::Current(_, Some(current))) => {
+                current.assigned.len() > MAX_INLINE_ASSIGNMENT_SIZE
+            }
+            Record::Share(_, ModernRecord::Current(_, Some(current))) => {
+                current.assigned.len() > MAX_INLINE_ASSIGNMENT_SIZE
+            }
+            _ => false,
+        };
+        if error == ErrorCode::UNKNOWN_SERVER_ERROR && decision.records.iter().any(is_large) {
+            match self.groups.get_mut(&self.journal.group).map(|group| &mut group.members) {
+                Some(GroupMembership::Consumer(group)) => group.pause(&turn),
+                Some(GroupMembership::Streams(group)) => group.pause(&turn),
+                Some(GroupMembership::Share(group)) => group.pause(&turn),
+                _ => {}
+            }
+        }
+        if !changed_type {
+            for record in &decision.records {
+                if let Record::Group { group, .. } = record
+                    && let Some(GroupMembership::Classic(group)) =
+                        self.groups.get_mut(group).map(|it| &mut it.members)
+                {
+                    group.on_record_refused(&mut turn);
+                }
+            }
+        }
+        turn.finish()
+    }
+
+    /// Writes the missing tombstones for the keys of a group's earlier types. Otherwise these keys would
+    /// bring back old members after compaction, and Kafka could not load the partition.
+    ///
+    /// Kafka rejects a tombstone whose type differs from the group's current type. The current group is
+    /// therefore deleted first, and written again after the missing tombstones.
+    pub(super) fn write_missing_tombstones(&mut self, ctx: &mut Ctx<'_>, id: &Arc<str>) -> GroupDecision {
+        let mut turn = self.shared.turn(ctx);
+        let members = self.groups.get(id).map(|group| &group.members).filter(|it| it.has_records());
+        if matches!(members, Some(GroupMembership::Classic(it)) if !matches!(it.state, ClassicGroupState::Stable | ClassicGroupState::Empty))
+        {
+            // Retry later, because the state of an unfinished rebalance must not be written to the log.
+            turn.timers.set(Timer::MissingTombstones(id.clone()), turn.after(REPAIR_PAUSE_MS));
+        } else if let Some(missing) = self.missing_tombstones.remove(id).filter(|missing| !missing.is_empty())
+        {
+            turn.notes.push(format!(
+                "Deleting {} stale records that group {id} left behind when it changed its type",
+                missing.len()
+            ));
+            turn.records.extend(members.iter().flat_map(|it| it.tombstones()).chain(missing.clone()));
+            turn.records.extend(members.iter().flat_map(|it| it.records()));
+            self.journal = UndoJournal { group: id.clone(), repair: Some(missing), ..UndoJournal::default() };
+        }
+        turn.finish()
+    }
+}

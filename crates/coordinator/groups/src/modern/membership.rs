@@ -1,0 +1,297 @@
+//! Members that join, send heartbeats, leave or time out.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use ottla_types::{ApiError, ErrorCode};
+
+use super::{
+    CurrentAssignment, GroupTypeRules, JOIN_EPOCH, LEAVE_EPOCH, MemberHeartbeat, MemberHeartbeatResult,
+    MemberMetadata, ModernGroup, ModernRecord, STATIC_LEAVE_EPOCH, TargetEpoch,
+};
+use crate::{GroupType, turn::DecisionContext};
+
+/// The way in which a member joins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JoinProtocol {
+    /// By a heartbeat. A static member must wait until its instance id is released.
+    Heartbeat,
+    /// By JoinGroup. A static member fences its predecessor.
+    Classic,
+}
+
+impl MemberHeartbeat {
+    /// Checks that the ids in the request are not blank. This applies to all group types.
+    pub(crate) fn check_names(&self, needs_member_id: bool) -> Result<(), ApiError> {
+        // Kafka uses Java's `trim`, which also removes control characters.
+        let is_blank = |text: &str| text.chars().all(|char| char <= ' ');
+        let problem = if needs_member_id && is_blank(&self.member_id) {
+            "MemberId can't be empty."
+        } else if is_blank(&self.group_id) {
+            "GroupId can't be empty."
+        } else if self.instance_id.as_deref().is_some_and(is_blank) {
+            "InstanceId can't be empty."
+        } else if self.rack_id.as_deref().is_some_and(is_blank) {
+            "RackId can't be empty."
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::new(ErrorCode::INVALID_REQUEST, problem))
+    }
+
+    /// Checks the fields that consumer groups and Streams groups have.
+    pub(crate) fn check(&self, needs_member_id: bool) -> Result<(), ApiError> {
+        self.check_names(needs_member_id)?;
+        let problem = if self.joins() && self.rebalance_timeout_ms.is_none() {
+            "RebalanceTimeoutMs must be provided in first request."
+        } else if self.member_epoch == STATIC_LEAVE_EPOCH && self.instance_id.is_none() {
+            "InstanceId can't be null."
+        } else {
+            return Ok(());
+        };
+        Err(ApiError::new(ErrorCode::INVALID_REQUEST, problem))
+    }
+
+    pub(crate) fn joins(&self) -> bool {
+        self.member_epoch == JOIN_EPOCH
+    }
+
+    pub(crate) fn leaves(&self) -> bool {
+        matches!(self.member_epoch, LEAVE_EPOCH | STATIC_LEAVE_EPOCH)
+    }
+
+    /// Returns the response to a heartbeat with which the member leaves the group.
+    pub(crate) fn leave_response<K: GroupTypeRules>(&self) -> MemberHeartbeatResult<K> {
+        let member_id = self.member_id.clone();
+        let member_epoch = self.member_epoch;
+        MemberHeartbeatResult { member_id, member_epoch, heartbeat_interval_ms: 0, assignment: None }
+    }
+}
+
+impl<K: GroupTypeRules> ModernGroup<K> {
+    /// Returns the member of an instance id.
+    pub(crate) fn static_member(&self, instance_id: Option<&Arc<str>>) -> Option<&Arc<str>> {
+        self.statics.get(instance_id?)
+    }
+
+    /// Returns a member's profile. With an instance id, `member_id` must be the member of that instance.
+    pub(crate) fn check_member(
+        &self,
+        member_id: &str,
+        instance_id: Option<&Arc<str>>,
+    ) -> Result<&MemberMetadata<K>, ErrorCode> {
+        match (instance_id, self.static_member(instance_id)) {
+            (Some(_), None) => Err(ErrorCode::UNKNOWN_MEMBER_ID),
+            (_, Some(owner)) if **owner != *member_id => Err(ErrorCode::FENCED_INSTANCE_ID),
+            _ => self.profiles.get(member_id).map(|profile| &**profile).ok_or(ErrorCode::UNKNOWN_MEMBER_ID),
+        }
+    }
+
+    /// Runs [`check_member`](Self::check_member) for a heartbeat, and adds the error message for its
+    /// response.
+    fn find(&self, member: &MemberHeartbeat) -> Result<(), ApiError> {
+        let id = &member.member_id;
+        let instance_id = member.instance_id.as_ref();
+        let Err(code) = self.check_member(id, instance_id) else { return Ok(()) };
+        let message = match (instance_id, self.static_member(instance_id)) {
+            (Some(instance), Some(owner)) => {
+                format!("Static member {id} with instance id {instance} was fenced by member {owner}.")
+            }
+            (Some(instance), None) => format!("Instance id {instance} is unknown."),
+            (None, _) => format!("Member {id} is not a member of group {}.", self.id),
+        };
+        Err(ApiError::new(code, message))
+    }
+
+    /// Validates the member id and epoch of a heartbeat, or prepares the join of a member.
+    pub(crate) fn admit(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        member: &MemberHeartbeat,
+        owned: Option<&BTreeSet<K::Assignable>>,
+    ) -> Result<(), ApiError> {
+        self.check_no_expulsion(turn)?;
+        // Epoch 0 is accepted in every state (KAFKA-19233).
+        if member.joins() {
+            return self.prepare_join(turn, member, JoinProtocol::Heartbeat);
+        }
+        self.find(member)?;
+        let current = self.current(&member.member_id);
+        let sent = member.member_epoch;
+        // Accept the previous epoch, because the response with the new epoch may have been lost.
+        let has_missed_response = sent == current.previous_epoch
+            && sent < current.epoch
+            && owned.is_some_and(|owned| owned.iter().all(|item| current.assigned.contains_key(item)));
+        if sent == current.epoch || has_missed_response {
+            return Ok(());
+        }
+        let previous = match K::TYPE == GroupType::Share && sent < current.epoch {
+            true => format!(", and it does not match the previous member epoch ({})", current.previous_epoch),
+            false => String::new(),
+        };
+        let message = format!(
+            "The {} group member has a {} member epoch ({sent}) than the one known by the group coordinator \
+             ({}){previous}. The member must abandon all its partitions and rejoin.",
+            K::TYPE.name(),
+            if sent > current.epoch { "greater" } else { "smaller" },
+            current.epoch
+        );
+        Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
+    }
+
+    /// Checks that the group may have one more member.
+    fn check_size(&self, turn: &DecisionContext<'_, '_>, member: &MemberHeartbeat) -> Result<(), ApiError> {
+        let max = K::config(turn.config).max_size;
+        let is_known = self.profiles.contains_key(&member.member_id)
+            || self.static_member(member.instance_id.as_ref()).is_some();
+        if is_known || self.len() < max {
+            return Ok(());
+        }
+        let message =
+            format!("The {} group has reached its maximum capacity of {max} members.", K::TYPE.name());
+        Err(ApiError::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message))
+    }
+
+    /// Prepares a join. A static member takes over the assignment of its predecessor.
+    pub(crate) fn prepare_join(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        member: &MemberHeartbeat,
+        admission: JoinProtocol,
+    ) -> Result<(), ApiError> {
+        self.check_size(turn, member)?;
+        let new = &member.member_id;
+        let old = self.static_member(member.instance_id.as_ref()).filter(|old| *old != new);
+        let Some((old, profile)) = old.and_then(|old| self.profiles.get_key_value(old)) else {
+            return Ok(());
+        };
+        let current = self.current(old);
+        let old = old.clone();
+        let profile = profile.clone();
+        let is_released = current.epoch == STATIC_LEAVE_EPOCH || K::classic_session_ms(&profile).is_some();
+        if !is_released && admission == JoinProtocol::Heartbeat {
+            let message = format!(
+                "Static member {new} with instance id {} cannot join the group because the instance id is owned by \
+                 {old} member.",
+                member.instance_id.as_deref().unwrap_or_default()
+            );
+            return Err(ApiError::new(ErrorCode::UNRELEASED_INSTANCE_ID, message));
+        }
+        if self.profiles.contains_key(new) {
+            self.remove(turn, std::slice::from_ref(new), "it has joined with another instance id");
+        }
+        turn.notes.push(format!("Static member {new} replaces member {old} in group {}", self.id));
+        let target = self.targets.get(&old).cloned().unwrap_or_default();
+        let current = CurrentAssignment {
+            epoch: JOIN_EPOCH,
+            previous_epoch: JOIN_EPOCH,
+            ..CurrentAssignment::clone(&current)
+        };
+        self.erase(turn, &old);
+        self.put(turn, ModernRecord::Member(new.clone(), Some(profile)));
+        self.put(turn, ModernRecord::Target(new.clone(), Some(target)));
+        self.put(turn, ModernRecord::Current(new.clone(), Some(Arc::new(current))));
+        // The predecessor's target could not be checked when the group was loaded, because a static member
+        // that has left temporarily has no epoch.
+        self.replace_lost_target(turn, new);
+        // A running assignment computation still uses the old member id.
+        self.is_job_stale = true;
+        Ok(())
+    }
+
+    /// Updates the member's profile from a heartbeat. If the profile has changed, returns the previous one,
+    /// which is empty for a new member.
+    pub(crate) fn update(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        member: &MemberHeartbeat,
+        change: impl FnOnce(&mut K::Details),
+    ) -> Option<Arc<MemberMetadata<K>>> {
+        let former = self.profiles.get(&member.member_id).cloned();
+        let mut profile = former.as_deref().cloned().unwrap_or_default();
+        profile.instance_id = member.instance_id.clone().or(profile.instance_id);
+        profile.rack_id = member.rack_id.clone().or(profile.rack_id);
+        profile.rebalance_timeout_ms = member.rebalance_timeout_ms.unwrap_or(profile.rebalance_timeout_ms);
+        profile.client_id = member.client_id.clone();
+        profile.client_host = member.client_host.clone();
+        change(&mut profile.details);
+        if former.as_deref() == Some(&profile) {
+            return None;
+        }
+        if former.is_none() {
+            turn.notes.push(format!(
+                "Member {} joins the {} group {}",
+                member.member_id,
+                K::TYPE.name(),
+                self.id
+            ));
+        }
+        self.put(turn, ModernRecord::Member(member.member_id.clone(), Some(Arc::new(profile))));
+        Some(former.unwrap_or_default())
+    }
+
+    /// Restarts the member's session, and returns the response to its heartbeat.
+    pub(crate) fn complete_heartbeat(
+        &self,
+        turn: &mut DecisionContext<'_, '_>,
+        id: &Arc<str>,
+        tells_assignment: bool,
+    ) -> MemberHeartbeatResult<K> {
+        self.restart_session(turn, id);
+        let current = self.current(id);
+        let own_interval = turn.cluster.group_value(&self.id, K::KEYS.heartbeat_interval);
+        MemberHeartbeatResult {
+            member_id: id.clone(),
+            member_epoch: current.epoch,
+            heartbeat_interval_ms: K::config(turn.config).heartbeat_interval_ms.with_override(own_interval),
+            assignment: tells_assignment.then_some(current),
+        }
+    }
+
+    /// Handles a heartbeat with which the member leaves. Returns true if the caller must remove the member. A
+    /// static member that leaves temporarily keeps its assignment until its session expires.
+    pub(crate) fn leave(
+        &mut self,
+        turn: &mut DecisionContext<'_, '_>,
+        member: &MemberHeartbeat,
+    ) -> Result<bool, ApiError> {
+        let id = &member.member_id;
+        self.check_no_expulsion(turn)?;
+        self.find(member)?;
+        if member.member_epoch != STATIC_LEAVE_EPOCH {
+            return Ok(true);
+        }
+        let mut current =
+            CurrentAssignment { epoch: STATIC_LEAVE_EPOCH, ..CurrentAssignment::clone(&self.current(id)) };
+        current.revoking.clear();
+        // The successor starts with epoch 0 and must be able to commit these partitions, so reset their
+        // assignment epochs.
+        current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
+        turn.notes.push(format!("Static member {id} has temporarily left group {}", self.id));
+        self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
+        Ok(false)
+    }
+
+    /// Removes members, and bumps the group epoch.
+    pub(crate) fn remove(&mut self, turn: &mut DecisionContext<'_, '_>, ids: &[Arc<str>], reason: &str) {
+        for id in ids {
+            turn.notes.push(format!("Removing member {id} from group {}, because {reason}", self.id));
+            self.erase(turn, id);
+        }
+        let topics_hash = K::clean_up(self, turn, ids);
+        let metadata = self.epoch.as_ref().map(|epoch| epoch.metadata.clone()).unwrap_or_default();
+        self.next_epoch(turn, topics_hash, metadata);
+        if self.is_empty() {
+            self.put(
+                turn,
+                ModernRecord::TargetEpoch(Some(TargetEpoch { epoch: self.group_epoch(), computed_at_ms: 0 })),
+            );
+            self.is_job_stale = true;
+        }
+        turn.check_expiry_within(&self.id, 0);
+    }
+
+    fn erase(&mut self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
+        Self::member_tombstones(id).into_iter().for_each(|tombstone| self.put(turn, tombstone));
+        self.cancel_timers(turn, id);
+    }
+}

@@ -1,0 +1,246 @@
+//! Checks of mirror topics within one cluster: clients write only in leader epochs in which the topic is
+//! writable, and leaders truncate only records that the operator has agreed to discard. `pair/checks.rs`
+//! compares the two clusters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_config::mirror::TOPIC;
+use ottla_groups::Record;
+use ottla_storage_core::TransactionOutcome;
+use ottla_types::{LeaderEpoch, MirrorState, NodeId, OFFSETS_TOPIC, Offset, TopicPartitionId};
+
+use super::{Disks, Oracle, Violation, compaction::has_removed, partition::PartitionHistory, violation};
+use crate::{
+    log::{Batch, Log, Payload, RecordId},
+    mirroring::{MirrorEvent, is_mirrored},
+};
+
+/// The effects of mirrors on one partition.
+#[derive(Default)]
+pub(super) struct MirrorHistory {
+    /// The leader epochs in which the metadata has allowed writes.
+    pub(super) writable: BTreeSet<LeaderEpoch>,
+    /// The leader epochs in which the topic was in the state `Starting`, where it still accepts the markers
+    /// of its last transactions.
+    starting: BTreeSet<LeaderEpoch>,
+    /// The first offset and the highest leader epoch of each truncation that the operator has approved.
+    consents: Vec<(Offset, LeaderEpoch)>,
+    /// Records that a leader has truncated with the operator's approval. They no longer count as committed,
+    /// although a later leader may still have them below its high watermark.
+    released: Vec<(Offset, RecordId)>,
+    /// The content ids of the batches that were fetched from the source cluster, whose oracle has already
+    /// checked their sequence numbers.
+    pub(super) copied: BTreeSet<u64>,
+    /// The first leader that has fetched each batch from the source, by base offset and leader epoch.
+    fetched_by: BTreeMap<(Offset, LeaderEpoch), NodeId>,
+    /// Gaps that were mirrored from the source cluster, whose oracle has already checked the loss of those
+    /// records.
+    pub(super) gaps: BTreeSet<Offset>,
+}
+
+impl PartitionHistory {
+    /// True if this record has come from the source, and the leader of `epoch` has committed it.
+    ///
+    /// A replica that is ahead of a new leader is told to truncate. Before it does so, that leader can fetch
+    /// the same records from the source again and commit them without this replica.
+    pub(super) fn is_fetched_in(&self, epoch: LeaderEpoch, (offset, entry): (Offset, RecordId)) -> bool {
+        self.copies.copied.contains(&entry.content)
+            && self.committed.get(offset as usize) == Some(&(entry, epoch))
+    }
+
+    /// True if the topic was read-only between the committed record at `offset` and this leader epoch.
+    ///
+    /// A real producer would have dropped its batches in that period, because the error is not retriable. The
+    /// simulated producer keeps retrying.
+    pub(super) fn was_read_only_since(&self, offset: Offset, epoch: LeaderEpoch) -> bool {
+        let written = self.committed.get(offset as usize).map(|(entry, _)| entry.leader_epoch);
+        written
+            .is_some_and(|written| self.copies.starting.iter().any(|start| (written..epoch).contains(start)))
+    }
+
+    /// Lowers the high watermark `end` to exclude any `released` records directly below it.
+    pub(super) fn without_released(&self, log: &Log, mut end: Offset) -> Offset {
+        let released = &self.copies.released;
+        while !released.is_empty()
+            && released.contains(&(end - 1, log.entry(end - 1).unwrap_or(RecordId::GAP)))
+        {
+            end -= 1;
+        }
+        end
+    }
+
+    fn fetched_from_source(&mut self, node: NodeId, log: &Log, offset: Offset) {
+        let copies = &mut self.copies;
+        let is_gap = |at: &Offset| log.entry(*at).is_none();
+        for gap in (0..offset).rev().take_while(is_gap) {
+            copies.gaps.insert(gap);
+            copies.released.retain(|released| *released != (gap, RecordId::GAP));
+        }
+        let entry = log.entry(offset).unwrap_or(RecordId::GAP);
+        copies.copied.insert(entry.content);
+        copies.released.retain(|(at, it)| (at - it.index, RecordId { index: 0, ..*it }) != (offset, entry));
+        // Two leaders can fetch the same batch. It is then on two disks, although no follower has fetched it.
+        if *copies.fetched_by.entry((offset, entry.leader_epoch)).or_insert(node) != node {
+            self.durability.copied(offset, entry.leader_epoch);
+        }
+    }
+
+    fn release(&mut self, removed: &[(Offset, RecordId)]) {
+        let Some(&(from, _)) = removed.first() else { return };
+        // A deposed leader may truncate long after its successors have committed other records at these
+        // offsets.
+        let mut committed = (0..).zip(&self.committed).skip(from as usize);
+        if committed.all(|(offset, (entry, _))| removed.contains(&(offset, *entry))) {
+            self.committed.truncate(from as usize);
+            self.durability.lost_from(from, from);
+            self.producers.clear();
+            self.copies.released.extend(removed);
+            removed.iter().for_each(|(offset, entry)| self.unclean.note_lost(*offset, *entry));
+        }
+    }
+}
+
+impl Oracle {
+    /// True if the topic exists, and the committed metadata lets clients write to it.
+    pub(crate) fn is_writable(&self, topic: &str) -> bool {
+        self.image.topic(topic).is_some()
+            && self.mirror_state(topic).is_none_or(|state| state == MirrorState::Stopped)
+    }
+
+    fn mirror_state(&self, topic: &str) -> Option<MirrorState> {
+        TOPIC.get(self.image.topic_config(topic)).expect("one version").map(|mirror| mirror.state)
+    }
+
+    /// True if this cluster has owned the partition in that leader epoch.
+    pub(crate) fn is_own_epoch(&self, tp: TopicPartitionId, epoch: LeaderEpoch) -> bool {
+        let copies = self.partitions.get(&tp).map(|history| &history.copies);
+        copies.is_some_and(|it| it.writable.contains(&epoch) || it.starting.contains(&epoch))
+    }
+
+    pub(super) fn is_mirrored(&self, tp: TopicPartitionId) -> bool {
+        self.variant.mirrors && self.image.topic_by_id(tp.topic).is_some_and(|it| is_mirrored(&it.name))
+    }
+
+    /// Returns the id of a partition that exists.
+    pub(crate) fn id_of(&self, topic: &str, partition: i32) -> TopicPartitionId {
+        TopicPartitionId { topic: self.image.topic(topic).expect("the topic exists").id, partition }
+    }
+
+    pub(super) fn note_writable_epochs(&mut self) {
+        for topic in self.image.topics.iter() {
+            let is_starting = self.mirror_state(&topic.name) == Some(MirrorState::Starting);
+            if is_starting || self.is_writable(&topic.name) {
+                for (partition, assigned) in topic.iter() {
+                    let tp = TopicPartitionId { topic: topic.id, partition };
+                    let copies = &mut self.partitions.entry(tp).or_default().copies;
+                    let epochs = if is_starting { &mut copies.starting } else { &mut copies.writable };
+                    epochs.insert(assigned.leader_epoch);
+                }
+            }
+        }
+    }
+
+    /// Records that the operator agrees to discard the records from `offset` on, up to this leader epoch.
+    pub(crate) fn consents(&mut self, tp: TopicPartitionId, offset: Offset, epoch: LeaderEpoch) {
+        self.partitions.entry(tp).or_default().copies.consents.push((offset, epoch));
+    }
+
+    pub(super) fn mirrored(
+        &mut self,
+        node: NodeId,
+        (tp, epoch): (TopicPartitionId, LeaderEpoch),
+        event: &MirrorEvent,
+        disks: &Disks<'_>,
+    ) -> Result<(), Violation> {
+        let history = self.partitions.entry(tp).or_default();
+        match event {
+            MirrorEvent::Written { is_marker: true } if history.copies.starting.contains(&epoch) => {}
+            MirrorEvent::Written { .. } if history.copies.writable.contains(&epoch) => {}
+            MirrorEvent::Written { .. } => {
+                violation(
+                    "copy-refuses-writes",
+                    format!("{tp:?}: node {node} takes a write in epoch {epoch}"),
+                )?;
+            }
+            MirrorEvent::Copied(offset) => {
+                if let Some(log) = disks.log(node, tp) {
+                    history.fetched_from_source(node, log, *offset);
+                }
+            }
+            MirrorEvent::Truncated(removed) => {
+                let consents = &history.copies.consents;
+                let is_given_up = |(offset, entry): &(Offset, RecordId)| {
+                    consents.iter().any(|(from, last)| from <= offset && entry.leader_epoch <= *last)
+                };
+                if let Some(record) = removed.iter().find(|it| !is_given_up(it)) {
+                    violation("cuts-need-consent", format!("{tp:?}: node {node} removes {record:?}"))?;
+                }
+                history.release(removed);
+                // A mirrored partition can jump to the source's log start offset before it has fetched any
+                // batch.
+                history.copies.gaps.extend(0..disks.log(node, tp).map_or(0, Log::start));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the batches that are committed now, in order.
+    pub(crate) fn committed_batches(&self, topic: &str, partition: i32) -> Vec<&Batch> {
+        let Some(history) = self.partitions.get(&self.id_of(topic, partition)) else { return Vec::new() };
+        let batches = history.batches.iter().map(|batch| (batch.info.base_offset, batch));
+        let present = batches
+            .filter(|(base, it)| history.committed.get(*base as usize).map(|it| it.0) == it.entry(*base));
+        present.collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// Returns the number of allowed losses in a partition that may have included synced records.
+    pub(crate) fn synced_losses(&self, topic: &str, partition: i32) -> usize {
+        let is_possible =
+            self.variant.unclean || self.variant.replaces_disks || self.variant.ends_recovery_wait;
+        let history = self.partitions.get(&self.id_of(topic, partition));
+        history.map_or(0, |it| if is_possible { it.unclean.epochs.len() } else { 0 })
+    }
+
+    /// Returns the last of the [`commits`](Self::commits). Returns `None` if compaction has removed that
+    /// commit from a log and an allowed loss has destroyed the one that replaced it, because the group may
+    /// then have no committed offset at all.
+    pub(crate) fn last_commit(&self, index: i32, disks: &Disks<'_>) -> Option<(u64, Offset)> {
+        let last = self.commits(index).pop()?;
+        let tp = self.id_of(OFFSETS_TOPIC, 0);
+        let present = self.committed_batches(OFFSETS_TOPIC, 0);
+        let batch = present.iter().find(|it| it.content_id == last.0)?;
+        let record = (batch.info.base_offset, batch.entry(batch.info.base_offset)?);
+        let replicas = &self.image.partition_by_id(tp.topic, tp.partition)?.replicas;
+        let is_removed =
+            replicas.iter().filter_map(|it| disks.log(*it, tp)).any(|log| has_removed(log, record));
+        let is_lost = |it: &Batch| present.iter().all(|other| other.content_id != it.content_id);
+        let mut later = self.partitions.get(&tp)?.batches.iter().skip_while(|it| it.content_id != last.0);
+        let has_lost_later = later.any(|it| offsets_in(it, index).next().is_some() && is_lost(it));
+        (!is_removed || !has_lost_later).then_some(last)
+    }
+
+    /// Returns the offset commits of the run's only group for partition `index`, in log order. Each consists
+    /// of the content id of its batch and the committed offset.
+    pub(crate) fn commits(&self, index: i32) -> Vec<(u64, Offset)> {
+        let mut outcomes = BTreeMap::new();
+        let mut commits = Vec::new();
+        for batch in self.committed_batches(OFFSETS_TOPIC, 0).into_iter().rev() {
+            let producer = batch.info.producer_id;
+            outcomes.extend(batch.end().map(|end| (producer, end.marker)));
+            if !batch.info.transactional || outcomes.get(&producer) == Some(&TransactionOutcome::Commit) {
+                commits.extend(offsets_in(batch, index).map(|offset| (batch.content_id, offset)));
+            }
+        }
+        commits.reverse();
+        commits
+    }
+}
+
+/// Returns the offsets that a batch of `__consumer_offsets` commits for partition `index`.
+fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = Offset> {
+    let records = if let Payload::Records(records) = &*batch.payload { &records[..] } else { &[] };
+    records.iter().filter_map(move |(key, value)| match Record::decode(key, value.as_deref()) {
+        Ok(Some(Record::Offset { partition, value, .. })) if partition == index => Some(value.offset),
+        _ => None,
+    })
+}

@@ -1,0 +1,110 @@
+//! Decides from the brokers' responses how the cutover of each topic continues. The `topics` arguments must
+//! have been read from the metadata before the queries were sent.
+
+use std::collections::BTreeSet;
+
+use ottla_mirror_state::stored::MirroredTopic;
+use ottla_types::{LeaderEpoch, MirrorState, Offset};
+
+use crate::{Status, TopicStatus};
+
+/// The stopping topics, split by whether their logs still reach the end offsets that the drain stored.
+///
+/// Cutover markers would prevent a topic from being mirrored again if its cutover is canceled, so no leader
+/// writes one before all leaders have reported.
+#[derive(Debug, Default)]
+pub struct DrainCheck {
+    /// The topics that have lost records since their drain, each with its first local leader epoch, for
+    /// `Cancel`.
+    pub shortened: Vec<(String, LeaderEpoch)>,
+    /// The topics for `EndCopy`.
+    pub intact: BTreeSet<String>,
+}
+
+impl DrainCheck {
+    /// Evaluates the merged responses to `Describe`.
+    pub fn of(topics: &[MirroredTopic], answers: &Status) -> Self {
+        let mut compared = Self::default();
+        for copy in topics.iter().filter(|copy| copy.state == MirrorState::Stopping) {
+            let name = copy.topic.name.to_string();
+            match current_leaders(copy, answers) {
+                Some((leaders, epoch)) if is_shortened(copy, leaders) => {
+                    compared.shortened.push((name, epoch))
+                }
+                None if !copy.drained_ends.is_empty() => {}
+                _ => drop(compared.intact.insert(name)),
+            }
+        }
+        compared
+    }
+}
+
+/// The topics whose leaders have all completed `EndCopy`.
+#[derive(Debug, Default)]
+pub struct SealedTopics {
+    /// The ends of their partitions, for `LowerOffsets`.
+    pub ends: Vec<(String, i32, Offset)>,
+    /// The topics for `Finish`, each with its first local leader epoch. Only valid after all responses to
+    /// `LowerOffsets` have been passed to [`lowered`](Self::lowered).
+    pub ready: Vec<(String, LeaderEpoch)>,
+}
+
+impl SealedTopics {
+    /// Evaluates the merged responses to `EndCopy`.
+    pub fn of(topics: &[MirroredTopic], answers: &Status) -> Self {
+        let mut ended = Self::default();
+        for copy in topics.iter().filter(|copy| copy.state == MirrorState::Stopping) {
+            let Some((leaders, epoch)) = current_leaders(copy, answers) else { continue };
+            if leaders.all(|it| it.is_complete) && !is_shortened(copy, leaders) {
+                let name = copy.topic.name.to_string();
+                ended.ends.extend((0..).zip(leaders.ends()).map(|(index, end)| (name.clone(), index, end)));
+                ended.ready.push((name, epoch));
+            }
+        }
+        ended
+    }
+
+    /// Evaluates the merged responses to one `LowerOffsets`.
+    ///
+    /// # Errors
+    /// The reason why no topic may become writable yet.
+    pub fn lowered(&mut self, answers: &Status) -> Result<(), String> {
+        if !answers.covers_all_groups() {
+            return Err("a group coordinator of this cluster is not ready".to_owned());
+        }
+        // A broker that has not seen the cutover yet may still copy offsets.
+        self.ready
+            .retain(|(name, _)| answers.topics.get(name).is_some_and(|it| !it.state().precedes_cutover()));
+        Ok(())
+    }
+}
+
+/// Returns the leaders' reports about a topic and its first local leader epoch, if all leaders have seen its
+/// cutover.
+fn current_leaders<'a>(copy: &MirroredTopic, answers: &'a Status) -> Option<(&'a TopicStatus, LeaderEpoch)> {
+    let leaders = answers.topics.get(&*copy.topic.name)?;
+    copy.own_epoch.filter(|epoch| are_current(leaders, *epoch)).map(|epoch| (leaders, epoch))
+}
+
+fn are_current(leaders: &TopicStatus, own_epoch: LeaderEpoch) -> bool {
+    // A leader with a lower epoch is reporting an earlier cutover that was canceled, and may resume
+    // mirroring.
+    leaders.state() == MirrorState::Stopping && leaders.lowest(|it| Some(it.leader_epoch)) >= Some(own_epoch)
+}
+
+fn is_shortened(copy: &MirroredTopic, leaders: &TopicStatus) -> bool {
+    leaders.ends().into_iter().zip(&copy.drained_ends).any(|(end, drained)| end < *drained)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PartitionStatus;
+
+    #[test]
+    fn waits_when_a_leader_reports_an_earlier_cutover() {
+        let leader = |leader_epoch| Some(PartitionStatus { leader_epoch, ..PartitionStatus::default() });
+        let leaders = TopicStatus { state: "STOPPING".into(), partitions: vec![leader(30), leader(10)] };
+        assert_eq!([10, 30].map(|own_epoch| are_current(&leaders, own_epoch)), [true, false]);
+    }
+}

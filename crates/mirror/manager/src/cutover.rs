@@ -1,0 +1,206 @@
+//! Performs a cutover, which makes mirror topics writable. Each step can be repeated, even by another leader
+//! or by another coordinating broker (the active one with the lowest id).
+//!
+//! 1. The leaders write their cutover markers, and wait until their logs are replicated and synced.
+//! 2. The group coordinators lower the committed offsets that are beyond the mirrored records.
+//! 3. The controller makes the topic writable.
+//!
+//! A planned cutover is canceled before the first step if a log has become shorter since the drain.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_client::OffsetSpec;
+use ottla_mirror_core::{
+    Action, Note, Status,
+    cutover::{DrainCheck, SealedTopics},
+};
+use ottla_mirror_state::{
+    MirrorChange,
+    stored::{self, MirroredTopic},
+};
+use ottla_replica_manager::PendingAck;
+use ottla_service::block_in_place;
+use ottla_types::{Backoff, MirrorState, Offset, TopicPartition};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::{
+    link::{LedPartition, MirrorLink},
+    requests::MAX_PARTITIONS,
+    source::SourceMetadata,
+};
+
+/// Backoff before the steps are repeated.
+const RETRY: Backoff = Backoff::from_millis(20, 1_000);
+/// Maximum number of topics in one round of the steps. Longer lists are split.
+const MAX_TOPICS: usize = 1_000;
+/// Timeout for syncs and for replication to the followers. A slower partition is reported as incomplete.
+pub(crate) const DURABILITY_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl MirrorLink {
+    pub(crate) async fn finish_cutovers(self: Arc<Self>) {
+        let mut images = self.parts.image.watch();
+        loop {
+            let configs = images.get().configs.clone();
+            let mut pause = RETRY;
+            let mut last_error = None;
+            while self.topics().iter().any(|topic| topic.state == MirrorState::Stopping) {
+                if self.is_coordinating_broker()
+                    && let Err(text) = Box::pin(self.finish_ready()).await
+                    && last_error.replace(text.clone()) != last_error
+                {
+                    warn!("The cutover of the mirror {} is waiting: {text}", self.name);
+                }
+                sleep(pause.next_wait()).await;
+            }
+            images.until(|image| !Arc::ptr_eq(&configs, &image.configs)).await;
+        }
+    }
+
+    /// Makes those topics writable whose leaders are all ready.
+    async fn finish_ready(&self) -> Result<(), String> {
+        let mut topics = self.topics();
+        topics.retain(|topic| topic.state == MirrorState::Stopping);
+        let mut outcome = Ok(());
+        for topics in topics.chunks(MAX_TOPICS) {
+            outcome = outcome.and(self.finish_some(topics).await);
+        }
+        outcome
+    }
+
+    async fn finish_some(&self, topics: &[MirroredTopic]) -> Result<(), String> {
+        let DrainCheck { shortened, intact } = DrainCheck::of(
+            topics,
+            &self.merge_other_brokers(self.partition_report(), Action::Describe).await,
+        );
+        for (topic, epoch) in &shortened {
+            self.alter(MirrorChange::Cancel(topic.clone(), *epoch)).await?;
+            warn!(
+                "The mirror {} copies {topic} again, because this cluster has lost records during the \
+                 planned cutover. Repeat --stop --drain, unless it is still running",
+                self.name
+            );
+        }
+        let others = self.merge_other_brokers(self.empty_report(), Action::EndCopy(intact.clone()));
+        let (own, mut answers) = tokio::join!(self.end_copies(&intact), others);
+        answers.merge(own);
+        let mut ended = SealedTopics::of(topics, &answers);
+        for ends in std::mem::take(&mut ended.ends).chunks(MAX_PARTITIONS) {
+            let own = self.lower_offsets(ends).await;
+            ended.lowered(&self.merge_other_brokers(own, Action::LowerOffsets(ends.to_vec())).await)?;
+        }
+        for topics in ended.ready.chunks(MAX_PARTITIONS) {
+            self.alter(MirrorChange::Finish(topics.to_vec())).await?;
+            info!(
+                "The mirror {} has made topics writable: {}, such as {}",
+                self.name,
+                topics.len(),
+                topics[0].0
+            );
+        }
+        answers.notes.pop_first().map_or(Ok(()), |note| Err(note.text))
+    }
+
+    /// Writes the cutover markers to the partitions of these stopping topics that this broker leads.
+    pub(crate) async fn end_copies(&self, names: &BTreeSet<String>) -> Status {
+        let old_ids = stored::old_producer_ids(&self.parts.image.get());
+        let mut topics = self.topics();
+        topics.retain(|topic| topic.state == MirrorState::Stopping && names.contains(&*topic.topic.name));
+        let end_copy = |topic: &MirroredTopic, led: Arc<LedPartition>| {
+            let name = led.replica.name();
+            let view =
+                Some(led.replica.view()).filter(|it| !topic.lacks_drained(name.partition, it.log_end))?;
+            let mut aborted = |first, producer| {
+                warn!(
+                    "The cutover has aborted the transaction of producer {producer} in {name}, from offset \
+                     {first} on"
+                );
+                led.aborted.lock().push((first, producer));
+            };
+            led.replica.write_cutover_markers(old_ids, &mut aborted).ok()?;
+            Some((name.clone(), led.replica.make_mirrored_log_durable(view.leader_epoch)?))
+        };
+        let pending_acks = block_in_place(|| {
+            topics
+                .iter()
+                .flat_map(|topic| self.led_in(topic).into_iter().filter_map(|led| end_copy(topic, led)))
+                .collect()
+        });
+        self.await_durable(pending_acks).await
+    }
+
+    /// Compares the partitions that this broker leads with the source's current end offsets.
+    pub(crate) async fn measure(&self) -> Result<Status, String> {
+        let view = self.refresh().await?;
+        let ends = self.source_ends(&view, |_| true).await;
+        let topics = ends.iter().map(|(led, _)| led.replica.name().topic.clone()).collect();
+        let doubt = Box::pin(view.confirm(&topics)).await.err();
+        let pending_acks = ends.into_iter().filter_map(|(led, end)| {
+            let local = Some(led.replica.view()).filter(|it| it.leads_copy && it.log_end == end)?;
+            Some((led.replica.name().clone(), led.replica.make_mirrored_log_durable(local.leader_epoch)?))
+        });
+        let pending_acks = pending_acks.collect();
+        let mut report = self.await_durable(pending_acks).await;
+        report.notes.extend(doubt.map(Note::error));
+        Ok(report)
+    }
+
+    /// Waits for the pending acknowledgements, and returns a report in which a partition is complete if both
+    /// of its acknowledgements have succeeded.
+    async fn await_durable(&self, pending_acks: Vec<(TopicPartition, [PendingAck; 2])>) -> Status {
+        let (partitions, pending_acks): (Vec<_>, Vec<_>) = pending_acks.into_iter().unzip();
+        let codes = PendingAck::wait_all(pending_acks.as_flattened(), DURABILITY_TIMEOUT).await;
+        let mut report = self.partition_report();
+        for (at, codes) in partitions.iter().zip(codes.chunks(2)) {
+            let topic = report.topics.get_mut(&*at.topic);
+            if let Some(Some(status)) = topic.and_then(|it| it.partitions.get_mut(at.partition as usize)) {
+                status.is_complete = codes.iter().all(|code| code.is_ok());
+            }
+        }
+        report
+    }
+
+    /// Requests the source's end offsets of the partitions that this broker leads, and records them in their
+    /// progress.
+    pub(crate) async fn source_ends(
+        &self,
+        view: &SourceMetadata,
+        is_wanted: fn(MirrorState) -> bool,
+    ) -> Vec<(Arc<LedPartition>, Offset)> {
+        let mut partitions = BTreeMap::new();
+        let mut leaders = Vec::new();
+        for topic in self.topics().iter().filter(|topic| is_wanted(topic.state)) {
+            let Some(theirs) =
+                view.topics.get(&*topic.topic.name).filter(|it| !topic.is_different_source_topic(it.id))
+            else {
+                continue;
+            };
+            for led in self.led_in(topic) {
+                let at = led.replica.name().clone();
+                // If the source has reached our own leader epoch, it is now mirroring this topic for a
+                // failback, so its end offset is ignored.
+                if let Some(&(leader, epoch)) = theirs.leaders.get(&at.partition)
+                    && topic.own_epoch.is_none_or(|own| epoch < own)
+                {
+                    leaders.push((at.clone(), leader));
+                    partitions.insert(at, led);
+                }
+            }
+        }
+        let mut found = Vec::new();
+        for (at, end) in view.source.client.offsets_at(leaders, OffsetSpec::LATEST).await {
+            match (partitions.remove(&at), end) {
+                (Some(led), Ok(end)) => {
+                    led.progress.lock().record_source_end(end, self.parts.clock.wall());
+                    found.push((led, end));
+                }
+                _ => self.refresh_requested.notify_one(),
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,291 @@
+//! The severity, the evidence and the remedy of each cause.
+
+use ottla_report::{
+    GroupLag, QueueLimit, RESEND_PREFIX, SharePartitionReport,
+    progress::{NextRecord, OffsetMovement, ProbeResult},
+};
+use ottla_types::TopicPartition;
+
+use super::{Position, cause::Cause};
+use crate::{
+    ClusterSnapshot, Finding, LAG_THRESHOLD_MS,
+    Severity::{self, Fault, Note, Unknown, Warning},
+    SuggestedAction,
+    text::{count, duration, number, sentence},
+};
+
+/// The data about one partition from which a finding is worded. Fields that the cause does not need may be
+/// empty.
+struct Evidence<'a> {
+    at: TopicPartition,
+    position: &'a Position<'a>,
+    group: &'a GroupLag,
+    log: ProbeResult,
+    queue: &'a SharePartitionReport,
+}
+
+pub(super) fn finding(
+    cause: Cause,
+    position: &Position<'_>,
+    group: &GroupLag,
+    snapshot: &ClusterSnapshot,
+) -> Finding {
+    let no_queue = SharePartitionReport::default();
+    let queue = position.queue.unwrap_or(&no_queue);
+    let log = position.log.copied().unwrap_or_default();
+    let evidence = Evidence { at: position.at(), position, group, log, queue };
+    match cause {
+        Cause::NoLeader => evidence.no_leader(),
+        Cause::SilentLeader => evidence.silent_leader(),
+        Cause::NotReplicated => evidence.not_replicated(),
+        Cause::StateFails => evidence.state_fails(),
+        Cause::DeadLetterFails => evidence.dead_letter_fails(),
+        Cause::BeyondEnd => evidence.beyond_end(),
+        Cause::RecordsLost => evidence.records_lost(),
+        Cause::Transaction => evidence.transaction(snapshot),
+        Cause::Unassigned => evidence.unassigned(),
+        Cause::QueueFull => evidence.queue_full(),
+        Cause::BlockedKey => evidence.blocked_key(),
+        Cause::BackOff => evidence.back_off(),
+        Cause::Stuck => evidence.stuck(),
+        Cause::Behind => evidence.behind(),
+        Cause::Backlog => evidence.backlog(),
+        Cause::NotLoaded => evidence.not_loaded(),
+        Cause::NoOffset => evidence.no_offset(),
+        Cause::AgeUnknown => evidence.age_unknown(),
+        Cause::NoMembers => evidence.no_members(),
+        Cause::LeftTopic => evidence.left_topic(),
+    }
+}
+
+impl Evidence<'_> {
+    fn with_record(&self, finding: Finding) -> Finding {
+        Finding {
+            step: self.position.waiting().map(|offset| SuggestedAction::Record(self.at.clone(), offset)),
+            ..finding
+        }
+    }
+
+    /// Lowers the severity to a note while the waiting record is new, which gives members time to discover a
+    /// new partition and to make their first commit.
+    fn unless_new(&self, severity: Severity) -> Severity {
+        if self.position.has_new_record() { Note } else { severity }
+    }
+
+    /// Returns a sentence with the lag.
+    fn lag(&self) -> String {
+        let records = self.position.lag().map_or("unknown".into(), |lag| count(lag, "record"));
+        match self.position.age() {
+            age if age.ms >= 1000 => format!("Its lag in {} is {records}, or {age}.", self.at),
+            _ => format!("Its lag in {} is {records}.", self.at),
+        }
+    }
+
+    fn no_leader(&self) -> Finding {
+        Finding::new(Fault, "no leader", format!("No leader answers for {}.", self.at))
+            .remedy("The group cannot read there. Start a broker with an in-sync replica.")
+    }
+
+    fn silent_leader(&self) -> Finding {
+        let evidence = format!("No leader answers for {}, so the lag there is unknown.", self.at);
+        Finding::new(Unknown, "lag unknown", evidence)
+            .remedy(&format!("If this persists, check broker {}.", self.position.place.leader))
+    }
+
+    fn not_replicated(&self) -> Finding {
+        let records = count(self.log.stalled, "record");
+        let evidence =
+            format!("{} is below min.insync.replicas, and hides {records} from consumers.", self.at);
+        Finding::new(Fault, "not replicated", evidence).remedy("Start the brokers of the missing replicas.")
+    }
+
+    fn state_fails(&self) -> Finding {
+        let verb = if self.queue.load_error.is_some() { "load" } else { "store" };
+        let error =
+            self.queue.load_error.as_deref().or(self.queue.write_error.as_deref()).unwrap_or_default();
+        Finding::new(Fault, "state fails", format!("The queue cannot {verb} its state for {}.", self.at))
+            .remedy(&format!("{} Check the partitions of __share_group_state.", sentence(error)))
+    }
+
+    fn dead_letter_fails(&self) -> Finding {
+        let letters = count(self.queue.waiting_for_dead_letter, "dead letter");
+        Finding::new(Fault, "dead letter fails", format!("The queue cannot write {letters} of {}.", self.at))
+            .remedy(&sentence(self.queue.dead_letter_error.as_deref().unwrap_or_default()))
+    }
+
+    fn beyond_end(&self) -> Finding {
+        let offset = number(self.position.place.offset);
+        let evidence = format!(
+            "The group is at offset {offset} of {}, which ends at {}.",
+            self.at,
+            number(self.log.end)
+        );
+        Finding::new(Warning, "beyond the end", evidence)
+            .remedy("It may skip new records. Reset its offsets.")
+    }
+
+    fn records_lost(&self) -> Finding {
+        let lost = number(self.log.start - self.position.place.offset);
+        let evidence =
+            format!("Up to {lost} records of {} were deleted before the group read them.", self.at);
+        // Kafka Streams commits and then purges, and both can happen between two requests of the diagnosis.
+        let keeps_up = self.position.place.motion == OffsetMovement::Moves && self.position.age().is_young();
+        Finding::new(
+            if self.group.members > 0 && !keeps_up { Warning } else { Note },
+            "records deleted",
+            evidence,
+        )
+        .remedy("Unless a purge was intended, read sooner or keep records longer.")
+    }
+
+    fn transaction(&self, snapshot: &ClusterSnapshot) -> Finding {
+        let owner = match self.log.next {
+            NextRecord::Record { producer: Some(producer), .. } => match snapshot.transactions.get(&producer)
+            {
+                Some(id) => format!(" of {id}"),
+                None => format!(" of producer {producer}"),
+            },
+            _ => String::new(),
+        };
+        let offset = number(self.log.stable);
+        let evidence =
+            format!("The group waits at offset {offset} for an open transaction{owner}. {}", self.lag());
+        Finding::new(Warning, "open transaction", evidence)
+            .remedy(match self.position.place.motion {
+                OffsetMovement::Still => {
+                    "Members with read_committed cannot pass it. Let its producer end it, or abort it."
+                }
+                // A new transaction can have old timestamps.
+                _ => "Members with read_committed cannot pass it. If it stays open, check its producer.",
+            })
+            .step(SuggestedAction::Transactions)
+    }
+
+    fn unassigned(&self) -> Finding {
+        Finding::new(
+            self.unless_new(Warning),
+            "unassigned",
+            format!("No member has {}, although it has records.", self.at),
+        )
+        .remedy(
+            "Clients find new partitions within metadata.max.age.ms. If this persists, check their assignor.",
+        )
+    }
+
+    fn queue_full(&self) -> Finding {
+        let (limit, remedy) = match self.queue.full {
+            Some(QueueLimit::Span) => (
+                "its oldest open record is share.partition.max.record.locks offsets back",
+                "Let a member finish that record, or set ottla.share.count.open.records.enable=true.",
+            ),
+            Some(QueueLimit::Locks) | None => (
+                "share.partition.max.record.locks records are open",
+                "Check why the members do not acknowledge them. If they are only slow, raise that limit.",
+            ),
+            Some(QueueLimit::Waiting) => (
+                "too many wait for a retry or for their key",
+                "Fix the failing jobs, or let members reject them.",
+            ),
+            Some(QueueLimit::Memory) => (
+                "the broker's memory for waiting records is used up",
+                "Fix the failing jobs of its queues, or give the broker more memory.",
+            ),
+        };
+        let evidence = format!("The queue delivers no further records of {}, because {limit}.", self.at);
+        self.with_record(Finding::new(Warning, "queue full", evidence).remedy(remedy))
+    }
+
+    fn blocked_key(&self) -> Finding {
+        let key = self.queue.blocking_key.unwrap_or_default();
+        let evidence = format!(
+            "The record at offset {} of {} {}, and holds back {} with its key.",
+            number(key.offset),
+            self.at,
+            if key.has_failed { "has failed" } else { "is not finished" },
+            count(key.waiting, "record"),
+        );
+        Finding::new(if self.position.age().is_old() { Warning } else { Note }, "blocked key", evidence)
+            .remedy("They follow when a member accepts or rejects it. More members do not help.")
+            .step(SuggestedAction::Record(self.at.clone(), key.offset))
+    }
+
+    fn back_off(&self) -> Finding {
+        let records = count(self.queue.waiting_for_retry, "failed record");
+        let evidence = format!("The queue delays the next attempt for {records}. {}", self.lag());
+        let severity = if self.position.place.motion == OffsetMovement::Still { Warning } else { Note };
+        let remedy = "The members' logs may tell why jobs fail, and why the oldest one is not finished.";
+        self.with_record(Finding::new(severity, "back-off", evidence).remedy(remedy))
+    }
+
+    fn stuck(&self) -> Finding {
+        let offset = number(self.position.place.offset);
+        let evidence = format!(
+            "The group has been stuck at offset {offset} for over {}. {}",
+            duration(LAG_THRESHOLD_MS),
+            self.lag()
+        );
+        self.with_record(Finding::new(Warning, "stuck", evidence).remedy(match self.position.queue {
+            Some(queue) if queue.held == 0 => "No member holds a record there. Check that the members poll.",
+            Some(_) => "Members hold records there. Check why they do not acknowledge the oldest one.",
+            None => {
+                "Its member fails at that record, has paused, or does not commit. Check the member's log."
+            }
+        }))
+    }
+
+    fn behind(&self) -> Finding {
+        let finding = Finding::new(Warning, "behind", format!("The group is behind. {}", self.lag()));
+        self.with_record(finding.remedy("It may be stuck or only slow. The broker can tell within minutes."))
+    }
+
+    fn backlog(&self) -> Finding {
+        Finding::new(Note, "backlog", format!("The group advances through a backlog. {}", self.lag()))
+            .remedy("If the lag does not shrink, it needs more or faster members.")
+    }
+
+    fn no_offset(&self) -> Finding {
+        let records = count(self.log.end.saturating_sub(self.log.start), "record");
+        let evidence =
+            format!("The group has no offset in {}, so its lag there is unknown: up to {records}.", self.at);
+        self.with_record(Finding::new(self.unless_new(Unknown), "no offset", evidence).remedy(match self.group.is_queue() {
+            true => "The first fetch sets it. Check that the members poll.",
+            false => {
+                "Its member may fail at the first record: check its log. If it began at the end, let it commit once."
+            }
+        }))
+    }
+
+    fn age_unknown(&self) -> Finding {
+        let evidence = format!("The age of the group's next record is unknown. {}", self.lag());
+        self.with_record(
+            Finding::new(Unknown, "age unknown", evidence).remedy("Watch whether its offset moves."),
+        )
+    }
+
+    fn no_members(&self) -> Finding {
+        if let Some(queue) = self.group.id.strip_prefix(RESEND_PREFIX) {
+            let evidence = format!("The group only remembers which dead letters of {queue} were sent again.");
+            return Finding::new(Note, "no members", evidence);
+        }
+        let is_missed = !self.position.age().is_young() && (self.group.is_queue() || self.group.grows);
+        let evidence = format!("The group has no members. {}", self.lag());
+        let finding = Finding::new(if is_missed { Warning } else { Note }, "no members", evidence);
+        self.with_record(finding.remedy(match self.group.is_queue() {
+            true => "Start its workers. If it is out of use, delete it.",
+            false => "Start its consumers, unless they assign partitions themselves. If it is out of use, delete it.",
+        }))
+    }
+
+    fn not_loaded(&self) -> Finding {
+        let evidence = format!("The leader of {} has not reported the queue's state.", self.at);
+        Finding::new(Unknown, "not loaded", evidence).remedy(
+            "That takes up to a minute after a reset or an election. If it persists, check the leader's log.",
+        )
+    }
+
+    fn left_topic(&self) -> Finding {
+        let evidence = format!("No member of the group reads {} any more. {}", self.at.topic, self.lag());
+        Finding::new(Note, "topic left", evidence)
+            .remedy("If that is intended, delete the group's offsets there.")
+    }
+}

@@ -1,0 +1,75 @@
+//! The input of the diagnosis. A missing entry always means "unknown".
+
+use std::collections::{BTreeMap, HashMap};
+
+use ottla_balancer_core::Quorum;
+use ottla_report::{Report, SharePartitionReport, network::NodeView, progress::ProbeResult};
+use ottla_types::NodeId;
+
+/// The information that was collected from a cluster with one user's permissions. It comes from different
+/// nodes, so it may be contradictory.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterSnapshot {
+    /// The registered brokers, sorted by id.
+    pub brokers: Vec<Broker>,
+    /// The reports of the brokers that have answered.
+    pub reports: BTreeMap<NodeId, Report>,
+    /// The report from any one broker that includes the states of all topics.
+    pub layout: Option<Report>,
+    /// The metadata quorum.
+    pub controllers: QuorumState,
+    /// The network views of the nodes that have reported one.
+    pub network: Vec<NodeView>,
+    /// The leaders' responses to probes, by topic and then by partition and offset.
+    pub logs: HashMap<String, HashMap<(i32, i64), ProbeResult>>,
+    /// Share partitions that no leader has loaded. They have only their stored start and lag.
+    pub stored_queues: Vec<SharePartitionReport>,
+    /// Transactional ids by producer id.
+    pub transactions: HashMap<i64, String>,
+    /// For each share group, the number of records in its dead letter topic that it has neither resent nor
+    /// discarded.
+    pub dead_letters: HashMap<String, i64>,
+}
+
+/// A registered broker.
+#[derive(Clone, Debug, Default)]
+pub struct Broker {
+    /// Node id.
+    pub id: NodeId,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// True if the controller has taken the broker out of service.
+    pub is_fenced: bool,
+    /// True if the broker supports only Kafka's APIs. Its report then contains at most its disks.
+    pub is_kafka_only: bool,
+}
+
+/// The result of asking the active controller for the state of the quorum.
+#[derive(Clone, Debug, Default)]
+pub enum QuorumState {
+    /// No active controller answers.
+    #[default]
+    Silent,
+    /// The user may not describe the quorum.
+    Denied,
+    /// The quorum, as its leader sees it.
+    Known(Quorum),
+}
+
+impl ClusterSnapshot {
+    /// True if the reports list each group of the cluster.
+    #[must_use]
+    pub fn has_all_groups(&self) -> bool {
+        let is_heard = |broker: &Broker| broker.is_fenced || self.reports.contains_key(&broker.id);
+        !self.reports.is_empty()
+            && self.brokers.iter().all(is_heard)
+            && crate::cluster::missing_groups(self).is_empty()
+    }
+
+    /// Returns the number of replicas on a broker.
+    #[must_use]
+    pub fn replicas_on(&self, id: NodeId) -> Option<usize> {
+        let layout = self.layout.as_ref().filter(|layout| !layout.hides_shares)?;
+        Some(layout.shares.iter().find(|share| share.0 == id).map_or(0, |share| share.1))
+    }
+}

@@ -1,0 +1,128 @@
+//! Collects the offset and assignment of each group in each of its partitions, for the diagnosis.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use ottla_diagnosis::OffsetTracker;
+use ottla_metadata::Image;
+use ottla_net::blocking::block_in_place_if;
+use ottla_report::{Report, progress::GroupPosition};
+use ottla_types::{OFFSETS_TOPIC, TopicPartition};
+use tokio::time::timeout;
+
+use super::{
+    Group, Groups, Lag, MANY_OFFSETS, TIMEOUT,
+    assignments::{self, Assignment},
+    offset_count,
+};
+use crate::{Broker, report::is_below_minimum};
+
+/// Maximum number of group positions in a report, which is divided among up to four brokers. Further groups
+/// are reported as unknown.
+const MAX_PLACES: usize = 100_000;
+
+impl Groups {
+    /// Completes the groups of a report, which must come from [`lags`](Self::lags).
+    pub(crate) async fn add_positions(&self, report: &mut Report, broker: &Broker) {
+        let image = broker.replicas.image();
+        let mut asked = Vec::with_capacity(self.groups.len());
+        for group in &self.groups {
+            asked.push(timeout(TIMEOUT, assignments::ask(broker, &image, &group.listed)));
+        }
+        let answers = join_all(asked).await.into_iter().map(|answer| answer.ok().flatten());
+        let all = self.groups.iter().zip(&mut report.groups).zip(answers);
+        let (active, idle): (Vec<_>, Vec<_>) = all.partition(|((group, _), _)| group.listed.members > 0);
+        let brokers = if self.groups.len() > 1 { image.alive_brokers().count() } else { 1 };
+        let mut room = MAX_PLACES / brokers.clamp(1, 4);
+        block_in_place_if(offset_count(&self.groups) + image.topics.partition_count() > MANY_OFFSETS, || {
+            for ((group, shown), assignment) in active.into_iter().chain(idle) {
+                let home = TopicPartition::new(OFFSETS_TOPIC, broker.groups.partition_of(&shown.id));
+                shown.cannot_commit =
+                    broker.replicas.by_name(&home).is_some_and(|it| is_below_minimum(&image, &it));
+                shown.is_opaque = assignments::is_opaque(&group.listed);
+                shown.lacks_assignment = assignment.is_none();
+                let assignment = assignment.unwrap_or_default();
+                // A group only notices a new topic at its next heartbeat, and a share group always reports
+                // itself as stable.
+                if assignment.is_due && shown.state == "Stable" {
+                    shown.state = "Assigning".to_owned();
+                }
+                match room.checked_sub(place_count(group, &assignment, &image)) {
+                    Some(rest) => {
+                        room = rest;
+                        shown.places = places(group, &assignment, &image);
+                    }
+                    None => shown.lacks_assignment = true,
+                }
+            }
+        });
+        let homes = image.topic(OFFSETS_TOPIC);
+        report.lacks_coordinator = homes.is_some_and(|topic| topic.iter().any(|(_, it)| !it.has_leader()));
+    }
+
+    /// Returns the groups with an offset in a partition for which no leader has answered.
+    pub(crate) fn with_unknown_lag(&self) -> Vec<String> {
+        let is_unknown = |topic: &super::Topic| {
+            // An end offset may be cached from an earlier poll, but a start offset is always fresh, so it
+            // proves that a leader has responded.
+            let has_answered =
+                |index| self.starts.contains_key(&TopicPartition::new(topic.name.clone(), index));
+            self.offsets(topic, Lag::Waiting).any(|(index, _, lag)| lag.is_none() || !has_answered(index))
+        };
+        let found = self.groups.iter().filter(|group| group.topics.iter().any(is_unknown));
+        block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
+            found.map(|group| group.listed.group_id.to_string()).collect()
+        })
+    }
+
+    /// Records the offsets of all groups that have members in `motions`.
+    pub(crate) fn note_motions(&self, motions: &mut OffsetTracker, now: Duration) {
+        block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
+            for group in self.groups.iter().filter(|group| group.listed.members > 0) {
+                for topic in &group.topics {
+                    for (partition, offset, lag) in self.offsets(topic, Lag::Waiting) {
+                        motions.note(
+                            (&group.listed.group_id, &topic.name, partition),
+                            offset,
+                            lag > Some(0),
+                            now,
+                        );
+                    }
+                }
+            }
+        });
+    }
+}
+
+fn place_count(group: &Group, assignment: &Assignment, image: &Image) -> usize {
+    let read =
+        assignment.topics.keys().filter_map(|name| image.topic(name)).map(|topic| topic.partitions.len());
+    let others = group.topics.iter().filter(|topic| !assignment.topics.contains_key(&topic.name));
+    read.chain(others.map(|topic| topic.offsets.len())).sum()
+}
+
+/// Joins the offsets and the assignment of a group. Omits partitions that do not exist.
+fn places(group: &Group, assignment: &Assignment, image: &Image) -> Vec<(String, Vec<GroupPosition>)> {
+    let mut topics: BTreeMap<&str, BTreeMap<i32, GroupPosition>> = BTreeMap::new();
+    for (topic, partitions) in &assignment.topics {
+        let places = topics.entry(topic).or_default();
+        for partition in 0..image.topic(topic).map_or(0, |topic| topic.partition_count()) {
+            let is_assigned = partitions.contains(&partition);
+            places.insert(partition, GroupPosition { offset: -1, is_assigned, ..GroupPosition::default() });
+        }
+    }
+    for topic in &group.topics {
+        let places = topics.entry(&topic.name).or_default();
+        for &(partition, offset) in topic.offsets.iter().filter(|(_, offset)| *offset >= 0) {
+            places.entry(partition).or_default().offset = offset;
+        }
+    }
+    let of_topic = |(name, places): (&str, BTreeMap<i32, GroupPosition>)| {
+        let topic = image.topic(name)?;
+        let led = |(partition, place)| {
+            Some(GroupPosition { partition, leader: topic.partition(partition)?.leader, ..place })
+        };
+        Some((name.to_owned(), places.into_iter().filter_map(led).collect()))
+    };
+    topics.into_iter().filter_map(of_topic).collect()
+}

@@ -1,0 +1,68 @@
+//! Collects diagnosis input for Apache Kafka brokers, which do not provide Ottla's reports.
+
+use ottla_balancer_core::{Cluster, Dir, Topic};
+use ottla_diagnosis::{Broker, ClusterSnapshot, Placement};
+use ottla_report::{LogDirReport, Report, TopicState};
+
+/// Gives an empty report to each broker that the metadata identifies as Apache Kafka, so that it counts as
+/// running.
+pub(crate) fn mark(snapshot: &mut ClusterSnapshot) {
+    let Some(layout) = &snapshot.layout else { return };
+    for broker in snapshot.brokers.iter_mut().filter(|broker| layout.foreign.contains(&broker.id)) {
+        broker.is_kafka_only = true;
+        snapshot.reports.entry(broker.id).or_default();
+    }
+}
+
+/// Completes `snapshot` for Apache Kafka brokers, using the responses to standard admin requests.
+pub fn add_kafka_brokers(snapshot: &mut ClusterSnapshot, cluster: &Cluster) {
+    for broker in snapshot.brokers.iter_mut().filter(|broker| !broker.is_fenced) {
+        // Only Ottla brokers report their view of the network.
+        let is_own = snapshot.network.iter().any(|it| it.id == broker.id);
+        if is_own || (snapshot.reports.contains_key(&broker.id) && !broker.is_kafka_only) {
+            continue;
+        }
+        snapshot.reports.remove(&broker.id);
+        if let Some(known) = cluster.broker(broker.id).filter(|known| known.running) {
+            broker.is_kafka_only = true;
+            let disks = known.dirs.iter().map(disk).collect();
+            snapshot.reports.insert(broker.id, Report { disks, ..Report::default() });
+        }
+    }
+    let brokers = &snapshot.brokers;
+    snapshot.layout.get_or_insert_with(|| Report {
+        states: cluster.topics.iter().map(|topic| state(cluster, brokers, topic)).collect(),
+        shares: cluster.loads().iter().map(|load| (load.broker, load.replicas, load.leaders)).collect(),
+        has_throttle: cluster.has_own_throttle(),
+        ..Report::default()
+    });
+}
+
+fn disk(dir: &Dir) -> LogDirReport {
+    LogDirReport {
+        path: dir.path.clone(),
+        space: Some((dir.total_bytes, dir.free_bytes)),
+        is_offline: dir.offline,
+        is_cordoned: dir.cordoned,
+        ..LogDirReport::default()
+    }
+}
+
+fn state(cluster: &Cluster, brokers: &[Broker], topic: &Topic) -> TopicState {
+    let has_racks = brokers.windows(2).any(|pair| pair[0].rack != pair[1].rack);
+    let mut state = TopicState { name: topic.name.to_string(), ..TopicState::default() };
+    for partition in &topic.partitions {
+        let registered = partition.target().filter_map(|id| brokers.iter().find(|it| it.id == id));
+        let racks: Vec<_> = registered.map(|broker| broker.rack.as_deref()).collect();
+        let replicas = || partition.replicas.iter();
+        let placement = Placement {
+            has_leader: cluster.is_running(partition.leader),
+            replicas: replicas().filter(|it| it.in_sync || !partition.adding.contains(&it.broker)).count(),
+            in_sync: replicas().filter(|it| it.in_sync && cluster.is_running(it.broker)).count(),
+            is_moving: partition.is_reassigning(),
+            racks: if has_racks { &racks } else { &[] },
+        };
+        state.add(partition.index, placement.conditions(&|| topic.min_in_sync));
+    }
+    state
+}

@@ -1,0 +1,139 @@
+//! The abort markers that a leader writes during the cutover of a mirrored partition (docs/adr/0079).
+//!
+//! Before clients may write, the markers abort the transactions that the source cluster has left open, and
+//! reset the producers whose ids this cluster may have issued too. An election that loses records can also
+//! lose these markers, so each later leader checks for them and writes the missing ones again.
+
+use ottla_storage_core::{ProducerState, reset_marker_producer};
+use ottla_types::{FinishedCutover, MirrorState, Offset, ProducerEpoch, ProducerId};
+
+use super::{Partition, State};
+
+impl Partition {
+    /// Returns the finished cutover whose markers this leader must write again. It refuses writes from
+    /// clients until it has done so.
+    pub fn unmarked_cutover(&self) -> Option<FinishedCutover> {
+        let cutover = self.rules.cutover?;
+        (self.leader()?.unmarked_end > 0).then_some(cutover)
+    }
+
+    /// Returns the next abort markers that must precede the first write of a client, for at most `most`
+    /// producers. Call it until the list is empty. `None` unless this replica leads a partition whose mirror
+    /// is stopping or has stopped.
+    ///
+    /// The markers abort all open mirrored transactions. They also reset each producer with an id below
+    /// `old_producer_id_limit`, because this cluster may have issued the same id. A special final marker resets all of
+    /// these ids at once on every replica, which is needed because followers may know producers that this
+    /// leader has expired. Kafka ignores that marker, so each known producer also gets markers with a
+    /// different producer epoch, which clear its cached batches.
+    pub fn next_cutover_markers(
+        &mut self,
+        old_ids: ProducerId,
+        most: usize,
+    ) -> Option<Vec<(ProducerId, ProducerEpoch)>> {
+        let end = self.leader()?.unmarked_end.min(self.log_end);
+        let has_stopped = self.rules.mirror == Some(MirrorState::Stopping) || self.rules.cutover.is_some();
+        if !has_stopped || self.leads_mirror() || self.gap().is_some() {
+            return None;
+        }
+        let markers = if end > 0 { self.markers_before(end, old_ids, most) } else { Vec::new() };
+        if markers.is_empty() {
+            self.set_unmarked_end(0);
+        }
+        Some(markers)
+    }
+
+    fn markers_before(
+        &self,
+        end: Offset,
+        old_ids: ProducerId,
+        most: usize,
+    ) -> Vec<(ProducerId, ProducerEpoch)> {
+        let copied = self.producers().iter().filter(|(_, known)| known_offset(known) < Some(end));
+        let marker = |(id, known)| Some((id, marker_epoch(&known, (0..old_ids).contains(&id))?));
+        let markers: Vec<_> = copied.filter_map(marker).take(most).collect();
+        // If the markers were lost in a gap, this cluster's producers may have written since. They must not
+        // be reset, so that their retries are still recognized as duplicates.
+        if old_ids <= 0 || self.has_producer_from(end) {
+            markers
+        } else if markers.is_empty() {
+            vec![reset_marker_producer(old_ids)]
+        } else if self.producers().iter().any(|(id, _)| (0..old_ids).contains(&id)) {
+            markers
+        } else {
+            // A later leader can only tell that the final marker is missing if it finds a producer with an
+            // old id, so create one first.
+            vec![(0, 0)]
+        }
+    }
+
+    /// Determines which producers need markers from a new leader. Call it before `begin_epoch`.
+    pub(super) fn plan_stop_markers(&mut self, is_recovering: bool) {
+        let may_lack_tail = self.loss.is_some() || is_recovering;
+        if self.rules.mirror == Some(MirrorState::Stopping) {
+            // The cutover may finish based on the previous leader's report, without ever querying this
+            // leader.
+            self.set_unmarked_end(self.log_end);
+        } else if let Some(cutover) = self.rules.cutover
+            && let Some(end) = self.end_of_copy(cutover, may_lack_tail)
+            && self.lacks_stop_markers(end, cutover, may_lack_tail)
+        {
+            self.set_unmarked_end(end);
+        }
+    }
+
+    /// Returns the offset after the last mirrored batch. If all mirrored batches are deleted, it returns the
+    /// log start, but only if the markers there may have been lost. This cluster's producers before that
+    /// offset are then treated like mirrored ones.
+    fn end_of_copy(&self, cutover: FinishedCutover, may_lack_tail: bool) -> Option<Offset> {
+        let epochs = self.epochs.entries();
+        let copied = epochs.partition_point(|(epoch, _)| *epoch < cutover.own_epoch);
+        if copied > 0 {
+            return Some(epochs.get(copied).map_or(self.log_end, |(_, start)| *start));
+        }
+        let may_lack_start = self.lost_start().is_some() || self.gap() == Some(self.log_start);
+        (may_lack_start || may_lack_tail && !self.has_producer_from(self.log_start)).then_some(self.log_start)
+    }
+
+    /// True if the log ends right after the mirrored batches or in the middle of the markers, or if it still
+    /// has the state of a mirrored producer that the markers should have removed.
+    fn lacks_stop_markers(&self, end: Offset, cutover: FinishedCutover, may_lack_tail: bool) -> bool {
+        let may_end_in_markers = may_lack_tail && !self.has_producer_from(end);
+        let shows_loss = |(id, known): (ProducerId, ProducerState)| {
+            let has_old_id = id < cutover.old_producer_id_limit;
+            // The per-producer markers leave a producer in this state, and the final marker removes it.
+            let is_half_reset = has_old_id && known.coordinator_epoch() == 0 && known.epoch() <= 1;
+            match known_offset(&known) {
+                Some(offset) => offset < end && (has_old_id || known.transaction_start().is_some()),
+                None => may_end_in_markers && is_half_reset,
+            }
+        };
+        self.log_end == end || self.producers().iter().any(shows_loss)
+    }
+
+    fn has_producer_from(&self, offset: Offset) -> bool {
+        self.producers().iter().any(|(_, known)| known_offset(&known) >= Some(offset))
+    }
+
+    fn set_unmarked_end(&mut self, end: Offset) {
+        if let State::Leader(leader) = &mut self.state {
+            leader.unmarked_end = end;
+        }
+    }
+}
+
+/// Returns the highest offset at which the producer is known to have a record.
+fn known_offset(known: &ProducerState) -> Option<Offset> {
+    known.last_offset().max(known.transaction_start())
+}
+
+/// Returns the epoch of the next marker for a mirrored producer, if it needs one.
+fn marker_epoch(known: &ProducerState, has_old_id: bool) -> Option<ProducerEpoch> {
+    match known.epoch() {
+        epoch if known.transaction_start().is_some() => Some(epoch.max(0)),
+        _ if !has_old_id => None,
+        0 if known.last_offset().is_some() => Some(1),
+        0 if known.coordinator_epoch() <= 0 => None,
+        _ => Some(0),
+    }
+}

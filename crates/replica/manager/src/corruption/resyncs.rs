@@ -1,0 +1,92 @@
+//! Supervises incomplete replicas until they have resynced from a leader (docs/adr/0081).
+//!
+//! Such a replica stays out of the ISR and ineligible for leadership until it has caught up and synced its
+//! log. Its old log is deleted only after that, because the leader may turn out to lack some of its records.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use ottla_replica_core::hosting::has_replaced;
+use ottla_storage::OldLog;
+
+use crate::{Replica, components::Components, log_dirs::Dir, partition::IneligibleReason};
+
+/// Time in ms after which the progress of the replicas is checked again.
+const CHECK_MS: i64 = 500;
+
+/// The resyncs in one log directory.
+pub(crate) struct Resyncs {
+    parts: Components,
+    dir: Arc<Dir>,
+    old_logs: Vec<OldLog>,
+}
+
+impl Resyncs {
+    pub(crate) fn new(parts: Components, dir: Arc<Dir>) -> Self {
+        Self { parts, dir, old_logs: Vec::new() }
+    }
+
+    /// Does the work that is due. Returns the time in ms until the next call; `None` if no work is left.
+    pub(crate) fn run(&mut self) -> Option<i64> {
+        let Self { parts, dir, old_logs } = self;
+        if parts.registry.generation() == 0 || dir.is_offline() || dir.hangs() {
+            return (!dir.is_offline()).then_some(CHECK_MS);
+        }
+        let mut changed = std::mem::take(&mut *dir.resyncs.changed.lock());
+        changed.retain(|id| {
+            parts.registry.by_id(*id).is_some_and(|it| update_eligibility(parts, &it).is_none())
+        });
+        let has_failures = !changed.is_empty();
+        dir.resyncs.changed.lock().append(&mut changed);
+        if !dir.resyncs.is_listed.swap(true, Ordering::AcqRel) {
+            *old_logs = dir.ok_or_fail(dir.storage.old_logs()).unwrap_or_default();
+        }
+        old_logs.retain(|old| dispose_old_log(parts, dir, old).is_none());
+        (has_failures || !old_logs.is_empty()).then_some(CHECK_MS)
+    }
+}
+
+/// Makes an incomplete replica ineligible, or a resynced one eligible again. Returns `None` if its disk has
+/// failed to sync.
+fn update_eligibility(parts: &Components, replica: &Replica) -> Option<()> {
+    let image = parts.registry.image();
+    let assigned = image.partition_by_id(replica.topic_id, replica.name.partition);
+    let loss = replica.peek(|owned| owned.partition.loss());
+    if loss.is_none() {
+        sync(replica)?;
+    }
+    let must_leave_isr =
+        loss.zip(assigned).is_some_and(|(loss, it)| loss.must_be_ineligible(it.replicas.len()));
+    parts.assignments.set_ineligible(replica, IneligibleReason::Loss, must_leave_isr);
+    Some(())
+}
+
+/// Syncs the log of a replica, and then the store, which records that its loss is over.
+fn sync(replica: &Replica) -> Option<()> {
+    let place = Arc::clone(&replica.location());
+    replica.on_disk(|| place.reader.sync_up_to(place.reader.log_end()))?;
+    replica.on_disk(|| place.dir.storage.sync_store())
+}
+
+/// Deletes an old log if the resync has replaced all its records, and otherwise leaves it to the operator.
+/// Returns `None` while the resync is still running.
+fn dispose_old_log(parts: &Components, dir: &Dir, old: &OldLog) -> Option<()> {
+    let replica = parts.registry.by_id(old.id);
+    let is_replaced = match &replica {
+        Some(replica) if replica.is_offline() => return None,
+        Some(replica) => replica.peek(|owned| has_replaced(&owned.partition, owned.is_eligible, old.end))?,
+        None => parts.registry.image().removed_topics.get(old.id.topic).is_some(),
+    };
+    if is_replaced {
+        replica.map_or(Some(()), |replica| sync(&replica))?;
+        dir.ok_or_fail(dir.storage.delete_old_log(old))?;
+    } else {
+        dir.ok_or_fail(old.keep())?;
+        tracing::warn!(
+            "{} may have the only copy of some records: they were never committed, or a leader election has \
+             discarded them. Read the files with kafka-dump-log, and delete the directory if its data is \
+             not needed",
+            old.path.display()
+        );
+    }
+    Some(())
+}

@@ -1,0 +1,190 @@
+//! Pending leaders: replicas that are elected, but do not serve until tiered storage has compared their logs
+//! with the bucket (docs/adr/0041).
+//!
+//! After an unclean election or a crash, the local log may end before the remote segments do. Leading at once
+//! would reuse their offsets and hide those records. This file has the operations with which tiered storage
+//! repairs such a log first.
+
+use std::{collections::HashMap, sync::Arc};
+
+use ottla_records::{Batch, BatchBuilder, StampedBatch};
+use ottla_replica_core::{Effects, Event, PendingLeaderLog, RemoteCheckReason};
+use ottla_storage_core::{
+    BatchInfo, ProducerTable, RemotePrefix, TransactionEnd, TransactionOutcome, marker,
+    recovery::{self, KnownOutcomes, LostMarkers, SyntheticMarkers},
+};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::{DiskState, Replica, partition::ReplicaState};
+
+/// The outcome for a transaction that is still open after the last uploaded segment.
+const ABORT: TransactionEnd = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
+
+/// A pending leader: an elected replica that does not serve yet. [`release`](crate::ReplicaManager::release)
+/// lets it lead.
+#[derive(Clone, Debug)]
+pub struct PendingLeader {
+    /// The replica.
+    pub replica: Arc<Replica>,
+    /// The epoch in which the replica is elected.
+    pub leader_epoch: LeaderEpoch,
+    /// Why the log must be compared with the bucket.
+    pub check_reason: RemoteCheckReason,
+}
+
+/// The pending leaders that tiered storage has not picked up yet, at most one for each partition.
+#[derive(Default)]
+pub(crate) struct NewPendingLeaders {
+    waiting: Mutex<HashMap<TopicPartitionId, PendingLeader>>,
+    added: Notify,
+}
+
+impl NewPendingLeaders {
+    pub(crate) fn add(&self, pending_leader: PendingLeader) {
+        self.waiting.lock().insert(pending_leader.replica.id(), pending_leader);
+        self.added.notify_one();
+    }
+
+    pub(crate) async fn take(&self) -> Vec<PendingLeader> {
+        self.added.notified().await;
+        std::mem::take(&mut *self.waiting.lock()).into_values().collect()
+    }
+}
+
+impl PendingLeader {
+    /// True if the replica is still a pending leader in this epoch.
+    #[must_use]
+    pub fn is_still_pending(&self) -> bool {
+        let view = self.replica.view();
+        view.is_pending_leader && view.leader_epoch == self.leader_epoch
+    }
+
+    /// Returns the base offset of the active segment.
+    #[must_use]
+    pub fn active_base(&self) -> Offset {
+        self.replica.location().reader.sealed_end()
+    }
+
+    /// Returns the state of the log. `None` if the disk does not respond.
+    #[must_use]
+    pub fn log(&self) -> Option<PendingLeaderLog> {
+        self.replica.with_unless(DiskState::Stalled, |owned| PendingLeaderLog::of(&owned.partition))
+    }
+
+    /// Replaces the local log by an empty one that starts after the remote prefix `head`, and aborts the
+    /// transactions that are open there. Blocks on the disk. False if the replica is no longer pending, or if
+    /// the disk fails.
+    #[must_use]
+    pub fn continue_after(&self, head: RemotePrefix) -> bool {
+        let end = head.local_start;
+        let changed = self.change(|owned, effects| {
+            owned.partition.on(self.replica.clock.ticks(), Event::BehindRemote(Box::new(head)), effects);
+            self.replica.perform(owned, effects);
+            let is_replaced = effects.view_changed && owned.partition.local_start() == end;
+            if is_replaced { self.abort_open_transactions(owned, effects) } else { None }
+        });
+        changed.is_some() && self.replica.sync_log_start()
+    }
+
+    /// Advances the log start offset to `to`, and syncs it. Blocks on the disk. False if the replica is no
+    /// longer pending, or if the disk fails.
+    #[must_use]
+    pub fn advance_start(&self, to: Offset) -> bool {
+        let changed = self.change(|owned, effects| {
+            effects.advance_log_start = Some(to);
+            self.replica.perform(owned, effects);
+            (owned.partition.log_start() >= to).then_some(())
+        });
+        changed.is_some() && self.replica.sync_log_start()
+    }
+
+    /// Prepends the remote prefix `head` and the placeholder batches from [`placeholder_batches`] to the local log. Blocks
+    /// on the disk. `None` if the replica is no longer pending, the local log start offset has moved, or the
+    /// disk fails.
+    #[must_use]
+    pub fn attach_head(&self, head: &RemotePrefix, placeholder_batches: &[StampedBatch]) -> Option<()> {
+        let end = placeholder_batches.last().map_or(head.local_start, |last| last.header.next_offset());
+        self.change(|owned, effects| {
+            if owned.partition.local_start() != end {
+                return None;
+            }
+            let log = owned.log.as_mut()?;
+            self.replica.on_disk(|| log.set_loss(owned.partition.loss_after(head)))?;
+            self.replica
+                .on_disk(|| log.prepend(placeholder_batches).and_then(|()| log.attach_remote_prefix(head)))?;
+            let producers = self.replica.replay(log, &mut owned.producer_state_incomplete);
+            owned.partition.head_attached(head, producers, effects);
+            Some(())
+        })
+    }
+
+    /// Changes the log and publishes the result. `None` if the replica is no longer pending, or if the change
+    /// fails.
+    pub(super) fn change(
+        &self,
+        change: impl FnOnce(&mut ReplicaState, &mut Effects) -> Option<()>,
+    ) -> Option<()> {
+        let (result, wakeup) = self.replica.with_unless(DiskState::Stalled, |owned| {
+            let mut effects = Effects::default();
+            let lasts = owned.partition.pending_leader_epoch() == Some(self.leader_epoch);
+            let result = if lasts { change(owned, &mut effects) } else { None };
+            (result, self.replica.publish(owned, &effects))
+        })?;
+        self.replica.wake(wakeup);
+        result
+    }
+
+    /// Writes abort markers in place of lost ones, because the coordinators have completed these transactions
+    /// and will not send markers again.
+    fn abort_open_transactions(&self, owned: &mut ReplicaState, effects: &mut Effects) -> Option<()> {
+        let wall = self.replica.clock.wall();
+        let markers =
+            aborts(owned.partition.producers(), owned.partition.log_end(), self.leader_epoch, wall)?;
+        // A mirrored partition gets the real markers from its source, or aborts the transactions at its
+        // cutover.
+        if markers.is_empty() || self.replica.settings.load().is_mirror_topic() {
+            return Some(());
+        }
+        let log = owned.log.as_mut()?;
+        let written = self.replica.on_disk(|| log.append(&markers).and_then(|_| log.flush()));
+        // After an error, the log may still have the first markers.
+        for marker in markers.iter().filter(|marker| marker.header.base_offset < log.log_end()) {
+            let batch = BatchInfo::from(&marker.header);
+            owned.partition.replicated(wall, &batch, self.leader_epoch, Some(ABORT), effects);
+        }
+        written.map(drop)
+    }
+}
+
+/// Returns markers that abort all open transactions, from the offset `base` on.
+fn aborts(
+    producers: &ProducerTable,
+    base: Offset,
+    epoch: LeaderEpoch,
+    time: Millis,
+) -> Option<Vec<StampedBatch>> {
+    let markers = producers.open_transaction_producers().zip(base..).map(|(producer, offset)| {
+        let batch = marker(BatchBuilder::new(0), producer, ABORT, time.0);
+        Some(Batch::parse(&batch, 0).ok()?.stamp(offset, epoch))
+    });
+    markers.collect()
+}
+
+/// Returns placeholder batches for the lost offsets between `head` and `end`. They abort the transactions
+/// that are open in `head`, which a later marker could otherwise commit. `None` if the gap has too few
+/// offsets for these markers, or too many for one segment.
+#[must_use]
+pub fn placeholder_batches(head: &RemotePrefix, end: Offset, time: Millis) -> Option<Vec<StampedBatch>> {
+    if i32::try_from(end - head.local_start).ok()? == 0 {
+        return Some(Vec::new());
+    }
+    let (epoch, _) = head.epochs.latest()?;
+    let lost = LostMarkers::new(&head.producers, Some(head.local_start..end));
+    let SyntheticMarkers { by_gap, undecided } = lost.decide(&KnownOutcomes::default());
+    let mut markers = by_gap.concat();
+    // The snapshot of a remote segment may lack the producer's batches, and therefore their timestamps.
+    markers.iter_mut().for_each(|marker| marker.batch.max_timestamp = time);
+    undecided.is_empty().then(|| recovery::placeholder_batches(&(head.local_start..end), &markers, epoch))
+}

@@ -1,0 +1,183 @@
+//! What tiered storage needs from a leader: the segments to upload, and a way to advance the log start
+//! offset.
+
+use std::{
+    collections::BTreeMap,
+    ops::{ControlFlow, Range},
+    sync::{Arc, atomic::Ordering},
+};
+
+use ottla_records::BatchHeader;
+use ottla_storage::{BatchChunk, IoThrottle, SealedSegment, StorageError};
+use ottla_storage_core::{
+    Lineage, SegmentEndState,
+    retention::{RetentionLimits, RetentionSegment},
+};
+use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset};
+
+use crate::{
+    DiskState, Replica,
+    partition::{ReplicaState, retention},
+};
+
+/// Number of bytes that are read from a segment at a time, few enough to stay in the CPU cache for the
+/// checksums and the upload.
+const STEP_BYTES: usize = 512 << 10;
+
+/// The state of a leader's log at one moment.
+#[derive(Clone, Debug)]
+pub struct LeaderLog {
+    /// The epoch in which this broker leads.
+    pub leader_epoch: LeaderEpoch,
+    /// Offsets and epochs.
+    pub lineage: Lineage,
+    /// Segments on disk, in ascending order. The last one is active.
+    pub segments: Vec<RetentionSegment>,
+    /// The last stable offset.
+    pub last_stable_offset: Offset,
+    /// The retention limits of the whole log, remote and local.
+    pub retention: RetentionLimits,
+}
+
+/// A sealed segment, with everything that is needed to upload it.
+#[derive(Debug)]
+pub struct SegmentUpload {
+    /// From its base offset to the base offset of the next segment.
+    pub offsets: Range<Offset>,
+    /// Size in bytes.
+    pub size: u64,
+    /// The state of the log at the end of the segment.
+    pub end: SegmentEndState,
+    replica: Arc<Replica>,
+    sealed: SealedSegment,
+}
+
+fn leads(owned: &ReplicaState, epoch: LeaderEpoch) -> bool {
+    owned.partition.leads() == Some(epoch)
+}
+
+impl Replica {
+    /// Returns the state of the log. `None` if this broker does not lead, or if its disk does not respond.
+    #[must_use]
+    pub fn leader_log(&self) -> Option<LeaderLog> {
+        let now = self.clock.wall();
+        let retention = retention::limits(&self.settings.load());
+        self.with_unless(DiskState::Stalled, |owned| {
+            let leader_epoch = owned.partition.leads()?;
+            Some(LeaderLog {
+                leader_epoch,
+                segments: self.stored_segments(owned, now)?,
+                lineage: owned.partition.lineage(),
+                last_stable_offset: owned.partition.last_stable_offset(),
+                retention,
+            })
+        })?
+    }
+
+    /// Returns the timestamp of the first batch in each segment that has one, by base offset.
+    #[must_use]
+    pub fn first_timestamps(&self) -> BTreeMap<Offset, Millis> {
+        let segments = self.location().reader.segments().into_iter().filter(|one| one.first_timestamp >= 0);
+        segments.map(|one| (one.base_offset, Millis(one.first_timestamp))).collect()
+    }
+
+    /// Prepares the upload of the sealed segment at `base`. May block on the disk. `None` if this broker does
+    /// not lead in `epoch`, the segment is gone, or a repair must first restore a transaction marker.
+    #[must_use]
+    pub fn segment_copy(self: &Arc<Self>, epoch: LeaderEpoch, base: Offset) -> Option<SegmentUpload> {
+        let sealed =
+            self.location().reader.sealed_segments(base + 1).pop().filter(|one| one.base_offset() == base)?;
+        let offsets = base..sealed.end();
+        self.with(|owned| {
+            if !leads(owned, epoch)
+                || self.may_lack_aborts.load(Ordering::Acquire)
+                || owned.partition.local_start() >= offsets.end
+                // Readers of the remote segment would mistake an open transaction for an aborted one.
+                || owned.partition.producers().open_before(offsets.end).next().is_some()
+            {
+                return None;
+            }
+            let aborted = self.aborted_in(owned, offsets.clone())?;
+            let end = SegmentEndState::of(
+                owned.partition.epochs(),
+                owned.partition.producers(),
+                offsets.end,
+                aborted,
+            );
+            let size = sealed.size();
+            let replica = Arc::clone(self);
+            Some(SegmentUpload { offsets, size, end, replica, sealed })
+        })
+    }
+
+    /// Seals the active segment if it begins at `base`, and this broker leads in `epoch`. May wait for the
+    /// disk.
+    pub fn roll_for_copy(&self, epoch: LeaderEpoch, base: Offset) {
+        self.with(|owned| {
+            let is_due = leads(owned, epoch) && self.location().reader.sealed_end() == base;
+            if let Some(log) = &mut owned.log
+                && is_due
+            {
+                let _ = self.on_disk(|| log.roll());
+            }
+        });
+    }
+
+    /// Advances the log start offset to `to` if it is lower, and syncs it. May block on the disk. False if
+    /// this broker does not lead in `epoch`, or if the disk fails.
+    #[must_use]
+    pub fn expire_remote(&self, epoch: LeaderEpoch, to: Offset) -> bool {
+        let advance =
+            |owned: &mut ReplicaState| leads(owned, epoch).then(|| self.advance_log_start(owned, to));
+        // A replica on a hung disk is not told about new leaders, so it may wrongly think that it still
+        // leads.
+        let Some(wakeup) = (!self.is_offline()).then(|| self.with(advance)).flatten() else { return false };
+        self.wake(wakeup);
+        self.view().log_start >= to && self.sync_log_start()
+    }
+}
+
+/// Reads a segment without throttling, because the receiver of the bytes sets the pace.
+struct UnthrottledReads;
+
+impl IoThrottle for UnthrottledReads {
+    type End = StorageError;
+
+    fn next_bytes(&self) -> usize {
+        STEP_BYTES
+    }
+
+    fn transferred(&self, _: usize) -> Result<(), StorageError> {
+        Ok(())
+    }
+}
+
+impl SegmentUpload {
+    /// Reads the segment, blocking on the disk, and passes runs of whole batches to `each`, along with their
+    /// headers. Returns false if `each` stopped the read. Offsets and epochs are verified last, so the bytes
+    /// are known to be valid only after `Ok(true)`.
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR` if the segment is corrupt, which also starts its repair.
+    /// `NOT_LEADER_OR_FOLLOWER` if the segment is gone.
+    pub fn read(
+        &self,
+        mut each: impl FnMut(&[u8], &[BatchHeader]) -> ControlFlow<()>,
+    ) -> Result<bool, ErrorCode> {
+        let mut buffer = Vec::new();
+        let mut headers = Vec::new();
+        let read = self.sealed.read(&UnthrottledReads, &mut buffer, |piece: BatchChunk<'_>| {
+            piece.verify()?;
+            headers.clear();
+            headers.extend(piece.batches().map(|(_, header, _)| header));
+            Ok(each(piece.bytes, &headers))
+        });
+        if SealedSegment::are_outdated(std::slice::from_ref(&self.sealed)) {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        read.map_err(|error| {
+            self.replica.handle_storage_error(&error);
+            ErrorCode::KAFKA_STORAGE_ERROR
+        })
+    }
+}

@@ -1,0 +1,152 @@
+//! Builds the response from the read results: charges quotas, updates the fetch session, and adds the
+//! addresses of new leaders.
+
+use ottla_replica_manager::FetchIsolation;
+use ottla_types::{ErrorCode, NO_LEADER};
+
+use super::{
+    FetchContext, FetchParams,
+    read::{PartitionRead, bytes},
+    reply::{FetchReply, PartitionReply},
+};
+use crate::{
+    fetch_session::{Mode, PartitionKey, PartitionRequest, ReadSummary},
+    topics::leader_hint::leader_hint,
+};
+
+/// Approximate size in bytes of a response without partitions.
+const HEAD_BYTES: usize = 20;
+/// Approximate size in bytes of a partition without records in a response.
+const PARTITION_BYTES: usize = 60;
+
+/// Maximum number of unknown or unauthorized partitions in a session, whose errors every response repeats.
+/// Above this limit the session is closed, so the client has to list all its partitions again.
+const MAX_ABSENT: usize = 4096;
+
+impl FetchContext {
+    pub(super) fn reply(
+        &self,
+        wanted: Vec<PartitionRequest>,
+        found: Vec<PartitionRead>,
+        terms: &FetchParams,
+    ) -> FetchReply {
+        let charge = terms.charge.as_ref();
+        let (throttle_time_ms, is_refused) =
+            charge.map_or((0, false), |charge| charge.add_fetch(response_bytes(&found, terms)));
+        if is_refused {
+            return FetchReply { throttle_time_ms, ..self.throttled(terms) };
+        }
+        for one in &found {
+            if let Some(replica) = &one.replica {
+                replica.count_sent(terms.reader, bytes(one));
+                if matches!(terms.reader, FetchIsolation::Follower(_)) {
+                    self.replicas.sent_to_follower(replica, bytes(one));
+                }
+            }
+        }
+        let chosen = match &terms.mode {
+            Mode::Incremental(session) => {
+                let news =
+                    wanted.iter().zip(&found).map(|(wanted, found)| (&wanted.key, session_update(found)));
+                match session.select(news) {
+                    Ok(chosen) => Some(chosen),
+                    Err(code) => return FetchReply::refused(code),
+                }
+            }
+            Mode::Full | Mode::Sessionless => None,
+        };
+        let has_many_absent = found.iter().filter(|one| one.replica.is_none()).nth(MAX_ABSENT).is_some();
+        let session_id = match &terms.mode {
+            Mode::Sessionless => 0,
+            Mode::Full if has_many_absent => 0,
+            Mode::Incremental(session) => {
+                if has_many_absent {
+                    self.sessions.end(session);
+                }
+                session.id()
+            }
+            Mode::Full => {
+                let image = self.replicas.image();
+                let results = found.iter().map(session_update);
+                self.sessions.create(&terms.session, &wanted, results, &image)
+            }
+        };
+        let mut reply = FetchReply { throttle_time_ms, ..FetchReply::empty(session_id) };
+        for (at, (wanted, found)) in wanted.into_iter().zip(found).enumerate() {
+            if chosen.as_ref().is_none_or(|chosen| chosen[at]) {
+                self.add(&mut reply, wanted.key, found, terms);
+            }
+        }
+        reply
+    }
+
+    /// Returns the empty response for a consumer that exceeds its quota and will retry after the throttle
+    /// time. As in Kafka, an existing session continues, but no new one is created.
+    pub(super) fn throttled(&self, terms: &FetchParams) -> FetchReply {
+        match &terms.mode {
+            Mode::Incremental(session) => match session.check() {
+                Ok(()) => FetchReply::empty(session.id()),
+                Err(code) => FetchReply::refused(code),
+            },
+            Mode::Full | Mode::Sessionless => FetchReply::empty(0),
+        }
+    }
+
+    pub(super) fn add(
+        &self,
+        reply: &mut FetchReply,
+        key: PartitionKey,
+        found: PartitionRead,
+        terms: &FetchParams,
+    ) {
+        let mut partition = PartitionReply::of(key.partition, found.fetched);
+        if terms.has_waited && !partition.error.is_ok() {
+            partition.aborted = None; // as in Kafka, even if the partition is now unknown
+        }
+        partition.preferred_replica = found.preferred.unwrap_or(NO_LEADER);
+        let elsewhere =
+            matches!(partition.error, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH);
+        if elsewhere && terms.names_leaders {
+            let image = self.replicas.image();
+            let topic = terms.topic(&key).find(&image).ok();
+            if let Some((leader, endpoint)) =
+                topic.and_then(|topic| leader_hint(&image, topic, key.partition, &terms.listener))
+            {
+                partition.current_leader = Some(leader);
+                // As in Kafka, followers get no addresses, because they have them from the metadata log.
+                if let Some(endpoint) = endpoint
+                    && !matches!(terms.reader, FetchIsolation::Follower(_))
+                    && !reply.endpoints.iter().any(|held| held.node == endpoint.node)
+                {
+                    reply.endpoints.push(endpoint);
+                }
+            }
+        }
+        reply.add(key, partition);
+    }
+}
+
+/// Returns the approximate size of the response, for the consumer's quota.
+fn response_bytes(found: &[PartitionRead], terms: &FetchParams) -> usize {
+    // Incremental responses have few partitions without records.
+    let is_sent = |found: &&PartitionRead| bytes(found) > 0 || terms.mode.session().is_none();
+    HEAD_BYTES + found.iter().filter(is_sent).map(|found| PARTITION_BYTES + bytes(found)).sum::<usize>()
+}
+
+fn session_update(found: &PartitionRead) -> ReadSummary {
+    match &found.fetched {
+        Err(_) => {
+            let high_watermark = -1;
+            let log_start = -1;
+            ReadSummary { bytes: 0, high_watermark, log_start, must_send: true, error: true, settled: false }
+        }
+        Ok(fetched) => ReadSummary {
+            bytes: fetched.bytes,
+            high_watermark: fetched.view.high_watermark,
+            log_start: fetched.view.log_start,
+            must_send: fetched.is_final() || found.preferred.is_some(),
+            error: fetched.error != ErrorCode::NONE,
+            settled: found.settled,
+        },
+    }
+}

@@ -1,0 +1,103 @@
+//! Checks a user's permissions. The checks run before a subject is read, so that a denial reveals nothing
+//! about it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{RequestContext, versions::select};
+use crate::{
+    MissingPermission, Operation, Resource, Response,
+    access::topic_of,
+    request::{Action, VersionSelector},
+    response::ApiResult,
+    subject,
+    version::Version,
+};
+
+/// Caches whether the user may read a version, keyed by subject and version number, so that a request visits
+/// each version only once.
+pub(super) type ReadableVersions = BTreeMap<(Arc<str>, i32), bool>;
+
+impl RequestContext<'_> {
+    pub(super) fn may_read(&self, subject: &str) -> bool {
+        self.rights.allows(Operation::Describe, Resource::Topic(&topic_of(subject)))
+    }
+
+    pub(super) fn require(&self, operation: Operation, subject: &str) -> ApiResult<()> {
+        let topic = topic_of(subject);
+        if self.rights.allows(operation, Resource::Topic(&topic)) {
+            return Ok(());
+        }
+        Err(Response::forbidden(MissingPermission { operation, topic: Some(topic.into()) }))
+    }
+
+    /// Requires `ALTER_CONFIGS` on the cluster, which is needed for changes that affect more than one
+    /// subject.
+    pub(super) fn require_cluster(&self) -> ApiResult<()> {
+        let operation = Operation::AlterConfigs;
+        if self.rights.allows(operation, Resource::Cluster) {
+            return Ok(());
+        }
+        Err(Response::forbidden(MissingPermission { operation, topic: None }))
+    }
+
+    /// Authorizes the operation and resolves an alias, returning the actual subject. The user needs the
+    /// permission on both the alias and its target. An alias of the target is not followed.
+    pub(super) fn authorize_and_resolve_alias(&self, name: &str, operation: Operation) -> ApiResult<String> {
+        self.require(operation, name)?;
+        match self.own_config(name).and_then(|config| config.alias) {
+            Some(alias) if !alias.is_empty() => {
+                let subject = subject::qualify(subject::context_of(name), &alias);
+                self.require(operation, &subject)?;
+                Ok(subject)
+            }
+            _ => Ok(name.into()),
+        }
+    }
+
+    /// True if the user may read the version's subject, or the subject of a schema that references the
+    /// version directly or indirectly.
+    pub(super) fn may_read_version(&self, version: &Arc<Version>) -> bool {
+        let mut verdicts = self.verdicts.borrow_mut();
+        // The chain of referrers from the first version to the current one. The current one references them
+        // all, so they are all readable if it is.
+        let mut path = Vec::new();
+        let mut waiting = vec![(version.clone(), 0)];
+        while let Some((version, depth)) = waiting.pop() {
+            let place = (version.subject.clone(), version.number);
+            let known = verdicts.get(&place).copied();
+            path.truncate(depth);
+            if known.unwrap_or_else(|| self.may_read(&version.subject)) {
+                verdicts.extend(path.into_iter().map(|place| (place, true)));
+                return true;
+            }
+            if known.is_none() {
+                verdicts.insert(place.clone(), false);
+                path.push(place);
+                let state = self.registry.state();
+                waiting.extend(state.versions.referrers(&version).map(|it| (it.clone(), depth + 1)));
+            }
+        }
+        false
+    }
+
+    /// Serves a read for a user who has no permission on the subject, provided that a schema which the user
+    /// may read references the version.
+    ///
+    /// This is needed because deserializers fetch referenced schemas by subject and version number, and
+    /// serializers look them up by their text.
+    pub(super) fn read_as_reference(&self, subject: &str, action: Action) -> Option<String> {
+        match action {
+            Action::Get(which @ VersionSelector::Number(_), shape) => {
+                let versions = self.versions(subject);
+                let version = select(subject, &versions, which, self.query.deleted).ok()?;
+                self.may_read_version(version).then(|| self.show(version, shape))
+            }
+            Action::LookUp => {
+                let mut versions = self.versions(subject);
+                versions.retain(|version| self.may_read_version(version));
+                self.look_up(subject, &versions).ok()
+            }
+            _ => None,
+        }
+    }
+}

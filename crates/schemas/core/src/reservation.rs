@@ -1,0 +1,63 @@
+//! Id reservations ("notes"), which are kept outside the topic, in the cluster metadata.
+//!
+//! If `_schemas` lost records, the registry would assign their ids again, and consumers would decode old data
+//! with the wrong schema. The driver therefore stores a reservation before it appends a record with a new id.
+//! The reservation covers every id that a client can have seen, so a topic with fewer ids must have lost
+//! some, whatever the cause.
+
+use ottla_config::{
+    Overrides,
+    schema_ids::{IdReservation, RESERVATIONS, SKIPPED},
+    state::{StateWrite, UnreadableState},
+};
+
+use crate::{content::SchemaContent, subject};
+
+/// The cluster-wide dynamic broker configs, which contain the id reservations. The registry reads only its
+/// own keys.
+pub type IdReservations = Overrides;
+
+/// Checks that all reservations are readable. If not, the registry must not change anything, because [`of`]
+/// and [`skipped`] treat an unreadable value as missing.
+pub(crate) fn check(notes: &IdReservations) -> Result<(), UnreadableState> {
+    SKIPPED.get(notes)?;
+    RESERVATIONS.all(notes).map(drop)
+}
+
+/// Returns a context's reservation, adjusted for restores since it was stored. If there is none, returns an
+/// empty one.
+pub(crate) fn of(notes: &IdReservations, context: &str) -> IdReservation {
+    let stored = RESERVATIONS.at(context).get(notes).ok().flatten();
+    stored.map(|note| note.after_restores(skipped(notes))).unwrap_or_default()
+}
+
+/// Prepares the write that replaces a context's reservation.
+pub(crate) fn write(
+    notes: &IdReservations,
+    context: &str,
+    new: IdReservation,
+) -> Result<StateWrite, UnreadableState> {
+    RESERVATIONS.at(context).write(notes, Some(&IdReservation { skipped: skipped(notes), ..new }))
+}
+
+/// Returns the text that identifies a schema in a reservation. It includes the schema type, which the GUID
+/// does not cover.
+pub(crate) fn fingerprint(content: &SchemaContent) -> String {
+    format!("{}-{}", content.format, content.guid)
+}
+
+/// True if the API can assign ids in this context. Other contexts get no reservation.
+pub(crate) fn has_reservation_key(context: &str) -> bool {
+    let scope = subject::join(context, "");
+    subject::context_of(&scope) == context && subject::check_scope(&scope).is_ok()
+}
+
+/// Returns the contexts that have a reservation.
+pub(crate) fn contexts(notes: &IdReservations) -> impl Iterator<Item = &str> {
+    RESERVATIONS.suffixes(notes).into_iter().filter(|context| has_reservation_key(context))
+}
+
+/// Returns the number of ids that restores have skipped.
+pub(crate) fn skipped(notes: &IdReservations) -> i32 {
+    SKIPPED.get(notes).ok().flatten().unwrap_or(0)
+}

@@ -1,0 +1,99 @@
+//! Tracks the exact bytes ("spellings") of each key that has a value in the log.
+//!
+//! Registry implementations encode the same key differently, for example with its JSON members in another
+//! order, and log compaction compares keys byte by byte. A deletion therefore needs a tombstone for each
+//! encoding. Otherwise the value would reappear once compaction has removed the tombstone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{Record, key::Key};
+
+/// Estimated memory overhead of one encoding, excluding the key's name and bytes.
+const SPELLING_BYTES: usize = 400;
+
+/// The encodings of each key. Nearly all versions have only Ottla's own encoding, which is left implicit to
+/// save memory.
+#[derive(Debug, Default)]
+pub(super) struct KeyEncodings {
+    known: BTreeMap<Key, BTreeSet<Box<[u8]>>>,
+    /// Keys that were deleted, but still have a value in the log under some encoding.
+    needs_tombstones: BTreeSet<Key>,
+    bytes: usize,
+}
+
+impl KeyEncodings {
+    /// Stores the implicit encoding of a version explicitly, before that version is replaced or removed.
+    pub(super) fn make_explicit(&mut self, key: &Key) {
+        if !self.known.contains_key(key) {
+            self.insert(key.clone(), &key.bytes());
+        }
+    }
+
+    /// Tracks a record that has a value.
+    pub(super) fn add(&mut self, key: Key, bytes: &[u8], has_version: bool) {
+        self.needs_tombstones.remove(&key);
+        let is_alone = self.known.get(&key).is_none_or(|all| all.len() == 1 && all.contains(bytes));
+        if has_version && is_alone && bytes == key.bytes() {
+            self.forget(&key, bytes);
+        } else {
+            self.insert(key, bytes);
+        }
+    }
+
+    /// Tracks a tombstone.
+    pub(super) fn remove(&mut self, key: Key, bytes: &[u8]) {
+        self.forget(&key, bytes);
+        self.mark_deleted(key);
+    }
+
+    /// Marks a key as deleted, so that its remaining encodings get tombstones.
+    pub(super) fn mark_deleted(&mut self, key: Key) {
+        if self.known.contains_key(&key) {
+            self.needs_tombstones.insert(key);
+        } else {
+            self.needs_tombstones.remove(&key);
+        }
+    }
+
+    pub(super) fn tombstones(&self, key: &Key, has_version: bool) -> Vec<Record> {
+        match self.known.get(key) {
+            Some(all) => all.iter().map(|bytes| tombstone(bytes)).collect(),
+            None if has_version => vec![tombstone(&key.bytes())],
+            None => Vec::new(),
+        }
+    }
+
+    /// Returns the tombstones that other registries have left out.
+    pub(super) fn missing_tombstones(&self) -> impl Iterator<Item = Record> {
+        self.needs_tombstones
+            .iter()
+            .filter_map(|key| self.known.get(key))
+            .flatten()
+            .map(|bytes| tombstone(bytes))
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn insert(&mut self, key: Key, bytes: &[u8]) {
+        let size = SPELLING_BYTES + key.name.len() + bytes.len();
+        if self.known.entry(key).or_default().insert(bytes.into()) {
+            self.bytes += size;
+        }
+    }
+
+    fn forget(&mut self, key: &Key, bytes: &[u8]) {
+        let Some(all) = self.known.get_mut(key) else { return };
+        if all.remove(bytes) {
+            self.bytes -= SPELLING_BYTES + key.name.len() + bytes.len();
+        }
+        if all.is_empty() {
+            self.known.remove(key);
+        }
+    }
+}
+
+fn tombstone(key: &[u8]) -> Record {
+    Record { key: key.into(), value: None }
+}

@@ -1,0 +1,61 @@
+//! Maintenance records, which keep ids from being assigned twice and deleted values from reappearing.
+//!
+//! A registry assigns the id after the highest one in the log. After a hard deletion, compaction can remove
+//! the record with that id, so it would be assigned again. To prevent this, Ottla writes an *id marker*
+//! (`mark` in the code): a soft-deleted schema under a reserved subject, which takes the next id. Other
+//! registry implementations continue after the marker too. It has an id of its own so that they never serve
+//! it in place of a deleted schema.
+//!
+//! The marker is above all ids that were permanently deleted or lost, so an import may not use any free id up
+//! to and including the marker's.
+
+use std::sync::Arc;
+
+use super::{MARK_VERSION, State};
+use crate::{
+    Append, IdReservations, Record,
+    append::first_batch,
+    content::{AVRO, SchemaContent},
+    contract::Contract,
+    subject::{self, ID_MARKER_SUBJECT},
+    version::Version,
+};
+
+const MARK_SCHEMA: &str = r#"{"type":"record","name":"OttlaHighestId","fields":[]}"#;
+
+impl State {
+    /// Returns an id marker just above the highest id of a context.
+    pub(crate) fn mark(&self, context: &str) -> Record {
+        id_marker_at(context, self.versions.highest_id(context).saturating_add(1))
+    }
+
+    /// Returns the next maintenance records or reservations to write, if there are any.
+    pub(crate) fn next_maintenance(&self, notes: &IdReservations) -> Option<Append> {
+        self.skip_after_restore(notes)
+            .or_else(|| self.complete_takeover())
+            .or_else(|| self.skip_after_loss(notes))
+            .or_else(|| self.update_reservations(notes))
+    }
+
+    /// Returns the id markers and tombstones that are missing from a log written by another registry.
+    fn complete_takeover(&self) -> Option<Append> {
+        let unmarked = self.versions.contexts().iter().filter(|(_, context)| {
+            context.highest > context.mark.max(0)
+                && context.versions_with_id(context.highest, "").next().is_none()
+        });
+        let marks = unmarked.map(|(name, _)| self.mark(name));
+        let records = first_batch(marks.chain(self.spellings.missing_tombstones()));
+        let audit = "keep the highest ids and the deletions of another registry";
+        (!records.is_empty()).then(|| self.own_append(records, audit.into()))
+    }
+
+    pub(super) fn own_append(&self, records: Vec<Record>, audit: String) -> Append {
+        Append { expected_offset: self.end_offset, records, audit, ..Append::default() }
+    }
+}
+
+/// Returns the record of a context's id marker with this id.
+pub(super) fn id_marker_at(context: &str, id: i32) -> Record {
+    let content = SchemaContent::new(AVRO, MARK_SCHEMA.into(), Vec::new(), Contract::default());
+    Version::new(&subject::join(context, ID_MARKER_SUBJECT), MARK_VERSION, id, Arc::new(content)).record(true)
+}

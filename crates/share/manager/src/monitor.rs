@@ -1,0 +1,231 @@
+//! Monitors the share partitions that this broker leads but has not loaded (ADR 0063).
+//!
+//! A share partition is loaded by its first fetch, so the backlog of a group without consumers would be
+//! missing from the metrics and the console. A background task therefore finds these share partitions through
+//! the group coordinators and reads their persisted state. It loads one only if dead letters are pending,
+//! because a load would set the start offset of a new group and mark its state as used.
+
+mod groups;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use futures::{StreamExt, stream};
+use ottla_net::blocking::{block_in_place, block_in_place_if, lock};
+use ottla_service::{Task, yield_now};
+use ottla_share_core::delivery::SharePartition;
+use ottla_share_state::{LeaderEpochHistory, ShareKey, StoredState, UNKNOWN_START};
+use ottla_types::{Backoff, ErrorCode, SHARE_STATE_TOPIC};
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout_at},
+};
+
+use crate::{Deliveries, status::QueueProgress};
+use groups::GroupFinder;
+
+/// Time between two rounds, and therefore the time until an offset reset or a deletion becomes visible.
+const INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum time between two rounds, so that leader changes in quick succession are handled together.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Time until an incomplete round is repeated.
+const BACKOFF: Backoff = Backoff::from_millis(500, 15_000);
+/// Number of share partitions whose state is read concurrently.
+const AT_ONCE: usize = 64;
+/// Once this many share partitions are tracked, failed loads add no more, because clients can name arbitrary
+/// groups.
+const MAX_FAILURES: usize = 4_096;
+/// Maximum number of state batches that are processed without `block_in_place`.
+const FEW_BATCHES: usize = 1_000;
+
+#[derive(Default)]
+pub(crate) struct UnloadedMonitor {
+    task: OnceLock<Task>,
+    /// Signals new metadata, new keys in `needs_refresh`, and a lack of memory.
+    pub(crate) changed: Notify,
+    pub(crate) statuses: Mutex<BTreeMap<ShareKey, Result<QueueProgress, ErrorCode>>>,
+    /// Share partitions whose state must be read without waiting for the next round.
+    needs_refresh: Mutex<BTreeSet<ShareKey>>,
+    /// The hash of this broker's leaderships in the last round in which all group coordinators responded.
+    complete_for: Mutex<Option<u64>>,
+}
+
+impl UnloadedMonitor {
+    /// Stops monitoring a share partition, for example because it has been loaded.
+    pub(crate) fn forget(&self, key: &ShareKey) {
+        lock(&self.statuses).remove(key);
+    }
+
+    /// Starts monitoring a share partition whose queue was closed.
+    pub(crate) fn take_over(&self, key: &ShareKey) {
+        lock(&self.needs_refresh).insert(key.clone());
+        self.changed.notify_one();
+    }
+
+    pub(crate) fn note_failure(&self, key: &ShareKey, code: ErrorCode) {
+        let mut found = lock(&self.statuses);
+        if found.len() < MAX_FAILURES || found.contains_key(key) {
+            found.insert(key.clone(), Err(code));
+        }
+    }
+
+    pub(crate) fn stop(&self) {
+        self.task.get().inspect(|task| task.stop());
+    }
+}
+
+impl Deliveries {
+    /// Notifies the monitoring task of new metadata. The task is started once `__share_group_state` exists.
+    pub(crate) fn wake_monitor(self: &Arc<Self>) {
+        if self.parts.replicas.image().topic(SHARE_STATE_TOPIC).is_some() {
+            let start = || Task::start_on(&self.parts.runtime, "share-stats", self.clone().run_monitor());
+            self.monitor.task.get_or_init(start);
+            self.monitor.changed.notify_one();
+        }
+    }
+
+    async fn run_monitor(self: Arc<Self>) {
+        let finder = GroupFinder::new(&self);
+        let mut backoff = BACKOFF;
+        let mut next_round = Instant::now();
+        let mut seen = None;
+        loop {
+            sleep(PAUSE).await;
+            if self.is_short_of_memory() {
+                block_in_place(|| self.unload_idle_queues());
+            }
+            let mut keys = std::mem::take(&mut *lock(&self.monitor.needs_refresh));
+            let leaderships = block_in_place(|| self.leaderships());
+            let is_due = Instant::now() >= next_round;
+            if is_due {
+                next_round = Instant::now() + INTERVAL;
+            }
+            let is_round = seen.replace(leaderships) != Some(leaderships) || is_due;
+            let has_all = !is_round || self.add_keys(&finder, is_due, &mut keys).await;
+            let mut is_settled = has_all;
+            let mut looks = stream::iter(keys).map(|key| self.refresh_status(key)).buffer_unordered(AT_ONCE);
+            while let Some(is_done) = looks.next().await {
+                is_settled &= is_done;
+                yield_now().await;
+            }
+            if is_round && has_all {
+                *lock(&self.monitor.complete_for) = seen;
+            }
+            if !is_settled {
+                next_round = next_round.min(Instant::now() + backoff.next_wait());
+            } else if is_due {
+                backoff.reset();
+            }
+            block_in_place(|| self.drop_unused());
+            timeout_at(next_round, self.monitor.changed.notified()).await.ok();
+        }
+    }
+
+    /// Adds the share partitions that have appeared or disappeared to `keys`, and also all known ones if
+    /// `renews` is set. Returns false if some may be missing.
+    async fn add_keys(&self, finder: &GroupFinder<'_>, renews: bool, keys: &mut BTreeSet<ShareKey>) -> bool {
+        let mut listed = BTreeSet::new();
+        let has_all = finder.add_keys(&mut listed).await;
+        block_in_place(|| {
+            let known: BTreeSet<_> = lock(&self.monitor.statuses).keys().cloned().collect();
+            keys.extend(listed.symmetric_difference(&known).cloned());
+            if renews {
+                keys.extend(known);
+            }
+        });
+        has_all
+    }
+
+    /// True if [`statuses`](Self::statuses) may lack share partitions, because leaders have just changed.
+    #[must_use]
+    pub fn may_lack_queues(&self) -> bool {
+        let complete_for = *lock(&self.monitor.complete_for);
+        self.monitor.task.get().is_some() && complete_for != Some(block_in_place(|| self.leaderships()))
+    }
+
+    /// Returns a hash that changes whenever this broker gains or loses the leadership of a partition.
+    fn leaderships(&self) -> u64 {
+        let mut all = 0;
+        self.parts.replicas.each(|replica| {
+            let view = replica.view();
+            if view.is_leader {
+                let mut hasher = DefaultHasher::new();
+                (replica.id(), view.leader_epoch).hash(&mut hasher);
+                all ^= hasher.finish();
+            }
+        });
+        all
+    }
+
+    /// Refreshes the status of one share partition. Returns false if that must be retried soon.
+    async fn refresh_status(self: &Arc<Self>, key: ShareKey) -> bool {
+        let is_wanted = self.leader(key.partition).is_ok() && self.queue(&key.group, key.partition).is_none();
+        let found = if is_wanted { self.stored_progress(&key).await.transpose() } else { None };
+        let Some(found) = found else {
+            self.monitor.forget(&key);
+            return true;
+        };
+        let has_letters = found.as_ref().is_ok_and(|progress| progress.numbers.archiving > 0);
+        let is_settled = found.is_ok() && !has_letters;
+        lock(&self.monitor.statuses).insert(key.clone(), found);
+        if has_letters {
+            // Dead letters must be written even without consumers, but only a loaded queue writes them.
+            self.slot(&key.group, key.partition);
+        }
+        is_settled
+    }
+
+    /// Reads the progress from the persisted state. Returns `None` if there is no state or no start offset
+    /// yet.
+    async fn stored_progress(&self, key: &ShareKey) -> Result<Option<QueueProgress>, ErrorCode> {
+        let store = &self.parts.state_store;
+        let summary = store.summary(key).await.map_err(|error| error.code)?;
+        if summary.start == UNKNOWN_START {
+            return Ok(None);
+        }
+        // A read with the persisted leader epoch has no side effects. It is fenced after an offset reset, but
+        // then the state has no batches and the summary is enough.
+        let stored = match store.read(key, summary.leader_epoch.max(0), LeaderEpochHistory::default()).await {
+            Err(error) if error.code == ErrorCode::FENCED_LEADER_EPOCH => {
+                StoredState { state_epoch: summary.state_epoch, start: summary.start, batches: Vec::new() }
+            }
+            read => read.map_err(|error| error.code)?,
+        };
+        let settings = Arc::new(self.settings(&key.group));
+        let oldest = lock(&self.monitor.statuses).get(key).and_then(|known| known.as_ref().ok()?.oldest);
+        let log_start = self.leader(key.partition)?.view().log_start;
+        block_in_place_if(stored.batches.len() > FEW_BATCHES, || {
+            let mut core = SharePartition::load(&stored, summary.start, summary.leader_epoch, settings);
+            core.follow_log_start(log_start);
+            Ok(Some(QueueProgress { oldest, ..QueueProgress::of(&core) }))
+        })
+    }
+
+    /// Unloads the idle queues of groups without sessions, whose waiting records would otherwise keep memory
+    /// from active groups.
+    fn unload_idle_queues(&self) {
+        for queue in self.all_queues() {
+            if !lock(&self.sessions).has_group(&queue.key.group) {
+                queue.free_memory();
+            }
+        }
+    }
+
+    /// Evicts old unpacked batches, and drops the dead-letter counts of groups that no longer use the topic
+    /// on this broker.
+    fn drop_unused(&self) {
+        lock(&self.unpacked).shrink(self.parts.clock.ticks(), usize::MAX);
+        let of_topic = |key: &ShareKey| (key.group.clone(), key.partition.topic);
+        let mut used: BTreeSet<_> = lock(&self.monitor.statuses).keys().map(of_topic).collect();
+        for (group, slots) in self.slots.read().iter() {
+            used.extend(slots.keys().map(|partition| (group.clone(), partition.topic)));
+        }
+        used.extend(lock(&self.monitor.needs_refresh).iter().map(of_topic));
+        lock(&self.letters).retain(|key, _| used.contains(&of_topic(key)));
+    }
+}

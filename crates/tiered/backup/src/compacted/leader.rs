@@ -1,0 +1,234 @@
+//! Backs up one partition during one leader epoch.
+
+use std::sync::Arc;
+
+use ottla_bucket::Bucket;
+use ottla_net::blocking::block_in_place;
+use ottla_replica_manager::Replica;
+use ottla_tiered_core::{
+    backup::{
+        chunk::{ChunkName, SeriesId, directory},
+        plan::{BackupStep, LogState, SeriesSummary},
+        series::{Series, StoredChunk, obsolete},
+    },
+    owner::Generation,
+};
+use ottla_types::{LeaderEpoch, Millis, TopicPartitionId};
+use tracing::{debug, warn};
+
+use super::{CompactedDependencies, find_series, restore::download, source};
+
+/// Number of rounds between two checks of the backup's objects. The first checks are more frequent, because
+/// the previous leader may still be writing.
+const CHECK_ROUNDS: u64 = 64;
+
+/// Reads the smallest chunk of a series, and fails if it has a newer format or if object storage fails.
+pub(super) async fn check_format(
+    bucket: &Bucket,
+    id: TopicPartitionId,
+    series: &Series,
+) -> Result<(), String> {
+    let Some(stored) = series.all.iter().min_by_key(|stored| stored.size) else { return Ok(()) };
+    let _memory = bucket.reserve(stored.size.min(u32::MAX.into()) as usize).await;
+    download(bucket, id, stored).await.map(drop)
+}
+
+/// The backup of a partition that this broker leads.
+pub(super) struct PartitionBackup {
+    pub(super) replica: Arc<Replica>,
+    epoch: LeaderEpoch,
+    generation: Generation,
+    /// The series that can be continued.
+    tip: Option<SeriesSummary>,
+    /// Number of the next series.
+    next_number: u32,
+    /// A series with a corrupt or missing chunk, which must not be continued.
+    corrupt: Option<SeriesId>,
+    /// Chunks that the last check has found obsolete.
+    pub(super) obsolete: Vec<ChunkName>,
+    rounds: u64,
+    is_check_due: bool,
+    /// Chooses the chunk that the next check reads back.
+    turn: usize,
+}
+
+impl PartitionBackup {
+    /// Creates the state for a new leadership, without reading the bucket. `now` seeds the choice of the
+    /// first chunk to read back.
+    pub(super) fn new(replica: Arc<Replica>, generation: Generation, now: Millis) -> Self {
+        Self {
+            epoch: replica.view().leader_epoch,
+            replica,
+            generation,
+            tip: None,
+            next_number: 0,
+            corrupt: None,
+            obsolete: Vec::new(),
+            rounds: 0,
+            is_check_due: true,
+            turn: now.0.unsigned_abs() as usize,
+        }
+    }
+
+    /// True if neither the partition's leader nor the bucket's owner has changed.
+    pub(super) fn is_current(&self, replica: &Arc<Replica>, generation: Generation) -> bool {
+        Arc::ptr_eq(&self.replica, replica) && self.generation == generation && self.leads()
+    }
+
+    /// True if this broker still leads in the same epoch.
+    pub(super) fn leads(&self) -> bool {
+        let view = self.replica.view();
+        view.is_leader && view.leader_epoch == self.epoch
+    }
+
+    /// Counts a round, and schedules a check if one is due.
+    pub(super) fn begin_round(&mut self) {
+        self.rounds += 1;
+        self.is_check_due |= self.rounds.is_power_of_two() || self.rounds.is_multiple_of(CHECK_ROUNDS);
+    }
+
+    /// Writes the next chunk, if one is due. True if the backup is then up to date.
+    ///
+    /// # Errors
+    /// A message with the remedy.
+    pub(super) async fn advance(&mut self, parts: &CompactedDependencies) -> Result<bool, String> {
+        let now = parts.tiering.owner().store_now().ok_or("the bucket's time is not known yet")?;
+        // Store the topic's description first, because the metadata backup may not contain the topic yet.
+        parts.tiering.describe(self.replica.id().topic).await?;
+        if self.is_check_due {
+            self.check(parts, now).await?;
+            self.is_check_due = false;
+        }
+        let log = block_in_place(|| self.log())?;
+        match self.tip.map_or(BackupStep::Renew, |tip| tip.step(&log, now)) {
+            BackupStep::UpToDate => return Ok(true),
+            BackupStep::Continue => {}
+            BackupStep::Renew => self.tip = None,
+            BackupStep::RenewAfterLoss => {
+                warn!(
+                    "{} has lost records that are in its backup, so a new backup is started. The old one is \
+                     in {}",
+                    self.replica.name(),
+                    directory(parts.tiering.bucket().prefix(), self.replica.id())
+                );
+                self.tip = None;
+            }
+            BackupStep::Preserve => {
+                return Err("the partition has lost all records, so its backup is left as it is. Restart \
+                            this broker to get them back, before clients write new ones"
+                    .into());
+            }
+        }
+        self.write(parts, &log, now).await
+    }
+
+    fn log(&self) -> Result<LogState, String> {
+        let log = self.replica.leader_log().ok_or("the disk is not responding. Check the log directories")?;
+        let last_stable_offset = log.last_stable_offset.max(log.lineage.log_start);
+        Ok(LogState { lineage: log.lineage, last_stable_offset, size: self.replica.size() })
+    }
+
+    /// Writes the chunk after the tip, or the first chunk of a new series. Returns true if the chunk reaches
+    /// the last stable offset.
+    async fn write(
+        &mut self,
+        parts: &CompactedDependencies,
+        log: &LogState,
+        now: Millis,
+    ) -> Result<bool, String> {
+        let last = self.tip.map(|tip| tip.last);
+        let from = last.map_or(log.lineage.log_start, |last| last.end);
+        let _memory = parts.tiering.bucket().reserve(source::memory(log.size)).await;
+        let contents = block_in_place(|| source::read(&self.replica, from..log.last_stable_offset)).map_err(
+            |error| format!("the log cannot be read from offset {from} ({error}). Check the disk"),
+        )?;
+        if !self.leads() {
+            return Err("the leader has changed".into());
+        }
+        // After an outage, the last known time of the object store is stale.
+        let latest = now.max(parts.clock.wall());
+        let retention_ms = self.replica.settings().delete_retention_ms;
+        if contents.is_compacted && self.tip.is_some_and(|tip| tip.may_miss_tombstones(retention_ms, latest))
+        {
+            self.tip = None;
+            return Ok(false);
+        }
+        let new =
+            SeriesId { generation: self.generation, number: self.next_number, leader_epoch: self.epoch };
+        let chunk = ChunkName {
+            series: last.map_or(new, |last| last.series),
+            index: last.map_or(0, |last| last.index + 1),
+            last_epoch: log.epoch_before(contents.end),
+            from,
+            end: contents.end,
+            log_start: log.lineage.log_start.max(last.map_or(0, |last| last.log_start)),
+            is_restore_point: contents.end == log.last_stable_offset,
+        };
+        let bucket = parts.tiering.bucket();
+        let path = chunk.path(bucket.prefix(), self.replica.id());
+        let object = chunk.encode(self.replica.id(), contents.batches);
+        let size = object.len() as u64;
+        bucket.put(&path, object).await.map_err(|error| error.to_string())?;
+        debug!("Backed up {size} bytes of {} in {path}", self.replica.name());
+        parts.counts.bytes.add(size);
+        self.next_number = chunk.series.number.saturating_add(1);
+        self.tip = Some(SeriesSummary::after(self.tip, &StoredChunk { chunk, size, modified: now }));
+        Ok(chunk.is_restore_point)
+    }
+
+    /// Finds the series to continue, and the obsolete chunks.
+    async fn check(&mut self, parts: &CompactedDependencies, now: Millis) -> Result<(), String> {
+        let bucket = parts.tiering.bucket();
+        let directory = directory(bucket.prefix(), self.replica.id());
+        let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
+        let all = find_series(&directory, &listed);
+        self.tip = None;
+        // A fenced owner may still write to its series, so each owner begins its own.
+        let Some(newest) = all.last().filter(|series| series.id.generation == self.generation) else {
+            return Ok(());
+        };
+        self.next_number = newest.id.number.saturating_add(1);
+        if self.corrupt == Some(newest.id) {
+            return Ok(());
+        }
+        if let Some(corruption) = self.find_corruption(parts, newest).await? {
+            warn!(
+                "Rewriting the backup of {}, because {corruption}. Check the object store",
+                self.replica.name()
+            );
+            parts.counts.errors.add(1);
+            self.corrupt = Some(newest.id);
+            return Ok(());
+        }
+        self.tip = SeriesSummary::of(&newest.chain);
+        let mut obsolete = obsolete(&all, now, parts.replicas.config().remote.delete_grace_ms);
+        for series in &all {
+            // An old series that cannot be read must not stop the backup of new records.
+            if obsolete.iter().any(|chunk| chunk.series == series.id)
+                && let Err(why) = check_format(bucket, self.replica.id(), series).await
+            {
+                warn!("Cannot delete old chunks of the backup of {}: {why}", self.replica.name());
+                parts.counts.errors.add(1);
+                obsolete.retain(|chunk| chunk.series != series.id);
+            }
+        }
+        self.obsolete = obsolete;
+        Ok(())
+    }
+
+    /// Verifies a series by reading one of its chunks back. Returns a description of the problem if a chunk
+    /// is corrupt or missing.
+    async fn find_corruption(
+        &mut self,
+        parts: &CompactedDependencies,
+        series: &Series,
+    ) -> Result<Option<String>, String> {
+        if series.has_gap {
+            return Ok(Some("one of its objects is missing".into()));
+        }
+        self.turn = self.turn.wrapping_add(1);
+        let stored = &series.chain[self.turn % series.chain.len()];
+        let _memory = parts.tiering.bucket().reserve(stored.size.min(u32::MAX.into()) as usize).await;
+        Ok(download(parts.tiering.bucket(), self.replica.id(), stored).await?.err())
+    }
+}

@@ -1,0 +1,182 @@
+//! Selects and verifies the backups of compacted partitions for a restore.
+
+mod connect;
+mod pending_leader;
+mod verify;
+mod write;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
+
+use futures::{StreamExt as _, stream};
+use ottla_bucket::Bucket;
+use ottla_metadata::Topic;
+use ottla_tiered_core::{
+    backup::{chunk::ChunkName, series::StoredChunk},
+    owner::History,
+};
+use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, TopicPartitionId};
+
+use self::connect::Connectors;
+pub use self::pending_leader::LeaderRestorer;
+pub(super) use self::verify::download;
+
+/// Number of partitions that are verified concurrently, and of concurrent chunk downloads for each of them.
+const PARALLEL: usize = 4;
+
+/// The backups of all partitions of compacted topics.
+#[derive(Debug, Default)]
+pub(crate) struct CompactedLogs {
+    partitions: BTreeMap<TopicPartitionId, VerifiedBackup>,
+}
+
+/// The intact part of a partition's backup.
+#[derive(Debug)]
+struct VerifiedBackup {
+    name: TopicPartition,
+    /// Chains of chunks that end with a chunk that reached the last stable offset, newest first. Normally the
+    /// first one is restored. Older chains are only collected for partitions with Connect's source offsets.
+    chains: Vec<Vec<StoredChunk>>,
+    connectors: Connectors,
+    /// True if the partition has the source offsets of Kafka Connect.
+    has_source_offsets: bool,
+    /// Records from this offset on are left out.
+    truncate_at: Option<Offset>,
+    /// The lowest `max_timestamp` of any batch.
+    oldest: Option<Millis>,
+    /// Descriptions of corrupt or missing objects that cause a loss of records.
+    corruption: Vec<String>,
+    /// Objects that are left out for other reasons.
+    notes: Vec<String>,
+}
+
+impl VerifiedBackup {
+    fn last(&self) -> Option<ChunkName> {
+        self.chains.first()?.last().map(|stored| stored.chunk)
+    }
+
+    fn range(&self) -> Range<Offset> {
+        self.last().map_or(0..0, |last| last.log_start..last.end)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.chains.first().into_iter().flatten().map(|stored| stored.size).sum()
+    }
+}
+
+impl CompactedLogs {
+    /// Downloads and verifies the backups of these topics. Adds a line to `corruption` for each loss of records.
+    ///
+    /// # Errors
+    /// If object storage fails.
+    pub(crate) async fn read(
+        bucket: &Bucket,
+        history: &History,
+        topics: &[&Topic],
+        corruption: &mut Vec<String>,
+    ) -> Result<Self, String> {
+        let partitions = topics.iter().flat_map(|topic| topic.iter().map(move |(index, _)| (topic, index)));
+        let reads = partitions.map(|(topic, partition)| async move {
+            let id = TopicPartitionId { topic: topic.id, partition };
+            let name = TopicPartition::new(Arc::clone(&topic.name), partition);
+            (id, VerifiedBackup::read(bucket, history, id, name).await)
+        });
+        let mut reads = stream::iter(reads).buffered(PARALLEL);
+        let mut logs = Self::default();
+        while let Some((id, verified)) = reads.next().await {
+            let mut verified = verified?;
+            corruption.append(&mut verified.corruption);
+            logs.partitions.insert(id, verified);
+        }
+        logs.find_source_offsets();
+        Ok(logs)
+    }
+
+    /// Marks the partitions that hold Connect's source offsets. The restore drops their newest records, so a
+    /// matching key format is not enough evidence: either the topic name must contain "offset", or one of the
+    /// connectors must appear in Connect's configs.
+    fn find_source_offsets(&mut self) {
+        let configured: BTreeSet<String> =
+            self.partitions.values().flat_map(|log| log.connectors.configured.iter().cloned()).collect();
+        for log in self.partitions.values_mut().filter(|log| !log.connectors.with_offsets.is_empty()) {
+            log.has_source_offsets = log.name.topic.to_ascii_lowercase().contains("offset")
+                || !log.connectors.with_offsets.is_disjoint(&configured);
+        }
+    }
+
+    /// Returns the log start and the log end of each partition. Both are 0 without a backup.
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = (TopicPartitionId, Range<Offset>)> {
+        self.partitions.iter().map(|(id, log)| (*id, log.range()))
+    }
+
+    /// True if the topic is compacted, so that its records are restored from here.
+    pub(crate) fn has_topic(&self, topic: TopicId) -> bool {
+        self.of_topic(topic).next().is_some()
+    }
+
+    /// True if Kafka Connect keeps the offsets of its sources in the topic.
+    pub(crate) fn has_source_offsets(&self, topic: TopicId) -> bool {
+        self.of_topic(topic).any(|log| log.has_source_offsets)
+    }
+
+    /// Leaves out the records of a partition from `end` on. Their offsets are not reused for new records.
+    pub(crate) fn truncate_at(&mut self, id: TopicPartitionId, end: Offset) {
+        if let Some(log) = self.partitions.get_mut(&id) {
+            log.truncate_at = (end < log.range().end).then_some(end);
+        }
+    }
+
+    /// Returns the greatest leader epoch in the backup of a partition, or 0.
+    pub(crate) fn newest_epoch(&self, id: TopicPartitionId) -> LeaderEpoch {
+        let last = self.partitions.get(&id).and_then(VerifiedBackup::last);
+        last.map_or(0, |last| last.last_epoch.max(last.series.leader_epoch))
+    }
+
+    /// Returns the summary's line for each partition with records.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let line = |log: &VerifiedBackup| {
+            let Range { start, end } = log.range();
+            format!("  {}: offsets {start} to {}, {} bytes, compacted", log.name, end - 1, log.bytes())
+        };
+        self.partitions.values().filter(|log| !log.range().is_empty()).map(line).collect()
+    }
+
+    /// Returns the summary's lines about records and objects that are left out.
+    pub(crate) fn losses(&self) -> Vec<String> {
+        let mut losses = Vec::new();
+        for (id, log) in &self.partitions {
+            if !log.connectors.with_offsets.is_empty() && !self.has_source_offsets(id.topic) {
+                losses.push(format!(
+                    "older positions in {}, whose keys look like source offsets of unknown connectors. If \
+                     they are, rewind these connectors",
+                    log.name
+                ));
+            }
+            if log.chains.is_empty() {
+                losses.push(format!("records of the compacted partition {}, which has no backup", log.name));
+            }
+            losses.extend(
+                log.truncate_at.map(|truncate_at| {
+                    format!("source offsets in {} from offset {truncate_at} on", log.name)
+                }),
+            );
+            losses.extend(log.notes.iter().cloned());
+        }
+        losses
+    }
+
+    /// True if a partition of the topic has a batch from before `time`, or more than `bytes`.
+    pub(crate) fn exceeds(&self, topic: TopicId, time: Option<Millis>, bytes: Option<u64>) -> bool {
+        self.of_topic(topic).any(|log| {
+            (log.oldest.is_some() && log.oldest < time) || bytes.is_some_and(|bytes| log.bytes() > bytes)
+        })
+    }
+
+    fn of_topic(&self, topic: TopicId) -> impl Iterator<Item = &VerifiedBackup> {
+        let from_first = self.partitions.range(TopicPartitionId { topic, partition: 0 }..);
+        from_first.take_while(move |(id, _)| id.topic == topic).map(|(_, log)| log)
+    }
+}

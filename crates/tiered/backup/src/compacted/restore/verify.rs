@@ -1,0 +1,121 @@
+//! Downloads and verifies the chunks of a partition, and falls back to an older series if they are corrupt.
+
+use futures::{StreamExt as _, stream};
+use ottla_bucket::Bucket;
+use ottla_records::Batch;
+use ottla_tiered_core::{
+    backup::{
+        chunk::directory,
+        series::{Series, StoredChunk, restorable},
+    },
+    owner::History,
+};
+use ottla_types::{Millis, TopicPartition, TopicPartitionId};
+
+use super::{Connectors, PARALLEL, VerifiedBackup};
+use crate::compacted::find_series;
+
+/// Maximum size of a chunk in bytes, which is enough for the largest batch. A larger object counts as
+/// corrupt.
+const MAX_CHUNK_BYTES: u64 = 2 << 30;
+
+/// Returns the batches of a chunk. The inner error describes a corrupt or missing chunk. The outer error
+/// means that object storage failed or that the format is newer.
+pub(in crate::compacted) async fn download(
+    bucket: &Bucket,
+    id: TopicPartitionId,
+    stored: &StoredChunk,
+) -> Result<Result<Vec<Batch>, String>, String> {
+    let path = stored.chunk.path(bucket.prefix(), id);
+    if stored.size > MAX_CHUNK_BYTES {
+        return Ok(Err(format!("{path} is too large")));
+    }
+    match bucket.get(&path, stored.size).await {
+        Ok(object) => {
+            stored.chunk.check_format(id, &path, &object)?;
+            Ok(stored.chunk.decode(id, object).map_err(|why| format!("{path} is corrupt: {why}")))
+        }
+        Err(error) if error.is_missing() => Ok(Err(format!("{path} is missing"))),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+impl VerifiedBackup {
+    /// Returns the intact prefix of the newest series that has one.
+    pub(super) async fn read(
+        bucket: &Bucket,
+        history: &History,
+        id: TopicPartitionId,
+        name: TopicPartition,
+    ) -> Result<Self, String> {
+        let directory = directory(bucket.prefix(), id);
+        let listed = bucket.list(&directory).await.map_err(|error| error.to_string())?;
+        let mut all = find_series(&directory, &listed);
+        all.retain(|series| history.admits(Some(series.id.generation)));
+        let mut log = Self {
+            name,
+            chains: Vec::new(),
+            connectors: Connectors::default(),
+            has_source_offsets: false,
+            truncate_at: None,
+            oldest: None,
+            corruption: Vec::new(),
+            notes: Vec::new(),
+        };
+        for series in all.iter().rev() {
+            if series.has_gap {
+                log.corruption
+                    .push(format!("an object of series {} in {directory} is missing", series.id.number));
+            }
+            log.add_intact(bucket, id, restorable(&series.chain)).await?;
+            if !log.chains.is_empty() && log.connectors.with_offsets.is_empty() {
+                break;
+            }
+        }
+        log.compare_with(&all);
+        Ok(log)
+    }
+
+    /// Adds the part of a chain that a restore can use, if there is one.
+    async fn add_intact(
+        &mut self,
+        bucket: &Bucket,
+        id: TopicPartitionId,
+        chain: &[StoredChunk],
+    ) -> Result<(), String> {
+        let downloads = (0..chain.len()).map(|index| download(bucket, id, &chain[index]));
+        let mut chunks = stream::iter(downloads).buffered(PARALLEL);
+        let mut count = 0;
+        while let Some(chunk) = chunks.next().await {
+            let Ok(batches) = chunk?.map_err(|corruption| self.corruption.push(corruption)) else { break };
+            for batch in &batches {
+                self.connectors.observe(batch);
+            }
+            let times = batches.iter().map(|batch| Millis(batch.header.max_timestamp));
+            self.oldest = times.chain(self.oldest).min();
+            count += 1;
+        }
+        let intact = restorable(&chain[..count]);
+        self.chains.extend((!intact.is_empty()).then(|| intact.to_vec()));
+        Ok(())
+    }
+
+    /// Reports the offsets that were backed up but will not be restored.
+    fn compare_with(&mut self, all: &[Series]) {
+        let end = self.range().end;
+        let name = &self.name;
+        let newest = all.iter().rev().find_map(Series::written_end).unwrap_or(0);
+        if newest > end && !self.corruption.is_empty() {
+            return self
+                .corruption
+                .push(format!("{name} has no intact backup of offsets {end} to {}", newest - 1));
+        }
+        self.notes
+            .extend(self.corruption.drain(..).map(|why| format!("a spare copy of {name}, because {why}")));
+        if let Some(later) = all.iter().filter_map(Series::written_end).max().filter(|later| *later > end) {
+            let last = later - 1;
+            self.notes
+                .push(format!("an older copy of {name} up to offset {last}, which the cluster had lost"));
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! The task that backs up the compacted partitions that this broker leads, in rounds.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+};
+
+use futures::{StreamExt as _, future::try_join_all, stream::FuturesUnordered};
+use ottla_replica_manager::{Replica, ReplicaManager};
+use ottla_service::{Task, run_while};
+use ottla_tiered_manager::Tiering;
+use ottla_types::{Clock, Millis, REMOTE_METADATA_TOPIC, TopicPartitionId, WarnEachMinute, millis};
+use tracing::{debug, warn};
+
+use super::{CompactedCounts, leader::PartitionBackup, unused::UnusedBackupSweeper};
+
+/// Number of partitions that have a chunk in memory at a time. Others wait.
+const PARALLEL_CHUNKS: usize = 8;
+/// Longest pause in ms while the cluster does not own the bucket.
+const RETRY_MS: i64 = 5000;
+/// Time in ms for which it is tolerated that the cluster does not own the bucket. Later rounds count as
+/// errors.
+const GRACE_MS: i64 = 30_000;
+/// Number of chunks that are deleted after one confirmation of the bucket's owner.
+pub(super) const DELETIONS: usize = 100;
+
+/// The broker components that the backups of compacted topics depend on.
+pub struct CompactedDependencies {
+    /// Tiered storage, which has the bucket and knows its owner.
+    pub tiering: Arc<Tiering>,
+    /// This broker's replica manager, which also has the metadata and the configuration.
+    pub replicas: Arc<ReplicaManager>,
+    /// Counters for the metrics endpoint.
+    pub counts: Arc<CompactedCounts>,
+    /// Source of time.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// Starts the task that runs a round every `ottla.remote.backup.interval.ms`. Shutdown does not wait for the
+/// bucket.
+pub fn start_compacted(parts: CompactedDependencies) -> Task {
+    Task::start("compacted-backups", run(parts))
+}
+
+type Leaders = HashMap<TopicPartitionId, PartitionBackup>;
+
+/// The result of a round.
+enum Outcome {
+    Complete,
+    /// The round ran out of time, or a leader has changed.
+    Unfinished,
+    /// The cluster does not own the bucket or cannot confirm that it does, or this broker has no controller
+    /// session. Other components log the reason.
+    NotOwner,
+    /// A partition has failed, for this reason.
+    Failed(String),
+}
+
+async fn run(parts: CompactedDependencies) {
+    let interval_ms = parts.replicas.config().remote.backup_interval_ms;
+    if interval_ms < 0 {
+        return;
+    }
+    let trouble = WarnEachMinute::default();
+    let mut leaders = Leaders::new();
+    let mut unused = UnusedBackupSweeper::default();
+    let mut owned_at = parts.clock.ticks();
+    loop {
+        let at = parts.clock.wall();
+        let mut next = parts.clock.ticks().plus(interval_ms);
+        let has_session = || parts.replicas.has_session();
+        let outcome = run_while(has_session, Box::pin(round(&parts, &mut leaders, next))).await;
+        let outcome = outcome.unwrap_or_else(|| {
+            // Other brokers may lead by now, so the next round reads the bucket again.
+            leaders.clear();
+            Outcome::NotOwner
+        });
+        if !matches!(outcome, Outcome::NotOwner) {
+            owned_at = parts.clock.ticks();
+        }
+        match outcome {
+            Outcome::Complete => parts.counts.complete_at.set(at.0),
+            Outcome::Unfinished => {}
+            Outcome::NotOwner => {
+                // A new cluster needs a moment to claim the bucket.
+                if parts.clock.ticks().since(owned_at) > interval_ms + GRACE_MS {
+                    parts.counts.errors.add(1);
+                }
+                next = next.min(parts.clock.ticks().plus(RETRY_MS));
+            }
+            Outcome::Failed(why) => {
+                parts.counts.errors.add(1);
+                if trouble.warns(parts.clock.ticks()) {
+                    warn!("Cannot back up the compacted partition {why}");
+                }
+            }
+        }
+        let deletion = Box::pin(async {
+            delete_obsolete(&parts, &mut leaders, next).await.and(unused.sweep(&parts).await)
+        });
+        if let Some(Err(why)) = run_while(has_session, deletion).await {
+            debug!("Cannot delete obsolete backups of compacted topics yet: {why}");
+        }
+        tokio::time::sleep(millis(next.since(parts.clock.ticks()).max(1))).await;
+    }
+}
+
+/// Brings `leaders` up to date, and then their backups. `deadline` is monotonic.
+async fn round(parts: &CompactedDependencies, leaders: &mut Leaders, deadline: Millis) -> Outcome {
+    let mut led: Vec<Arc<Replica>> = Vec::new();
+    parts.replicas.each(|replica| {
+        if replica.view().is_leader && replica.is_backed_up() {
+            led.push(Arc::clone(replica));
+        }
+    });
+    let mut before = std::mem::take(leaders);
+    if led.is_empty() {
+        return Outcome::Complete;
+    }
+    if parts.replicas.image().topic(REMOTE_METADATA_TOPIC).is_none() {
+        parts.tiering.want_catalog();
+        return Outcome::NotOwner;
+    }
+    let Ok(generation) = parts.tiering.owner().confirm().await else { return Outcome::NotOwner };
+    for replica in led {
+        let known = before.remove(&replica.id()).filter(|leader| leader.is_current(&replica, generation));
+        let mut leader =
+            known.unwrap_or_else(|| PartitionBackup::new(replica, generation, parts.clock.wall()));
+        leader.begin_round();
+        leaders.insert(leader.replica.id(), leader);
+    }
+    take_turns(parts, leaders, deadline).await
+}
+
+/// Lets the partitions write one chunk at a time in round-robin order, so that a large partition does not
+/// delay the others. Each gets at least one turn.
+async fn take_turns(parts: &CompactedDependencies, leaders: &mut Leaders, deadline: Millis) -> Outcome {
+    let mut waiting: VecDeque<&mut PartitionBackup> = leaders.values_mut().collect();
+    let mut running = FuturesUnordered::new();
+    let mut outcome = Outcome::Complete;
+    let mut failure = None;
+    loop {
+        while running.len() < PARALLEL_CHUNKS
+            && let Some(leader) = waiting.pop_front()
+        {
+            running.push(async move { (leader.advance(parts).await, leader) });
+        }
+        let Some((advanced, leader)) = running.next().await else {
+            return failure.map_or(outcome, Outcome::Failed);
+        };
+        match advanced {
+            Ok(true) => {}
+            Ok(false) if parts.clock.ticks() < deadline => waiting.push_back(leader),
+            Err(why) if leader.leads() => failure = Some(format!("{}: {why}", leader.replica.name())),
+            Ok(false) | Err(_) => outcome = Outcome::Unfinished,
+        }
+    }
+}
+
+/// Deletes one batch of obsolete chunks, and then further batches until the monotonic `deadline`.
+async fn delete_obsolete(
+    parts: &CompactedDependencies,
+    leaders: &mut Leaders,
+    deadline: Millis,
+) -> Result<(), String> {
+    let bucket = parts.tiering.bucket();
+    loop {
+        let mut paths = Vec::new();
+        for (id, leader) in leaders.iter_mut() {
+            let count = leader.obsolete.len().min(DELETIONS - paths.len());
+            paths.extend(leader.obsolete.drain(..count).map(|chunk| chunk.path(bucket.prefix(), *id)));
+        }
+        if paths.is_empty() {
+            return Ok(());
+        }
+        parts.tiering.owner().confirm_deletions().await?;
+        let names: Vec<&str> = paths.iter().map(String::as_str).collect();
+        let mut deletions = Vec::new();
+        for some in names.chunks(names.len().div_ceil(PARALLEL_CHUNKS)) {
+            deletions.push(bucket.delete(some));
+        }
+        try_join_all(deletions).await.map_err(|error| error.to_string())?;
+        if parts.clock.ticks() >= deadline {
+            return Ok(());
+        }
+    }
+}

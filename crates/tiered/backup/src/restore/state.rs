@@ -1,0 +1,111 @@
+//! The state that a restore writes to the new cluster's metadata, where nodes can read it without the bucket:
+//! the guards, the time of the restore, and the schema ids to skip.
+
+use futures::future::LocalBoxFuture;
+use ottla_bucket::Bucket;
+use ottla_codec::{
+    persisted::metadata::{ConfigRecord, MetadataRecord},
+    text::wire,
+};
+use ottla_config::{
+    Overrides, SchemaRegistryConfig,
+    preserved_topic_configs::Values,
+    restored::{AT, EARLIEST_UNTIL, GUARDS},
+    state::{StateWrite, UnreadableState},
+};
+use ottla_metadata::{MetadataEntry, ResourceType};
+use ottla_tiered_manager::guards;
+use ottla_types::Millis;
+
+use super::{Plan, UnknownGroups};
+use crate::ceilings::{
+    self,
+    ceiling::{Ceiling, notes_after_restore},
+};
+
+/// Maximum number of characters in one chunk of the guards' JSON. A string in a metadata record is limited to
+/// 32 kB, and an escaped character can take six bytes.
+const PIECE_CHARS: usize = 5000;
+
+impl Plan {
+    /// Returns the state records. The time of the restore comes last, so an image that has it has all the
+    /// others too.
+    pub(super) fn notes(&self, now: Millis) -> Vec<MetadataRecord> {
+        // Backups have no local state, so none of these keys has a value yet.
+        let unset = Overrides::new();
+        let mut writes = guard_notes(&guards::of(&self.config));
+        if self.unknown_groups == UnknownGroups::Earliest {
+            writes.extend(EARLIEST_UNTIL.write(&unset, Some(&self.positions_expire(now).0)));
+        }
+        writes.extend(AT.write(&unset, Some(&now.0)));
+        writes.iter().map(record).collect()
+    }
+
+    /// Stores the ceilings of the new cluster's schema ids, so that another restore of the same backup skips
+    /// past them.
+    ///
+    /// # Errors
+    /// A message with the remedy, if the bucket fails.
+    pub fn store_ceilings<'a>(&'a self, bucket: &'a Bucket) -> LocalBoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let needed = Ceiling::all_of(self.image().configs.broker_default())?;
+            ceilings::put(bucket, &(&needed - &self.backup.ceilings)).await
+        })
+    }
+
+    /// Raises the schema registry's id reservations so that it skips ids, if there is any sign that a
+    /// registry was in use.
+    pub(super) fn skip_schema_ids(&mut self) -> Result<(), UnreadableState> {
+        let defaults = self.image().configs.broker_default().clone();
+        let has_registry = !Ceiling::all_of(&defaults)?.is_empty()
+            || self.config.schema_registry.is_on()
+            || self.image().topic(SchemaRegistryConfig::TOPIC).is_some()
+            || !self.backup.ceilings.is_empty();
+        if has_registry {
+            for write in notes_after_restore(&defaults, &self.backup.ceilings)? {
+                self.backup.image.apply(&MetadataEntry::Record(record(&write), 0));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the wall-clock time at which the restored positions of groups that never reconnect expire.
+    pub(super) fn positions_expire(&self, now: Millis) -> Millis {
+        now.plus(self.config.layers.number("offsets.retention.minutes") * 60_000)
+    }
+}
+
+fn guard_notes(guards: &Values) -> Vec<StateWrite> {
+    let characters: Vec<char> = serde_json::to_string(guards).expect("all keys are texts").chars().collect();
+    let pieces = characters.chunks(PIECE_CHARS).map(String::from_iter).enumerate();
+    pieces.flat_map(|(number, piece)| GUARDS.at(number).write(&Overrides::new(), Some(&piece))).collect()
+}
+
+/// Returns the guards of a restored cluster's first node, or `None` if an operator has removed them from the
+/// metadata.
+pub(super) fn stored_guards(defaults: &Overrides) -> Result<Option<Values>, UnreadableState> {
+    let pieces = (0..).map_while(|number| GUARDS.at(number).get(defaults).transpose());
+    Ok(serde_json::from_str(&pieces.collect::<Result<String, _>>()?).ok())
+}
+
+fn record(write: &StateWrite) -> MetadataRecord {
+    MetadataRecord::from(ConfigRecord {
+        resource_type: ResourceType::BROKER.0,
+        name: wire(&write.key),
+        value: write.value.as_deref().map(wire),
+        ..Default::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::contents::tests::image;
+
+    #[test]
+    fn reads_guards_back_when_they_need_many_notes() {
+        let guards = Values::from([("super.users".to_owned(), "User:${ä} ;".repeat(PIECE_CHARS))]);
+        let image = image(guard_notes(&guards).iter().map(record));
+        assert_eq!(stored_guards(image.configs.broker_default()), Ok(Some(guards)));
+    }
+}

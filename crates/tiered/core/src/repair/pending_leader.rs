@@ -1,0 +1,126 @@
+//! Decides whether a pending leader keeps its local log, or discards it and continues after the remote
+//! segments.
+
+use std::{collections::HashSet, ops::Range, sync::Arc};
+
+use ottla_replica_core::PendingLeaderLog;
+use ottla_storage_core::{Lineage, RemotePrefix};
+use ottla_types::{LeaderEpoch, Millis, Offset};
+
+use super::{PendingLeaderStep, gap_with_local_records, next_step, position, segment_before};
+use crate::{
+    PartitionSegments, RemoteSegment, SegmentId, SegmentState,
+    scan::{RecoveredLog, Scan, SegmentObjects},
+};
+
+/// An inventory of one partition's objects in the bucket.
+#[derive(Debug, Default)]
+pub struct PartitionInventory {
+    /// The listing.
+    pub listed: Vec<SegmentObjects>,
+    /// The segments that are missing from the catalog, or that it lists as unfinished uploads.
+    pub scan: Scan,
+    /// The listed segments that have all their objects.
+    pub complete: HashSet<SegmentId>,
+}
+
+impl PartitionInventory {
+    /// True if an object of the segment is missing. Always false for a segment with custom metadata, which
+    /// can name objects outside of the listing.
+    pub fn lacks(&self, segment: &RemoteSegment) -> bool {
+        segment.custom.is_none() && !self.complete.contains(&segment.id)
+    }
+
+    /// Returns the undeleted segments whose objects exist. `active_base` is the base offset of the local
+    /// log's active segment.
+    ///
+    /// # Errors
+    /// A description of a corrupt segment that may be the last one. Ignoring it would make the log reuse its
+    /// offsets.
+    pub fn intact_segments(
+        &self,
+        known: &PartitionSegments,
+        active_base: Offset,
+    ) -> Result<Vec<RemoteSegment>, &str> {
+        let marked = self.listed.iter().filter(|objects| objects.marked.is_some());
+        let marked: HashSet<_> = marked.map(|objects| objects.id).collect();
+        let finished = known.finished().filter(|one| !self.lacks(one) && !marked.contains(&one.id));
+        let whole: Vec<_> =
+            finished.map(Arc::unwrap_or_clone).chain(self.scan.intact.iter().cloned()).collect();
+        let end = whole.iter().map(|segment| segment.offsets.end).fold(active_base, Offset::max);
+        match self.scan.corrupt.iter().find(|(objects, _)| objects.base >= end && objects.marked.is_none()) {
+            Some((_, corruption)) => Err(corruption),
+            None => Ok(whole),
+        }
+    }
+
+    /// Returns the end of the deleted segments, also of those that only the bucket knows.
+    pub fn deleted_end(&self, known: &PartitionSegments) -> Offset {
+        self.scan.marked.iter().map(|segment| segment.offsets.end).fold(known.deleted_end(), Offset::max)
+    }
+}
+
+/// Removes the segments that a replica, elected in `epoch`, must not continue after.
+///
+/// A leader can finish an upload just after an unclean election has deposed it. If a later, cleanly elected
+/// leader continued after that segment, it would commit records that the other in-sync replicas lack.
+pub fn drop_late_copies(
+    pending_leader: &PendingLeaderLog,
+    epoch: LeaderEpoch,
+    whole: &mut Vec<RemoteSegment>,
+) {
+    if pending_leader.is_current {
+        whole.retain(|segment| {
+            segment.offsets.end <= pending_leader.lineage.log_end || position(segment).0 >= epoch
+        });
+    }
+}
+
+/// Returns the next step of a replica that is elected in `epoch`. The last two arguments come from a
+/// [`PartitionInventory`].
+pub fn plan<'a>(
+    pending_leader: &PendingLeaderLog,
+    epoch: LeaderEpoch,
+    whole: &'a [RemoteSegment],
+    deleted_end: Offset,
+) -> PendingLeaderStep<'a> {
+    let log = &pending_leader.lineage;
+    match next_step(log, pending_leader.is_incomplete, epoch, whole) {
+        PendingLeaderStep::Lead if log.log_start == log.log_end && log.log_end < deleted_end => {
+            PendingLeaderStep::StartAt(deleted_end)
+        }
+        PendingLeaderStep::Lead => {
+            let Some(lost_start) = pending_leader.lost_start else { return PendingLeaderStep::Lead };
+            // Remote segments that are only missing keep their offsets, because an operator may restore them.
+            let is_remote_part_deleted = log.log_start < lost_start && lost_start <= deleted_end;
+            match segment_before(log, lost_start, whole) {
+                Some(last) => PendingLeaderStep::AttachRemotePrefix(last),
+                None if is_remote_part_deleted => PendingLeaderStep::AdvanceStart(log.local_start),
+                None => PendingLeaderStep::Lead,
+            }
+        }
+        step => step,
+    }
+}
+
+/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`]. `known` is the catalog.
+///
+/// # Errors
+/// A gap in the remote segments for which the local log has the only copy of the records.
+pub fn resumed_head(
+    log: &Lineage,
+    mut chain: RecoveredLog,
+    known: &PartitionSegments,
+    deleted_end: Offset,
+) -> Result<RemotePrefix, Range<Offset>> {
+    if let Some(gap) = gap_with_local_records(log, &chain.gaps, deleted_end) {
+        return Err(gap.clone());
+    }
+    // If the catalog does not know the last segment, the cluster may be running on old disks and would hand
+    // out producer ids again. Forget the producers, because a new producer's batches would otherwise be taken
+    // for duplicates.
+    if chain.segments.last().and_then(|last| known.state(last.id)) != Some(SegmentState::CopyFinished) {
+        chain.head.producers.expire(Millis(0), i64::MIN);
+    }
+    Ok(chain.head)
+}

@@ -1,0 +1,307 @@
+//! Lets pending leaders serve once their logs are known not to be behind the bucket (docs/adr/0041).
+//!
+//! An elected replica may lack records that are already in the bucket, for example after an unclean election
+//! or because its disk is an old snapshot. If it accepted writes, it would reuse their offsets. Each pending
+//! leader therefore gets a task that compares its log with the bucket, repairs the log if necessary, and then
+//! releases the replica. Without signs of data loss, one short listing is normally enough.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_net::blocking::block_in_place;
+use ottla_replica_core::RemoteCheckReason;
+use ottla_replica_manager::PendingLeader;
+use ottla_tiered_core::names::{parse_manifest_name, segments_from};
+use ottla_types::{REMOTE_METADATA_TOPIC, WarnEachMinute, millis};
+use parking_lot::Mutex;
+use tokio::{
+    sync::Semaphore,
+    task::JoinSet,
+    time::{Instant, sleep, timeout},
+};
+use tracing::warn;
+
+use super::{
+    compacted::{self, CompactedBackups},
+    resume, untiered,
+};
+use crate::shared::JobContext;
+
+/// Number of partitions that are compared with the bucket at a time. Further ones wait.
+const PARALLEL_CHECKS: usize = 32;
+/// Time without any response from the object store after which a warning is logged, or a partition that
+/// allows unclean elections leads without a check.
+const STORE_PATIENCE: Duration = Duration::from_secs(2);
+/// Maximum wait for the catalog to load. After that, all manifests of the partition are read instead.
+const CATALOG_PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum time that an untiered partition waits for the object store before it leads without a check.
+const UNTIERED_PATIENCE: Duration = Duration::from_secs(10);
+/// Maximum backoff in ms after a failed check. It caps the usual backoff, because the partition is offline in
+/// the meantime.
+const MAX_PAUSE_MS: i64 = 2000;
+/// Pause before a short listing or a release is tried again.
+const RETRY: Duration = Duration::from_millis(200);
+/// The remedy that is logged for a replica without signs of data loss.
+const LEAD_UNCHECKED: &str = "Unless the disks were restored from old snapshots, you can set \
+                              unclean.leader.election.enable=true until the partition has a leader";
+
+struct PendingLeaderChecks {
+    shared: Arc<JobContext>,
+    backups: Box<dyn CompactedBackups>,
+    permits: Semaphore,
+    /// Time at which a short listing last succeeded.
+    answered: Mutex<Instant>,
+    failing: WarnEachMinute,
+    unchecked: WarnEachMinute,
+    untiered: WarnEachMinute,
+}
+
+/// Runs until the broker stops.
+pub(crate) async fn run(shared: Arc<JobContext>, backups: Box<dyn CompactedBackups>) {
+    let checks = Arc::new(PendingLeaderChecks {
+        shared: Arc::clone(&shared),
+        backups,
+        permits: Semaphore::new(PARALLEL_CHECKS),
+        answered: Mutex::new(Instant::now()),
+        failing: WarnEachMinute::default(),
+        unchecked: WarnEachMinute::default(),
+        untiered: WarnEachMinute::default(),
+    });
+    let mut tasks = JoinSet::new();
+    loop {
+        tokio::select! {
+            () = shared.stopped() => break,
+            Some(_) = tasks.join_next() => {}
+            all = shared.replicas.new_pending_leaders() => for pending_leader in all {
+                tasks.spawn(Arc::clone(&checks).check_and_release(pending_leader));
+            }
+        }
+        shared.counts.pending_leaders.set(tasks.len() as i64);
+    }
+    // The timeout is needed because a task may be blocked on a hung disk.
+    let _ = timeout(STORE_PATIENCE, tasks.shutdown()).await;
+}
+
+impl PendingLeaderChecks {
+    async fn check_and_release(self: Arc<Self>, pending_leader: PendingLeader) {
+        // A restore test must not pick up segments that the live cluster has uploaded since.
+        if !self.shared.owner.is_restore_test() {
+            self.wait_for_lost_tiering(&pending_leader).await;
+            tokio::select! {
+                biased;
+                () = self.wait_until_unneeded(&pending_leader) => {}
+                () = self.check(&pending_leader) => {}
+            }
+        }
+        loop {
+            block_in_place(|| self.shared.replicas.activate_pending_leader(&pending_leader));
+            if !pending_leader.is_still_pending() {
+                return;
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Waits for the operator's decision if the local log dates from before tiering was enabled for its
+    /// topic.
+    async fn wait_for_lost_tiering(&self, pending_leader: &PendingLeader) {
+        let is_undecided = || pending_leader.is_still_pending() && pending_leader.replica.ignores_bucket();
+        if !is_undecided() {
+            return;
+        }
+        let name = pending_leader.replica.name();
+        let Ok(is_outdated) = timeout(UNTIERED_PATIENCE, self.predates_tiering(pending_leader)).await else {
+            if self.unchecked.warns(self.shared.clock.ticks()) {
+                warn!(
+                    "The object store does not respond. {name} is not tiered, so it serves clients without \
+                     being compared with the bucket. Check the object store"
+                );
+            }
+            return;
+        };
+        let mut images = self.shared.image.watch();
+        while is_outdated && is_undecided() {
+            if self.untiered.warns(self.shared.clock.ticks()) {
+                warn!(
+                    "{name} serves no clients, because its disks date from before tiering was enabled, and \
+                     the bucket has newer records. Set remote.storage.enable=true on the topic to continue \
+                     after them, or remote.log.delete.on.disable=true to discard them"
+                );
+            }
+            let _ = timeout(millis(MAX_PAUSE_MS), images.changed()).await;
+        }
+    }
+
+    /// True if the bucket describes the topic as tiered and has newer records. Retries until the object store
+    /// responds.
+    async fn predates_tiering(&self, pending_leader: &PendingLeader) -> bool {
+        let _turn = self.permits.acquire().await;
+        let trouble = WarnEachMinute::default();
+        loop {
+            let answer =
+                match untiered::is_described_as_tiered(&self.shared, pending_leader.replica.id().topic).await
+                {
+                    Ok(true) => self.has_later_segment(pending_leader).await,
+                    other => other,
+                };
+            match answer {
+                Ok(is_outdated) => return is_outdated,
+                Err(reason) if trouble.warns(self.shared.clock.ticks()) => {
+                    warn!(
+                        "{} waits for the description of its topic: {reason}",
+                        pending_leader.replica.name()
+                    );
+                }
+                Err(_) => {}
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Waits until the check is no longer needed, because the replica is no longer a pending leader, or its
+    /// topic is neither tiered nor compacted any more.
+    async fn wait_until_unneeded(&self, pending_leader: &PendingLeader) {
+        let mut images = self.shared.image.watch();
+        while pending_leader.is_still_pending()
+            && (pending_leader.replica.tiering().is_some() || pending_leader.replica.is_backed_up())
+        {
+            let _ = images.changed().await;
+        }
+    }
+
+    /// Returns when the replica may lead.
+    async fn check(&self, pending_leader: &PendingLeader) {
+        while let Err(reason) = self.recognize_store(pending_leader).await {
+            self.warn(pending_leader, &reason);
+            sleep(millis(MAX_PAUSE_MS)).await;
+        }
+        let is_compacted = pending_leader.replica.is_backed_up();
+        if (is_compacted || pending_leader.check_reason == RemoteCheckReason::Unchecked)
+            && !self.looks_outdated(pending_leader).await
+        {
+            return;
+        }
+        if !is_compacted {
+            let _ = timeout(CATALOG_PATIENCE, self.wait_for_catalog(pending_leader)).await;
+        }
+        for failures in 1.. {
+            let result = if is_compacted {
+                Box::pin(compacted::catch_up(&self.shared, &*self.backups, pending_leader)).await
+            } else {
+                let _turn = self.permits.acquire().await;
+                Box::pin(resume::catch_up(&self.shared, pending_leader)).await
+            };
+            match result {
+                Ok(true) => return,
+                Ok(false) => {}
+                Err(reason) => self.warn(pending_leader, &reason),
+            }
+            sleep(millis(self.shared.backoff_ms(failures).min(MAX_PAUSE_MS))).await;
+        }
+    }
+
+    fn warn(&self, pending_leader: &PendingLeader, reason: &str) {
+        if self.failing.warns(self.shared.clock.ticks()) {
+            warn!(
+                "{} serves no clients until its log is compared with the bucket, which may have newer \
+                 records. The comparison failed and will be retried: {reason}",
+                pending_leader.replica.name()
+            );
+        }
+    }
+
+    /// Fails if the replica has lost records and the broker may be connected to the wrong bucket, because an
+    /// empty listing would then prove nothing.
+    async fn recognize_store(&self, pending_leader: &PendingLeader) -> Result<(), String> {
+        let JobContext { bucket, owner, replicas, .. } = &*self.shared;
+        let has_catalog = replicas.image().topic(REMOTE_METADATA_TOPIC).is_some();
+        if !pending_leader.replica.view().has_loss || !has_catalog || owner.generation().is_some() {
+            return Ok(());
+        }
+        let _turn = self.permits.acquire().await;
+        if owner.history().await?.incarnations().is_empty() {
+            return Err(format!(
+                "{bucket} has no claim of this cluster. Check ottla.remote.storage.url and its mount. If they \
+                 are right, run ottla remote claim"
+            ));
+        }
+        Ok(())
+    }
+
+    async fn wait_for_catalog(&self, pending_leader: &PendingLeader) {
+        let JobContext { metadata, replicas, .. } = &*self.shared;
+        let exists = replicas.image().topic(REMOTE_METADATA_TOPIC).is_some();
+        let mut changes = metadata.changes();
+        while exists && metadata.with(pending_leader.replica.id(), |_| ()).is_none() {
+            let _ = timeout(RETRY, changes.changed()).await;
+        }
+    }
+
+    /// True if a single listing shows newer records. Also returns false if the object store does not respond
+    /// and the replica may lead without a check.
+    async fn looks_outdated(&self, pending_leader: &PendingLeader) -> bool {
+        let reason = Mutex::new("the object store does not respond".to_owned());
+        let listing = async {
+            loop {
+                match self.has_newer_objects(pending_leader).await {
+                    Ok(has_newer) => return has_newer,
+                    Err(why) => *reason.lock() = why,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            has_newer = listing => has_newer,
+            () = self.may_lead_unchecked(pending_leader, &reason) => false,
+        }
+    }
+
+    /// Returns once the object store is unresponsive and the topic allows unclean elections. Never returns
+    /// while the replica is known to have lost records.
+    async fn may_lead_unchecked(&self, pending_leader: &PendingLeader, reason: &Mutex<String>) {
+        let name = pending_leader.replica.name();
+        loop {
+            sleep(STORE_PATIENCE).await;
+            if self.answered.lock().elapsed() < STORE_PATIENCE {
+                continue;
+            }
+            let has_loss = pending_leader.replica.view().has_loss;
+            if pending_leader.replica.settings().unclean_election && !has_loss {
+                break;
+            }
+            let remedy = if has_loss { "Check the object store" } else { LEAD_UNCHECKED };
+            self.warn(pending_leader, &format!("{}. {remedy}", *reason.lock()));
+        }
+        if self.unchecked.warns(self.shared.clock.ticks()) {
+            warn!(
+                "The object store does not respond. {name} allows unclean elections, so it serves clients \
+                 without being compared with the bucket. Check the object store"
+            );
+        }
+    }
+
+    /// Checks for newer objects with a single listing. After a failure, it holds its permit during a pause,
+    /// which limits the rate of requests to a failing object store.
+    async fn has_newer_objects(&self, pending_leader: &PendingLeader) -> Result<bool, String> {
+        let _turn = self.permits.acquire().await;
+        let result = if pending_leader.replica.is_backed_up() {
+            self.backups.has_newer_backup(&self.shared.bucket, pending_leader).await
+        } else {
+            self.has_later_segment(pending_leader).await
+        };
+        match result {
+            Ok(_) => *self.answered.lock() = Instant::now(),
+            Err(_) => sleep(RETRY).await,
+        }
+        result
+    }
+
+    /// True if the bucket has the log's active segment, or a later one.
+    async fn has_later_segment(&self, pending_leader: &PendingLeader) -> Result<bool, String> {
+        let bucket = &self.shared.bucket;
+        let topic = &pending_leader.replica.name().topic;
+        let (directory, first) =
+            segments_from(bucket.prefix(), topic, pending_leader.replica.id(), pending_leader.active_base());
+        let listed = bucket.list_after(&directory, &first).await.map_err(|error| error.to_string())?;
+        Ok(listed.iter().any(|object| parse_manifest_name(&object.name).is_some()))
+    }
+}

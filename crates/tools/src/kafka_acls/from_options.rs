@@ -1,0 +1,215 @@
+//! Builds ACLs from the command line options.
+
+use std::collections::BTreeSet;
+
+use ottla_security_core::acl::{Operation, Resource, ResourceKind};
+
+use super::acl::{ALL, ALLOW, Acls, DENY, Entry, LITERAL, PATTERN_TYPES, Pattern, kind_name, operation_name};
+use crate::{
+    exception::{Class, Exception, Exit, Result},
+    options::ParsedOptions,
+};
+
+/// Options that name resources, each with its resource type.
+const RESOURCES: [(&str, ResourceKind); 5] = [
+    ("topic", ResourceKind::Topic),
+    ("group", ResourceKind::Group),
+    ("transactional-id", ResourceKind::TransactionalId),
+    ("delegation-token", ResourceKind::DelegationToken),
+    ("user-principal", ResourceKind::User),
+];
+
+/// Returns the value of `--resource-pattern-type`.
+///
+/// # Errors
+/// The value is not a pattern type.
+pub(super) fn pattern_type(given: &ParsedOptions) -> Result<i8> {
+    let Some(text) = given.value("resource-pattern-type")? else { return Ok(LITERAL) };
+    let found = PATTERN_TYPES.iter().find(|(_, name)| name.eq_ignore_ascii_case(text));
+    found.map(|(code, _)| *code).ok_or_else(|| {
+        let text = format!("Cannot parse argument '{text}' of option resource-pattern-type");
+        Exception::of(Class::OptionParser("OptionArgumentConversionException"), text)
+    })
+}
+
+fn cluster() -> Pattern {
+    Pattern { kind: ResourceKind::Cluster as i8, name: Resource::CLUSTER.name.into(), pattern_type: LITERAL }
+}
+
+/// Returns the resources that the options name.
+///
+/// # Errors
+/// The pattern type is unknown.
+pub(super) fn patterns(given: &ParsedOptions) -> Result<BTreeSet<Pattern>> {
+    let matching = pattern_type(given)?;
+    let mut patterns = BTreeSet::new();
+    for (option, kind) in RESOURCES {
+        for name in given.values(option) {
+            // Kafka's tool trims all names except transactional ids.
+            let name = if kind == ResourceKind::TransactionalId { name } else { name.trim() };
+            patterns.insert(Pattern { kind: kind as i8, name: name.into(), pattern_type: matching });
+        }
+    }
+    if matching == LITERAL && (given.has("cluster") || given.has("idempotent")) {
+        patterns.insert(cluster());
+    }
+    Ok(patterns)
+}
+
+/// Returns the ACLs to add or to remove. If no principal is given, each resource has an empty set of entries.
+///
+/// # Errors
+/// No resource is given, a principal is malformed, or an operation is not supported by its resource type.
+pub(super) fn acls(given: &ParsedOptions) -> Result<Acls, Exit> {
+    let mut patterns = patterns(given)?;
+    if patterns.is_empty() {
+        return Err(given.usage(
+            "You must provide at least one resource: --topic <topic> or --cluster or --group <group> or \
+             --delegation-token <Delegation Token ID>",
+        ));
+    }
+    if given.has("idempotent") {
+        patterns.insert(cluster());
+    }
+    let mut acls = Acls::new();
+    for pattern in patterns {
+        let operations = operations(given, pattern.kind);
+        if operations.is_empty() {
+            continue;
+        }
+        let entries = entries(given, &operations)?;
+        let supported = supported(pattern.kind);
+        if entries.iter().any(|entry| !supported.contains(&entry.operation)) {
+            let names = supported.into_iter().map(operation_name).collect::<Vec<_>>().join(", ");
+            let kind = kind_name(pattern.kind);
+            return Err(given.usage(format_args!("ResourceType {kind} only supports operations [{names}]")));
+        }
+        acls.insert(pattern, entries);
+    }
+    Ok(acls)
+}
+
+/// Returns the operations that the options select for a resource type. With `--producer` or `--consumer`, the
+/// result is empty for resource types that these roles do not need.
+fn operations(given: &ParsedOptions, kind: i8) -> Vec<i8> {
+    use Operation::{Create, Describe, IdempotentWrite, Read, Write};
+    const ROLES: [(&str, ResourceKind, &[Operation]); 5] = [
+        ("producer", ResourceKind::Topic, &[Write, Describe, Create]),
+        ("producer", ResourceKind::TransactionalId, &[Write, Describe]),
+        ("idempotent", ResourceKind::Cluster, &[IdempotentWrite]),
+        ("consumer", ResourceKind::Topic, &[Read, Describe]),
+        ("consumer", ResourceKind::Group, &[Read]),
+    ];
+    if given.has("producer") || given.has("consumer") {
+        let roles = ROLES.iter().filter(|(role, of, _)| given.has(role) && *of as i8 == kind);
+        return roles.flat_map(|role| role.2).map(|operation| *operation as i8).collect();
+    }
+    if given.has("operation") {
+        given.values("operation").into_iter().map(operation).collect()
+    } else {
+        vec![ALL]
+    }
+}
+
+/// Returns the protocol code of an operation such as `ClusterAction`, or 0 for an unknown name.
+fn operation(name: &str) -> i8 {
+    let mut known = Operation::ALL.into_iter().map(|operation| operation as i8).chain([ALL]);
+    known.find(|code| operation_name(*code).replace('_', "").eq_ignore_ascii_case(name.trim())).unwrap_or(0)
+}
+
+/// Returns the operations that a resource type supports.
+fn supported(kind: i8) -> Vec<i8> {
+    use Operation as O;
+    let operations: &[Operation] = match ResourceKind::ALL.into_iter().find(|one| *one as i8 == kind) {
+        Some(ResourceKind::Topic) => &[
+            O::Read,
+            O::Write,
+            O::Create,
+            O::Delete,
+            O::Alter,
+            O::Describe,
+            O::DescribeConfigs,
+            O::AlterConfigs,
+        ],
+        Some(ResourceKind::Group) => &[O::Read, O::Delete, O::Describe, O::DescribeConfigs, O::AlterConfigs],
+        Some(ResourceKind::Cluster) => &[
+            O::Create,
+            O::Alter,
+            O::Describe,
+            O::ClusterAction,
+            O::DescribeConfigs,
+            O::AlterConfigs,
+            O::IdempotentWrite,
+        ],
+        Some(ResourceKind::TransactionalId) => &[O::Write, O::Describe, O::TwoPhaseCommit],
+        Some(ResourceKind::DelegationToken) => &[O::Describe],
+        Some(ResourceKind::User) => &[O::CreateTokens, O::DescribeTokens],
+        None => &[],
+    };
+    operations.iter().map(|operation| *operation as i8).chain([ALL]).collect()
+}
+
+/// Returns an entry for each principal, host and operation.
+fn entries(given: &ParsedOptions, operations: &[i8]) -> Result<BTreeSet<Entry>> {
+    let mut entries = BTreeSet::new();
+    for (permission, principals, hosts) in
+        [(ALLOW, "allow-principal", "allow-host"), (DENY, "deny-principal", "deny-host")]
+    {
+        let hosts = if given.has(hosts) { given.values(hosts) } else { vec!["*"] };
+        for principal in given.principals(principals)? {
+            for host in &hosts {
+                entries.extend(operations.iter().map(|&operation| Entry {
+                    principal: principal.to_string(),
+                    host: host.trim().into(),
+                    operation,
+                    permission,
+                }));
+            }
+        }
+    }
+    Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka_acls::SYNTAX;
+
+    /// Returns the resource type and the operation of each ACL, or the first line of the error message.
+    fn wanted(options: &str) -> String {
+        let args: Vec<_> = format!("--allow-principal User:a {options}").split(' ').map(Into::into).collect();
+        match acls(&SYNTAX.parse(&args).expect("known options")) {
+            Err(exit) => exit.texts().2.lines().next().expect("a refusal").into(),
+            Ok(acls) => {
+                let all =
+                    acls.iter().flat_map(|(at, entries)| entries.iter().map(|one| (at.kind, one.operation)));
+                let all = all.map(|(kind, one)| format!("{}:{}", kind_name(kind), operation_name(one)));
+                all.collect::<Vec<_>>().join(" ")
+            }
+        }
+    }
+
+    #[test]
+    fn gives_roles_only_the_operations_that_they_need() {
+        assert_eq!(wanted("--consumer --topic t --group g"), "TOPIC:READ TOPIC:DESCRIBE GROUP:READ");
+        assert_eq!(
+            wanted("--producer --topic t --group g --cluster"),
+            "TOPIC:WRITE TOPIC:CREATE TOPIC:DESCRIBE"
+        );
+        assert_eq!(
+            wanted("--producer --idempotent --topic t --transactional-id x --resource-pattern-type prefixed"),
+            "TOPIC:WRITE TOPIC:CREATE TOPIC:DESCRIBE CLUSTER:IDEMPOTENT_WRITE TRANSACTIONAL_ID:WRITE \
+             TRANSACTIONAL_ID:DESCRIBE"
+        );
+    }
+
+    #[test]
+    fn refuses_operations_that_do_not_fit_the_resource() {
+        for operation in ["Write", "Descibe", "any"] {
+            assert_eq!(
+                wanted(&format!("--delegation-token t --operation {operation}")),
+                "ResourceType DELEGATION_TOKEN only supports operations [DESCRIBE, ALL]"
+            );
+        }
+    }
+}
