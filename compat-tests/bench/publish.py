@@ -1,4 +1,4 @@
-"""Writes the table of a suite into docs/benchmarks.md, and the chart beside it."""
+"""Writes the table of a suite into results.md, and an excerpt and the chart into docs/."""
 
 import datetime
 import os
@@ -13,6 +13,7 @@ from bench.table import Values
 from harness import settings
 
 PAGE = settings.CHECKOUT / "docs/benchmarks.md"
+RESULTS = settings.CHECKOUT / "compat-tests/bench/results.md"
 
 
 def commit() -> str | None:
@@ -38,11 +39,30 @@ def replace(page: Path, mark: str, text: str) -> None:
     page.write_text(f"{before}{begin}{text}\n{rest[rest.index(end) :]}")
 
 
+def is_behind(row: str) -> bool:
+    """Returns whether Ottla's median is worse than Kafka's in a table row. Rates should be high, all else low."""
+    name, *cells = row.strip("| ").split(" | ")
+    try:
+        ottla, kafka = (float(cell.split()[0]) for cell in cells[:2])
+    except ValueError:
+        return False
+    return ottla < kafka if name.endswith("/s") else ottla > kafka
+
+
+def excerpt(text: str, page: str) -> str:
+    """Reduces the table in `text` to the rows that `page` already shows, and those in which Ottla is behind."""
+    head, rule, rows = text.partition("--:|\n")
+    kept = [row for row in rows.splitlines() if f"{row.split(' | ')[0]} |" in page or is_behind(row)]
+    return head + rule + "\n".join(kept)
+
+
 def write(suite: str, origin: str, text: str, seen: Values) -> None:
-    """Replaces the text between the suite's marks on the page. Draws the chart if the suite has its rows."""
+    """Replaces the text between the suite's marks on both pages. Draws the chart if the suite has its rows."""
     rounds = max(number for by in seen.values() for values in by.values() for number, _ in values)
     version = KAFKA_VERSIONS.get(suite, KAFKA_VERSION)
-    replace(PAGE, f"scripts/bench {suite}", f"Kafka {version}, rounds: {rounds}. {text}")
+    mark, text = f"scripts/bench {suite}", f"Kafka {version}, rounds: {rounds}. {text}"
+    replace(RESULTS, mark, text)
+    replace(PAGE, mark, excerpt(text, PAGE.read_text()))
     if chart.ROWS.keys() <= seen.keys():
         medians = {row: {name: statistics.median(of.values()) for name, of in seen[row].items()} for row in chart.ROWS}
         PAGE.with_suffix(".svg").write_text(chart.svg(medians, f"Kafka {KAFKA_VERSION}. {origin}"))

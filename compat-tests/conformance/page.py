@@ -12,6 +12,9 @@ README = settings.CHECKOUT / "README.md"
 
 COLUMNS = [Verdict.PASSED, Verdict.EXCLUDED, Verdict.FAILED, Verdict.QUARANTINED]
 
+#: The kinds of exclusions that show a limit of Ottla. The page lists their reasons, and only counts the others.
+DETAILED_KINDS = ["plug-in", "difference"]
+
 #: The counts of all columns, as the README quotes them.
 COUNTS = "{:,} pass, {:,} are excluded with a reason, {:,} fail, and {:,} are quarantined"
 
@@ -19,16 +22,20 @@ COUNTS = "{:,} pass, {:,} are excluded with a reason, {:,} fail, and {:,} are qu
 RETRY_REMARK = re.compile(r"\s+[^.]*\bon\s+a\s+retry\b[^.]*\.")
 
 HEAD = """\
-# Kafka's own tests
+# Compatibility: Kafka's own tests
 
 <!-- `compat-tests/conformance/run --publish` writes this page. Do not edit it. -->
 
-Kafka publishes its tests as jars. Those that use a cluster run here with Ottla in place of Kafka's servers.
-No assertion is changed. [The harness](../compat-tests/conformance/README.md) tells how, and names its limits.
-The tests are those of Kafka 4.4.0. Most tests of the Java client and of Streams are from 4.3.1.
-The tests of Kafka Connect and MirrorMaker, and Kafka's system tests, are not included.
+To help you judge how compatible Ottla is, this page shows the results of Apache Kafka's own integration tests. They run
+with Ottla in place of Kafka's servers, and no assertion is changed.
+[The test harness](../compat-tests/conformance/README.md) describes how this works and what it cannot prove.
 
-A test is a method. It passes if all its cases pass: each set of arguments, and each kind of cluster."""
+The tests come from Kafka 4.4.0, except that most tests of the Java client and of Streams come from 4.3.1. Kafka's
+system tests and the tests of Kafka Connect and MirrorMaker are not included.
+
+## Results
+
+Each test method counts once, and passes only if it passes with every set of arguments and every kind of cluster."""
 
 
 def publish(outcome: Outcome, commit: str, disabled: int) -> None:
@@ -52,7 +59,6 @@ def render(outcome: Outcome, commit: str, disabled: int) -> str:
         _areas(tests),
         f"The table leaves out {disabled} tests that Kafka marks as disabled or flaky, "
         f"and {len(tests[Verdict.EMPTY])} that start no node or skip themselves.",
-        "## The run",
         f"The counts come from one run at commit {commit}, in which each test ran once. "
         f"The passed tests have {cases:,} cases.",
         *_failed(tests[Verdict.FAILED]),
@@ -77,7 +83,7 @@ def _failed(tests: list[str]) -> list[str]:
 
 def _quarantined(outcome: Outcome) -> list[str]:
     lines = [_with_result(test, outcome, outcome.quarantine[test]) for test in outcome.tests_with(Verdict.QUARANTINED)]
-    text = "These tests fail at times for an unknown cause. Each has a [known issue](known-issues.md)."
+    text = "These tests fail intermittently for an unknown reason. Each has a [known issue](known-issues.md)."
     return ["## Quarantined", text, "\n".join(lines)] if lines else []
 
 
@@ -94,16 +100,18 @@ def _with_result(test: str, outcome: Outcome, note: str) -> str:
 
 def _excluded(outcome: Outcome) -> list[str]:
     exclusions = [outcome.exclusions[test] for test in outcome.tests_with(Verdict.EXCLUDED)]
+    kinds = Counter(exclusion.kind for exclusion in exclusions)
     sections = [
-        "## Excluded",
-        "These tests have run, and none has failed in another way than the expected one. "
-        "[One file](../compat-tests/conformance/excluded.toml) names each of them.\n"
-        "[Differences](differences.md) has the behaviour that differs on purpose.",
+        "## Excluded tests",
+        "Excluded tests still run, and may fail only in the expected way. The\n"
+        "[list of exclusions](../compat-tests/conformance/excluded.toml) names each test with its reason, and\n"
+        "[Differences from Kafka](differences.md) describes the intentional differences.",
+        _table(["Reason", "Tests"], [(title, kinds[kind]) for kind, title in KINDS.items()]),
     ]
-    for kind, title in KINDS.items():
+    for kind in DETAILED_KINDS:
         reasons = Counter(exclusion.reason for exclusion in exclusions if exclusion.kind == kind)
         if reasons:
-            sections += [f"### {title}: {reasons.total()}", _table(["Reason", "Tests"], reasons.most_common())]
+            sections += [f"### {KINDS[kind]}", _table(["Reason", "Tests"], reasons.most_common())]
     return sections
 
 

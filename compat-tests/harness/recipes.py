@@ -4,18 +4,36 @@ import os
 import re
 import signal
 import subprocess
+import textwrap
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from harness import balancing, settings
 from harness.nodes.restarts import start_again
 
+#: A fenced code block, which is indented if it belongs to an item of a list.
+_FENCED = r"^ *```(?P<language>[^\n]*)\n(?P<code>.*?)^ *```$"
+
+
+def section(title: str, page: str) -> str:
+    """Returns the text between a heading and the next one. A `#` in a code block does not begin a heading."""
+    text = (settings.CHECKOUT / "docs" / page).read_text()
+    found = re.search(rf"^#+ {re.escape(title)}\n((?:{_FENCED}|(?!^#).)*)", text, re.M | re.S)
+    assert found, f"{page} has no section {title!r}"
+    return found[1]
+
+
+def code_blocks(title: str, page: str, language: str) -> list[str]:
+    """Returns the contents of a section's fenced code blocks in one language."""
+    blocks = re.finditer(_FENCED, section(title, page), re.M | re.S)
+    return [textwrap.dedent(block["code"]) for block in blocks if block["language"] == language]
+
 
 def recipe(title: str, page: str = "recipes.md") -> list[str]:
-    """Returns the commands of a section. A backslash continues a command on the next line."""
-    text = (settings.CHECKOUT / "docs" / page).read_text()
-    section = re.search(rf"^#+ {title}\n(.*?)(?:^#|\Z)", text, re.M | re.S)
-    return re.findall(r"^    (\S.*)$", section[1].replace("\\\n", ""), re.MULTILINE)
+    """Returns the commands in a section's `sh` blocks, one per line. A backslash continues a command on the next line.
+    Comments, and lines that are indented within their block, are ignored."""
+    code = "".join(code_blocks(title, page, "sh"))
+    return re.findall(r"^[^\s#].*$", code.replace("\\\n", ""), re.M)
 
 
 def shell(cluster, line: str) -> list[str]:

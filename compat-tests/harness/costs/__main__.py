@@ -4,7 +4,7 @@ Each page of the console gets a row, too. `--api registry` chooses the rows of t
 One user has all permissions, the other has none. Bold values are above a limit: 20 ms of a worker, 64 MB, or 16 kB
 of log. The exit status is then 1. OTTLA_BIN names a binary to use instead of a new build.
 
-The method is in docs/security.md. Other work on the machine makes the times too long.
+The method is in compat-tests/harness/costs/README.md. Other work on the machine makes the times too long.
 """
 
 import argparse
@@ -20,7 +20,7 @@ from harness.costs import pages, registry, table
 from harness.costs.measure import Cost
 from harness.costs.run import run
 
-_PAGE = settings.CHECKOUT / "docs/security.md"
+_PAGE = settings.CHECKOUT / "compat-tests/harness/costs/README.md"
 
 
 def _parse() -> argparse.Namespace:
@@ -28,7 +28,7 @@ def _parse() -> argparse.Namespace:
     parser.add_argument("--api", metavar="NAME", help="only these APIs or pages, with commas between them")
     parser.add_argument("--all", action="store_true", help="prints every request, not only those above a limit")
     parser.add_argument("--memory", type=int, default=2000, metavar="MB", help="the broker's limit (default 2000)")
-    parser.add_argument("--publish", action="store_true", help="writes the table into docs/security.md")
+    parser.add_argument("--publish", action="store_true", help="writes the table into harness/costs/README.md")
     args = parser.parse_args()
     if args.publish and args.api:
         parser.error("--publish needs all APIs. Leave out --api")

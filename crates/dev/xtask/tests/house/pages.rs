@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use super::{entries, root, sources, tree, with_text};
-use crate::verdict;
+use crate::assert_no_violations;
 
 /// Returns the files and directories of the repository. Other directories in the root may hold a node's data.
 fn paths() -> Vec<PathBuf> {
@@ -67,7 +67,7 @@ fn links_between_pages_work() {
             wrong.push(format!("{} links to {link}", page.display()));
         }
     }
-    verdict("The file or the heading does not exist. Correct the link:", &wrong);
+    assert_no_violations("The file or the heading does not exist. Correct the link:", &wrong);
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn rejects_link_when_file_or_heading_is_missing() {
     assert_eq!(broken, ["#gone", "gone.md", "../README.md#gone"]);
 }
 
-/// Comments, error messages, scripts and alerts name pages by their paths from the root.
+/// Comments, error messages, scripts and alerts refer to pages by their paths from the repository root.
 #[test]
 fn pages_that_code_names_exist() {
     let decisions = entries(Path::new("docs/adr"));
@@ -87,7 +87,7 @@ fn pages_that_code_names_exist() {
         let lines = text.lines().filter(|line| line.contains("docs/"));
         for name in lines.flat_map(|line| line.split(ends_path)).filter(|word| word.starts_with("docs/")) {
             let name = name.trim_end_matches('.');
-            // The number alone names an ADR.
+            // An ADR may be referred to by its number alone.
             let is_decision =
                 decisions.iter().any(|adr| adr.to_string_lossy().split('-').next() == Some(name));
             if !is_decision && !resolves(Path::new("README.md"), name) {
@@ -95,22 +95,22 @@ fn pages_that_code_names_exist() {
             }
         }
     }
-    verdict("The page or the heading does not exist. Correct the path:", &wrong);
+    assert_no_violations("The page or the heading does not exist. Correct the path:", &wrong);
 }
 
 #[test]
 fn every_page_is_in_its_index() {
+    let (summary, contents) = with_text("docs/SUMMARY.md".into()).expect("the table of contents");
     let mut wrong = Vec::new();
-    for page in tree(Path::new("docs")).iter().filter(|path| is_page(path) && !path.ends_with("README.md")) {
-        let (_, index) = with_text(page.with_file_name("README.md")).unwrap_or_default();
-        if !links(&index).any(|link| page.with_file_name(link) == *page) {
+    for page in tree(Path::new("docs")).iter().filter(|path| is_page(path) && **path != summary) {
+        if !links(&contents).any(|link| summary.with_file_name(link) == *page) {
             wrong.push(page.display().to_string());
         }
     }
-    verdict("Link to the page from the README.md of its directory:", &wrong);
+    assert_no_violations("mdBook builds only the pages that docs/SUMMARY.md lists. Add these:", &wrong);
 }
 
-/// A path may lack its first directories. Types and functions may be anywhere in the code.
+/// A path may omit its leading directories. Types and functions may be defined anywhere in the code.
 #[test]
 fn guides_to_the_code_name_existing_code() {
     let paths = paths();
@@ -142,5 +142,5 @@ fn guides_to_the_code_name_existing_code() {
             }
         }
     }
-    verdict("The code was moved or renamed. Correct the page:", &wrong);
+    assert_no_violations("The code was moved or renamed. Correct the page:", &wrong);
 }
