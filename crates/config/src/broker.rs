@@ -350,8 +350,9 @@ impl BrokerConfig {
     /// `cluster` holds the cluster-wide defaults, and `broker` the configs of this broker. Returns the same
     /// `Arc` if nothing has changed.
     ///
-    /// The values were validated when they were set; see [`with_dynamic_configs`](Self::with_dynamic_configs) for those that are
-    /// no longer valid. As in Kafka, an open listener keeps its address until the next restart.
+    /// The values were validated when they were set; see [`with_dynamic_configs`](Self::with_dynamic_configs)
+    /// for those that are no longer valid. As in Kafka, an open listener keeps its address until the next
+    /// restart.
     pub fn reconfigure(self: &Arc<Self>, cluster: &Overrides, broker: &Overrides) -> Arc<Self> {
         if self.layers.has_same_dynamic_configs(cluster, broker) {
             return Arc::clone(self);
@@ -365,7 +366,8 @@ impl BrokerConfig {
     ///
     /// The configuration file may have changed since they were stored, so they are validated again. A value
     /// that is no longer valid for its setting is ignored. If the listeners or their SASL settings now
-    /// violate a rule, those of `self` are used instead, and [`violations`](Self::violations) lists the violations.
+    /// violate a rule, those of `self` are used instead, and [`violations`](Self::violations) lists the
+    /// violations.
     ///
     /// This call makes the config providers read the secrets that placeholders refer to, so callers must
     /// check permissions first.

@@ -205,7 +205,8 @@ fn fill_placeholders(settings: &mut Settings, inputs: &ConfigSources<'_>) -> Vec
     unfilled.filter_map(error).collect()
 }
 
-/// Returns the known keys that were set, except derived values such as those from `sync_node_id_and_broker_id`.
+/// Returns the known keys that were set, except derived values such as those from
+/// `sync_node_id_and_broker_id`.
 fn known(settings: &Settings) -> impl Iterator<Item = (&str, &Setting, &'static Key)> {
     let set = settings.iter().filter(|(_, setting)| !matches!(setting.origin, Origin::Derived(_)));
     set.filter_map(|(name, setting)| Some((name, setting, table::find_broker(name)?)))

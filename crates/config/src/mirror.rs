@@ -20,8 +20,8 @@ pub fn is_mirror_topic(values: &Overrides) -> bool {
 /// Reads the last cutover from the stored configs of a topic. Returns `None` if there was none, or if the
 /// topic has since become a mirror topic again.
 pub fn finished_cutover(values: &Overrides) -> Option<FinishedCutover> {
-    let (own_epoch, partitions, old_ids) = CUTOVER.get(values).ok()??;
-    Some(FinishedCutover { own_epoch, partitions, old_producer_id_limit: old_ids })
+    let (own_epoch, partitions, old_producer_id_limit) = CUTOVER.get(values).ok()??;
+    Some(FinishedCutover { own_epoch, partitions, old_producer_id_limit })
 }
 
 /// The mirroring state of a topic.

@@ -105,18 +105,18 @@ pub struct Layers {
     effective: BTreeMap<String, String>,
     /// Values that are derived from the memory budget. They override all layers.
     pub(crate) derived: BTreeMap<&'static str, i64>,
-    /// The resolved placeholders of dynamic configs. Empty unless [`crate::BrokerConfig::start_with`] has
-    /// resolved them.
+    /// The resolved placeholders of dynamic configs. Empty unless
+    /// [`crate::BrokerConfig::with_dynamic_configs`] has resolved them.
     pub(crate) secrets: Secrets,
 }
 
 impl Layers {
     /// Merges the layers. Unlike [`new`](Self::new), it does not add the values that the memory budget sets.
-    pub(crate) fn merge(fixed: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
+    pub(crate) fn merge(static_config: Arc<Settings>, cluster: Overrides, broker: Overrides) -> Self {
         let cluster = outdated::usable_by_broker(cluster, BrokerResource::Default);
         let broker = outdated::usable_by_broker(broker, BrokerResource::One);
         let mut effective: BTreeMap<String, String> =
-            fixed.iter().map(|(name, setting)| (name.to_owned(), setting.text.clone())).collect();
+            static_config.iter().map(|(name, setting)| (name.to_owned(), setting.text.clone())).collect();
         for (name, text) in cluster.iter().chain(&broker) {
             // As in Kafka, a dynamic config also hides its lower-precedence synonyms. A listener-prefixed
             // config is the exception, because other listeners still need the unprefixed value.
@@ -128,7 +128,7 @@ impl Layers {
             effective.insert(name.to_string(), text.to_string());
         }
         Self {
-            static_config: fixed,
+            static_config,
             cluster,
             broker,
             effective,

@@ -40,8 +40,8 @@ pub(crate) fn is_unsupported(key: &Key, text: &str) -> bool {
     !text.is_empty() && !is_built_in(key, text) && Value::parse(key, text).ok() != default_of(key)
 }
 
-/// Returns a violation for each `Unsupported` key that is set to an unsupported value, with or without a listener
-/// prefix. The default is always accepted.
+/// Returns a violation for each `Unsupported` key that is set to an unsupported value, with or without a
+/// listener prefix. The default is always accepted.
 pub(crate) fn rules(layers: &Layers) -> Vec<RuleViolation> {
     layers.explicit_names().filter_map(|name| rule_of(layers, name)).collect()
 }

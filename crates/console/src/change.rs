@@ -110,7 +110,7 @@ impl Change {
             }
         };
         Ok(match outcome {
-            Ok(done) => Self { success_message: done, ..self }.finish(request),
+            Ok(success_message) => Self { success_message, ..self }.finish(request),
             Err(error) => self.form(request, Some(error)),
         })
     }

@@ -114,7 +114,7 @@ struct ConsoleState {
     sessions: Mutex<sessions::Sessions>,
     notices: Mutex<change::Notices>,
     history: Mutex<history::History>,
-    job: Mutex<Option<pages::balance::Job>>,
+    job: Mutex<Option<pages::balance::BalanceJob>>,
     pages: Arc<Semaphore>,
     searches: Semaphore,
     resends: tokio::sync::Mutex<()>,
@@ -137,7 +137,7 @@ impl Console {
             })
             .ok()?;
         let tls = parts.tls.clone();
-        let (sender, runs) = watch::channel(());
+        let (sender, shutdown) = watch::channel(());
         let shown = if local.ip().is_unspecified() {
             format!("localhost:{}", local.port())
         } else {
@@ -165,10 +165,10 @@ impl Console {
             schemas: Mutex::new(registry::Cache::new(for_schemas)),
             large_pages: Default::default(),
             record_thread: TaskThread::new("console-records"),
-            shutdown: runs,
+            shutdown,
         });
         shared.parts.metrics.memory.add(MemoryPool::Console.name(), &shared, ConsoleState::used_bytes);
-        report_logins(&shared.parts, local);
+        report_authentication(&shared.parts, local);
         let gate = shared.parts.gate.clone();
         let counts = shared.parts.counts.clone();
         let on_refusal = Arc::new(move || counts.refused.add(1));
@@ -178,7 +178,7 @@ impl Console {
 }
 
 /// Logs login settings that may surprise the operator.
-fn report_logins(parts: &ConsoleDependencies, local: SocketAddr) {
+fn report_authentication(parts: &ConsoleDependencies, local: SocketAddr) {
     let named = parts.configs.borrow().console.login_listener.clone();
     match (parts.gate.auth_methods().as_deref(), named) {
         (Err(why), Some(_)) => warn!("No user can log in to the console. {why}"),

@@ -45,7 +45,7 @@ pub(crate) struct Row {
     pub timestamp: i64,
     /// The key and the value. `None` if the record is too large.
     pub content: Option<[show::Preview; 2]>,
-    pub fate: TransactionOutcome,
+    pub outcome: TransactionOutcome,
 }
 
 /// A cursor over the unread offsets of a partition.
@@ -97,14 +97,14 @@ impl<'a> Reader<'a> {
         let is_backward = self.is_backward;
         let decoder = self.source.decoder;
         let mut each = |item: &ScannedRecord<'_>| {
-            let ScannedRecord { offset, timestamp, fate, record, .. } = *item;
+            let ScannedRecord { offset, timestamp, outcome, record, .. } = *item;
             let texts = DecodedRecord::of(decoder, record);
             bytes += item.bytes + texts.bytes;
             // A record that is too large to read is listed anyway, because it might match.
             if record.is_none_or(|record| wanted.matches(&record, &texts)) {
                 has_dropped |= rows.len() == kept && rows.pop_front().is_some();
                 let content = record.map(|record| texts.previews(&record));
-                rows.push_back(Row { partition, offset, timestamp, content, fate });
+                rows.push_back(Row { partition, offset, timestamp, content, outcome });
             }
             bytes < MAX_WINDOW_BYTES && (is_backward || rows.len() < kept)
         };

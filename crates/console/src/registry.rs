@@ -102,12 +102,12 @@ impl<'a> Registry<'a> {
     /// Sends a GET, or a POST if there is a `body`. Returns the body of a successful response.
     async fn ask(&self, path: &str, body: Option<String>) -> Result<Vec<u8>> {
         let is_get = body.is_none();
-        let patience = if is_get { GET_TIMEOUT.min(self.time_left.get()) } else { POST_TIMEOUT };
-        if patience.is_zero() {
+        let time_limit = if is_get { GET_TIMEOUT.min(self.time_left.get()) } else { POST_TIMEOUT };
+        if time_limit.is_zero() {
             return Err(too_slow());
         }
         let start = Instant::now();
-        let answer = timeout(patience, self.exchange(path, body).boxed_local()).await;
+        let answer = timeout(time_limit, self.exchange(path, body).boxed_local()).await;
         let waited = if answer.is_ok() { start.elapsed() } else { PAGE_TIMEOUT };
         self.time_left.set(self.time_left.get().saturating_sub(waited));
         match answer.map_err(|_| too_slow())?? {

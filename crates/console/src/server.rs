@@ -149,7 +149,8 @@ async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Res
     scheduling::run(page, request, upload).await.unwrap_or_else(refuse)
 }
 
-/// Returns the name of the cookie with the browser's [mark](ottla_http::Gate::priority_token).
+/// Returns the name of the cookie with the browser's [priority
+/// token](ottla_http::SiteAuthenticator::priority_token).
 fn mark_cookie(shared: &ConsoleState) -> String {
     format!("{}-known", shared.cookie)
 }

@@ -9,7 +9,7 @@ use ottla_codec::{
     samples::{self, Fill},
 };
 use ottla_records::{BatchBuilder, Codec, Header, Producer};
-use ottla_storage_core::{Marker, TransactionEnd, marker};
+use ottla_storage_core::{TransactionEnd, TransactionOutcome, marker};
 
 /// For each format of schemas: a schema, its reference, and a payload.
 const SCHEMAS: [[&str; 3]; 3] = [
@@ -156,6 +156,6 @@ fn transaction() -> Vec<u8> {
     let producer = Producer { id: 7, epoch: 0, base_sequence: 0 };
     let mut data = BatchBuilder::new(0).leader_epoch(1).producer(producer).transactional(true);
     data.append(1, None, Some(b"value"), &[]);
-    let end = TransactionEnd { marker: Marker::Abort, coordinator_epoch: 0 };
+    let end = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
     [data.build(), marker(BatchBuilder::new(1).leader_epoch(2), (7, 0), end, 1)].concat()
 }

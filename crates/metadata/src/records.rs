@@ -68,8 +68,8 @@ pub fn encode(entries: &[MetadataEntry], at: Millis) -> Result<Bytes, String> {
     Ok(batch.build())
 }
 
-/// Decodes a batch of the metadata log or of a snapshot. Returns a [`MetadataEntry::Batch`], then one element per
-/// record.
+/// Decodes a batch of the metadata log or of a snapshot. Returns a [`MetadataEntry::Batch`], then one element
+/// per record.
 ///
 /// # Errors
 /// If the batch is corrupt, or contains a record from a newer Kafka version.

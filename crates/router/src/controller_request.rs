@@ -59,7 +59,7 @@ pub trait ControllerRequest:
 
 /// A [`ControllerRequest`] that maps to a single controller command.
 pub trait CommandRequest:
-    ControllerRequest + CoreRequest<Controller, Answer = <Self as Request>::Response>
+    ControllerRequest + CoreRequest<Controller, Output = <Self as Request>::Response>
 {
     /// The supported versions.
     const SUPPORTED: RangeInclusive<i16>;
@@ -142,9 +142,9 @@ pub(crate) fn asker(ctx: &RequestContext) -> Arc<RequestSender> {
 pub(crate) fn submit<Q: CoreRequest<Controller>>(
     quorum: &dyn Quorum,
     ctx: &RequestContext,
-    question: Q,
-) -> PendingChange<Q::Answer> {
-    PendingChange::new(quorum::submit(quorum, WithSender { request: question, sender: asker(ctx) }))
+    request: Q,
+) -> PendingChange<Q::Output> {
+    PendingChange::new(quorum::submit(quorum, WithSender { request, sender: asker(ctx) }))
 }
 
 /// Serves an API by submitting its request to this node's controller as a single command.

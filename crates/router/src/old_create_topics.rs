@@ -29,9 +29,9 @@ pub(crate) fn upgrade(version: i16, frame: &[u8]) -> Bytes {
 pub(crate) fn downgrade(version: i16, outcome: CallOutcome) -> CallOutcome {
     match outcome {
         CallOutcome::Now(frame) => old_frame(version, &frame).map_or(CallOutcome::Close, CallOutcome::Now),
-        CallOutcome::Later { answer, retained_bytes: holds, next } => CallOutcome::Later {
+        CallOutcome::Later { answer, retained_bytes, next } => CallOutcome::Later {
             answer: answer.map(move |frame| old_frame(version, &frame?)).boxed(),
-            retained_bytes: holds,
+            retained_bytes,
             next,
         },
         other => other,

@@ -247,12 +247,12 @@ impl Charge {
 
 impl RequestContext {
     /// Identifies the client for the controller mutation quota, or returns `None` if there are no quotas.
-    /// `supports_quota_error` is true if the client understands THROTTLING_QUOTA_EXCEEDED.
-    pub(crate) fn requester(&self, knows_refusals: bool) -> Option<Requester> {
+    /// `knows_refusals` is true if the client understands THROTTLING_QUOTA_EXCEEDED.
+    pub(crate) fn requester(&self, supports_quota_error: bool) -> Option<Requester> {
         self.charge.as_ref().map(|_| Requester {
             user: self.principal.name().to_owned(),
             client_id: self.client_id().to_owned(),
-            supports_quota_error: knows_refusals,
+            supports_quota_error,
         })
     }
 }

@@ -61,7 +61,7 @@ impl<R> TokensOnController<R> {
 
 impl<R: TokenRequest> Handler for TokensOnController<R>
 where
-    WithPrincipal<R>: CoreRequest<Controller, Answer = R::Response>,
+    WithPrincipal<R>: CoreRequest<Controller, Output = R::Response>,
 {
     type Request = R;
     type Response = R::Response;
@@ -89,7 +89,7 @@ pub(crate) struct TokensOnBroker<R>(pub(crate) Forwarded<TokensOnController<R>>)
 
 impl<R: TokenRequest> Handler for TokensOnBroker<R>
 where
-    WithPrincipal<R>: CoreRequest<Controller, Answer = R::Response>,
+    WithPrincipal<R>: CoreRequest<Controller, Output = R::Response>,
 {
     type Request = R;
     type Response = R::Response;

@@ -30,12 +30,12 @@ pub(crate) struct WrongBrokerDetector {
     replicas: Arc<ReplicaManager>,
     clock: Arc<dyn Clock>,
     streak: Mutex<Streak>,
-    are_lasting: AtomicBool,
+    are_persistent: AtomicBool,
 }
 
 impl WrongBrokerDetector {
     pub(crate) fn new(replicas: Arc<ReplicaManager>, clock: Arc<dyn Clock>) -> Arc<Self> {
-        Arc::new(Self { replicas, clock, streak: Mutex::default(), are_lasting: AtomicBool::new(false) })
+        Arc::new(Self { replicas, clock, streak: Mutex::default(), are_persistent: AtomicBool::new(false) })
     }
 
     /// Records a response that contains the redirecting error `code`.
@@ -47,13 +47,13 @@ impl WrongBrokerDetector {
             _ => roles::other_leaders(response, &image, self.replicas.node()),
         };
         if self.streak.lock().refused(&roles, self.clock.ticks()) {
-            self.are_lasting.store(true, Ordering::Relaxed);
+            self.are_persistent.store(true, Ordering::Relaxed);
         }
     }
 
     /// True if the errors have persisted for so long that the client needs a new connection.
     pub(crate) fn is_persistent(&self) -> bool {
-        self.are_lasting.load(Ordering::Relaxed)
+        self.are_persistent.load(Ordering::Relaxed)
     }
 }
 

@@ -17,10 +17,12 @@ const HEAD: &str = "\
 <!-- Generated from crates/router/src/table.rs and controller_table.rs; do not edit.
      `UPDATE_DOCS=1 cargo test -p ottla-router --test api_support` writes it. -->
 
-This page compares the APIs and versions of Ottla with those of Apache Kafka 4.4. ApiVersions lists no other APIs.
+This page compares the APIs and versions of Ottla with those of Apache Kafka 4.4. Ottla's ApiVersions
+response lists no other APIs.
 
-- The column *Kafka 4.4* has no unstable versions, because Kafka hides these from clients.
-- *not yet* means that Ottla closes the connection after such a request. Kafka does the same with unknown APIs and versions.
+- The *Kafka 4.4* column omits unstable versions, because Kafka hides them from clients.
+- *not yet* means that Ottla closes the connection when it receives such a request, as Kafka does for unknown
+  APIs and versions.
 ";
 
 fn range(versions: &RangeInclusive<i16>) -> String {
@@ -92,13 +94,13 @@ fn render() -> String {
     section(
         &mut page,
         "Broker listeners",
-        "These are the requests of clients, tools and other brokers.",
+        "These requests come from clients, tools and other brokers.",
         &of(|api| api.broker),
         &served,
     );
-    let between = "These are requests of tools and brokers. Brokers also forward requests of their clients, in an \
-                   Envelope. Vote, BeginQuorumEpoch and EndQuorumEpoch are only for Kafka's controllers: Ottla's \
-                   controllers use their own raft messages.";
+    let between = "These requests come from tools and from brokers, which also forward their clients' \
+                   requests in an Envelope. Vote, BeginQuorumEpoch and EndQuorumEpoch are used only between \
+                   Kafka's controllers, because Ottla's controllers exchange their own Raft messages.";
     section(&mut page, "Controller listeners", between, &of(|api| api.controller), &on_controllers);
     page.push_str("\n## Missing parts of supported APIs\n\n");
     for api in &served {

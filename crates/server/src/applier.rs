@@ -144,9 +144,10 @@ impl Applier {
         self.newest.watch().until(|image| has_registration(image, broker, epoch)).await;
     }
 
-    /// Applies the latest image and all later ones. Call this only after [`wait_for_registration`](Self::wait_for_registration) has
-    /// returned, because an older image shows the cluster before this broker's restart. With such an image,
-    /// the broker would delete the logs of newer topics, and lead partitions that now have another leader.
+    /// Applies the latest image and all later ones. Call this only after
+    /// [`wait_for_registration`](Self::wait_for_registration) has returned, because an older image shows the
+    /// cluster before this broker's restart. With such an image, the broker would delete the logs of newer
+    /// topics, and lead partitions that now have another leader.
     ///
     /// # Errors
     /// The thread that applies later images cannot be spawned.

@@ -129,7 +129,7 @@ impl BrokerRole {
         dynamic_configs::check(config, &applier.newest.get()).map_err(anyhow::Error::msg)?;
         node.network_watch.check_clock(controller).await;
         if let Some(tiering) = &tiering {
-            tiering.doubt_untiered(&applier.newest.get()).await;
+            tiering.check_untiered_topics(&applier.newest.get()).await;
         }
         applier.start_applying().context("Starting the thread that applies the metadata")?;
         // Update TLS before serving, because clients must not see the certificates of the configuration file

@@ -18,7 +18,7 @@ use ottla_net::{
     BoundListener,
     peer::{Peer, PeerError},
 };
-use ottla_report::{AuditEntry, Report, part};
+use ottla_report::{AuditEntry, Report, section};
 use ottla_router::Reporter;
 use ottla_types::ErrorCode;
 use parking_lot::Mutex;
@@ -86,7 +86,7 @@ pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveContro
             let mut report =
                 exporter.report(request.parts, request.name.map(|name| name.to_string()), probes).await;
             if let Some(controller) = controller
-                && request.parts & part::DECISIONS != 0
+                && request.parts & section::DECISIONS != 0
             {
                 let asked =
                     controller.send_with_retries(DecisionsQuery(std::mem::take(&mut report.decisions)));
@@ -103,7 +103,7 @@ pub(crate) fn reporter(exporter: &Arc<Exporter>, controller: Option<ActiveContro
 struct DecisionsQuery(Vec<AuditEntry>);
 
 impl ActiveControllerCall for DecisionsQuery {
-    type Answer = Vec<AuditEntry>;
+    type Response = Vec<AuditEntry>;
 
     fn channel(&self) -> Channel {
         Channel::Console
@@ -113,12 +113,12 @@ impl ActiveControllerCall for DecisionsQuery {
         false
     }
 
-    fn submit_local(&self, _: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>> {
+    fn submit_local(&self, _: &dyn Quorum) -> BoxFuture<'static, Result<Self::Response, ErrorCode>> {
         std::future::ready(Ok(self.0.clone())).boxed()
     }
 
-    async fn send_remote(&self, peer: &Peer) -> Result<Result<Self::Answer, ErrorCode>, PeerError> {
-        let request = |_| OttlaReportRequest { parts: part::DECISIONS, ..Default::default() };
+    async fn send_remote(&self, peer: &Peer) -> Result<Result<Self::Response, ErrorCode>, PeerError> {
+        let request = |_| OttlaReportRequest { parts: section::DECISIONS, ..Default::default() };
         let (_, answer) = peer.request_within(DECISIONS_TIMEOUT, 0..=0, request).await?;
         Ok(Ok(serde_json::from_slice::<Report>(&answer.report).unwrap_or_default().decisions))
     }

@@ -74,7 +74,7 @@ pub fn start(environment: &[(String, String)], clock: Arc<dyn Clock>) -> Result<
         // This fails only if the subscriber is gone. It stays until the process ends.
         let apply = move |levels: &LogLevels| drop(current.reload(targets(levels)));
         let _ = CURRENT.set(Loggers::new(levels, apply));
-        ottla_service::flush_log_with(Box::new(move |patience| output.flush(patience)));
+        ottla_service::flush_log_with(Box::new(move |timeout| output.flush(timeout)));
     }
     problem.or(is_json.err()).map_or(Ok(()), Err)
 }

@@ -47,7 +47,7 @@ pub(crate) fn start(
     let stopping = log.stopping();
     let dir = dirs.metadata.path().join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
     if log.end() > 0 {
-        ottla_raft::set_aside_corrupt_bootstrap(&dir)?;
+        ottla_raft::quarantine_corrupt_bootstrap(&dir)?;
     }
     let mut first = initial_voters::bootstrap_records(&dir)?;
     let users = config.layers.static_config.initial_scram_users().iter();

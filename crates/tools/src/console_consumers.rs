@@ -97,8 +97,8 @@ pub(crate) fn none_if_retriable<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Awaits `task` and handles its result like [`none_if_retriable`]. Also returns `None` if the task does not finish
-/// within [`REQUEST_TIMEOUT`].
+/// Awaits `task` and handles its result like [`none_if_retriable`]. Also returns `None` if the task does not
+/// finish within [`REQUEST_TIMEOUT`].
 pub(crate) async fn try_with_timeout<T>(task: impl Future<Output = Result<T>>) -> Result<Option<T>> {
     timeout(REQUEST_TIMEOUT, task).await.map_or(Ok(None), none_if_retriable)
 }

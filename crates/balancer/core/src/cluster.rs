@@ -65,8 +65,8 @@ impl ThrottleRates {
     }
 }
 
-/// A topic's lists of throttled replicas, in the order of [`ThrottledReplicas::KEYS`]. A list that is not set is
-/// empty.
+/// A topic's lists of throttled replicas, in the order of [`ThrottledReplicas::KEYS`]. A list that is not set
+/// is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ThrottledReplicas(pub [String; 2]);
 

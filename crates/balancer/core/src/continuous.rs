@@ -140,7 +140,7 @@ impl ContinuousBalancer {
         let is_busy = begun.is_some() || (progress.end.is_none() && goes_on);
         let problems = self.problems.clone();
         let nearly_full = self.nearly_full.clone();
-        let Goals { leaving: given_up, failed_dirs, .. } = goals;
+        let Goals { leaving: lost_brokers, failed_dirs, .. } = goals;
         StepReport {
             actions,
             outages,
@@ -149,7 +149,7 @@ impl ContinuousBalancer {
             ended,
             problems,
             nearly_full,
-            lost_brokers: given_up,
+            lost_brokers,
             failed_dirs,
             is_busy,
         }

@@ -93,8 +93,8 @@ impl Cluster {
             && failing().any(|id| !partition.removing.contains(&id))
     }
 
-    /// True if a reassignment cannot complete, because it [is parked](Self::waits_for_old_replica) or a broker of its
-    /// target is down.
+    /// True if a reassignment cannot complete, because it [is parked](Self::waits_for_old_replica) or a
+    /// broker of its target is down.
     pub(crate) fn is_blocked(&self, partition: &Partition) -> bool {
         self.waits_for_old_replica(partition)
             || (partition.is_reassigning() && partition.target().any(|id| !self.is_running(id)))

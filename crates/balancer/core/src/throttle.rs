@@ -14,7 +14,7 @@ const LIST_MARK: &str = "2147483647:0";
 const RATE_MARK: u64 = 357;
 
 /// Throttled replicas of one topic, each as partition index and broker.
-pub(crate) type Entries = BTreeSet<(i32, NodeId)>;
+pub(crate) type ThrottleEntries = BTreeSet<(i32, NodeId)>;
 
 /// Returns the nearest rate that has the mark.
 pub(crate) fn marked(rate: u64) -> u64 {
@@ -42,7 +42,7 @@ pub(crate) fn has_own(list: &str, index: i32, broker: NodeId) -> bool {
 }
 
 /// Returns the list with `own` in place of the balancer's entries. `None` if nothing must change.
-pub(crate) fn replaced(list: &str, own: &Entries) -> Option<String> {
+pub(crate) fn replaced(list: &str, own: &ThrottleEntries) -> Option<String> {
     // A star throttles all replicas, and allows no other entry.
     if list.trim() == "*" || (own.is_empty() && !is_own_list(list)) {
         return None;
@@ -65,8 +65,8 @@ mod tests {
         assert_eq!(with, "0:1,0:2,2147483647:0,0:1,5:4");
         assert!(has_own(&with, 5, 4) && has_own(&with, 0, 1) && !has_own(&with, 0, 2));
         assert_eq!(replaced(&with, &[(0, 1), (5, 4)].into()), None);
-        assert_eq!(replaced(&with, &Entries::new()).as_deref(), Some("0:1,0:2"));
-        assert_eq!(replaced("0:1, 0:2", &Entries::new()), None);
+        assert_eq!(replaced(&with, &ThrottleEntries::new()).as_deref(), Some("0:1,0:2"));
+        assert_eq!(replaced("0:1, 0:2", &ThrottleEntries::new()), None);
         assert_eq!(replaced("*", &[(0, 1)].into()), None);
     }
 

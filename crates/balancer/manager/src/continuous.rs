@@ -21,7 +21,7 @@ use tokio::{
 };
 use tracing::{info, warn};
 
-use crate::{BalancerCounts, BalancerSnapshot, CALL_TIMEOUT, act::send_actions, pause_after};
+use crate::{BalancerCounts, BalancerSnapshot, CALL_TIMEOUT, pause_after, requests::send_actions};
 use logging::StateLogger;
 
 /// Time between two checks whether this broker must run the balancer. Also the pause after an error.

@@ -129,8 +129,8 @@ impl ClockCorrector {
         self.skew_ms = own.0.saturating_sub(agreed.or(self.confirmed).or(farthest).unwrap_or(own).0);
     }
 
-    /// True if the system clock has been unconfirmed for [`TRUST_UNCONFIRMED_AFTER_MS`], and no other node has contradicted
-    /// it in that time.
+    /// True if the system clock has been unconfirmed for [`TRUST_UNCONFIRMED_AFTER_MS`], and no other node
+    /// has contradicted it in that time.
     fn has_waited(&mut self, now: Millis, own: ClockOffset, round: &ClockRound) -> bool {
         let waits = round.connectivity == Connectivity::Connected
             && self.confirmed.is_none_or(|confirmed| !confirmed.agrees(own))

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use ottla_metrics::{Flow, Metrics, Traffic};
+use ottla_metrics::{Metrics, TopicCounter, Traffic};
 
 fn main() {
     let requests: u64 = std::env::args().nth(1).and_then(|count| count.parse().ok()).unwrap_or(0);
@@ -16,10 +16,10 @@ fn main() {
     let produce = metrics.requests.api("Produce");
     for number in 0..requests {
         let waiting = produce.wait();
-        topic.add(Flow::TotalProduceRequests, 1);
-        topic.add(Flow::MessagesIn, 10);
-        topic.add(Flow::BytesIn, 1000);
+        topic.add(TopicCounter::TotalProduceRequests, 1);
+        topic.add(TopicCounter::MessagesIn, 10);
+        topic.add(TopicCounter::BytesIn, 1000);
         waiting.answered(11, Duration::from_micros(number % 50), Duration::from_micros(number % 900));
     }
-    println!("{requests} requests, {} bytes", topic.get(Flow::BytesIn));
+    println!("{requests} requests, {} bytes", topic.get(TopicCounter::BytesIn));
 }

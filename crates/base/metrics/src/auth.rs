@@ -7,16 +7,16 @@ use crate::Counter;
 #[derive(Debug, Default)]
 pub struct AuthCounts {
     /// The first authentication of each connection. A failed TLS handshake counts, too.
-    pub first: Attempts,
+    pub first: AuthenticationCounts,
     /// Reauthentications of a connection (KIP-368).
-    pub reauthentications: Attempts,
+    pub reauthentications: AuthenticationCounts,
     /// Connections that were closed because they sent a request after their session had expired.
     pub expired: Counter,
 }
 
 /// Authentications by their result.
 #[derive(Debug, Default)]
-pub struct Attempts {
+pub struct AuthenticationCounts {
     /// Accepted clients.
     pub successful: Counter,
     /// Refused clients.

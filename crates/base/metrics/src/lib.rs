@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-pub use auth::{Attempts, AuthCounts};
+pub use auth::{AuthCounts, AuthenticationCounts};
 pub use decisions::{AuditEntry, RecentAuditEntries};
 pub use histogram::{Histogram, QUANTILES};
 pub use memory::MemoryUse;
@@ -34,7 +34,7 @@ pub use requests::{ApiMetrics, RequestLatencies, RequestMetrics, WaitingRequestG
 pub use samples::SlidingWindow;
 pub use software::{ClientSoftware, ClientSoftwareGuard, SoftwareCounts};
 pub use text::{Family, Labels, MetricsWriter};
-pub use traffic::{Flow, Traffic};
+pub use traffic::{TopicCounter, Traffic};
 
 /// The counters of a node.
 #[derive(Debug, Default)]

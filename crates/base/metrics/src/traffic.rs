@@ -7,11 +7,11 @@ macro_rules! flows {
     ($($name:ident $help:literal)*) => {
         /// A kind of traffic. The names are those of Kafka's `BrokerTopicMetrics`, without `PerSec`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Flow {
+        pub enum TopicCounter {
             $(#[doc = $help] $name),*
         }
 
-        impl Flow {
+        impl TopicCounter {
             /// All kinds with their descriptions, in the order of the enum.
             pub const ALL: &[(Self, &str)] = &[$((Self::$name, $help)),*];
         }
@@ -37,18 +37,18 @@ flows! {
 
 /// Counters of one topic.
 #[derive(Debug, Default)]
-pub struct Traffic([Counter; Flow::ALL.len()]);
+pub struct Traffic([Counter; TopicCounter::ALL.len()]);
 
 impl Traffic {
     /// Adds to the counter of a kind.
-    pub fn add(&self, flow: Flow, count: usize) {
-        self.0[flow as usize].add(count as u64);
+    pub fn add(&self, counter: TopicCounter, count: usize) {
+        self.0[counter as usize].add(count as u64);
     }
 
     /// Returns the counter of a kind.
     #[must_use]
-    pub fn get(&self, flow: Flow) -> u64 {
-        self.0[flow as usize].get()
+    pub fn get(&self, counter: TopicCounter) -> u64 {
+        self.0[counter as usize].get()
     }
 
     /// Returns new counters with the sums of both.

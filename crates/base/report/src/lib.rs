@@ -24,7 +24,7 @@ pub const MAX_LEADERLESS_REPLICAS: usize = 5;
 pub const RESEND_PREFIX: &str = "ottla-resend.";
 
 /// Bit flags that select the sections of a report.
-pub mod part {
+pub mod section {
     /// [`Report::samples`](super::Report::samples).
     pub const SAMPLES: i32 = 1;
     /// [`Report::topics`](super::Report::topics).
@@ -36,12 +36,12 @@ pub mod part {
     pub const DISKS: i32 = 1 << 3;
     /// [`Report::decisions`](super::Report::decisions).
     pub const DECISIONS: i32 = 1 << 4;
-    /// [`Report::undecided`](super::Report::undecided).
+    /// [`Report::open_transactions`](super::Report::open_transactions).
     pub const OPEN_TRANSACTIONS: i32 = 1 << 5;
     /// [`Report::states`](super::Report::states) and each broker's replica and leader counts. Any broker can
     /// report them.
     pub const STATES: i32 = 1 << 6;
-    /// With [`GROUPS`]: [`GroupLag::places`](super::GroupLag::places) and the fields after them.
+    /// With [`GROUPS`]: [`GroupLag::positions`](super::GroupLag::positions) and the fields after them.
     pub const POSITIONS: i32 = 1 << 7;
 }
 
@@ -56,7 +56,7 @@ pub struct Report {
     /// All topics of the cluster, sorted by name.
     pub states: Vec<TopicState>,
     /// For each broker: its id, its number of replicas, and the number of partitions that it leads.
-    pub shares: Vec<(i32, usize, usize)>,
+    pub replica_counts: Vec<(i32, usize, usize)>,
     /// Topics with replicas on this broker.
     pub topics: Vec<TopicUsage>,
     /// Groups that this broker coordinates.
@@ -66,34 +66,34 @@ pub struct Report {
     /// Share partitions that this broker leads.
     pub queues: Vec<SharePartitionReport>,
     /// In a report on one group: the dead letter topics of the other share partitions on this broker.
-    pub other_letter_topics: Vec<String>,
+    pub other_dead_letter_topics: Vec<String>,
     /// This broker's contribution to the named group's lag, as pairs of seconds since 1970 and records.
     pub lag_history: Vec<(u32, f32)>,
     /// The times in `lag_history` at which the end offset of one of the group's partitions was unknown.
     pub lag_gaps: Vec<u32>,
     /// The log directories.
     pub disks: Vec<LogDirReport>,
-    /// The first [`MAX_LEADERLESS_REPLICAS`] leaderless partitions with a replica on this broker, in the order of
-    /// [`LeaderlessReplica::rank`]. They are part of the same section as `disks`.
-    pub waits: Vec<LeaderlessReplica>,
+    /// The first [`MAX_LEADERLESS_REPLICAS`] leaderless partitions with a replica on this broker, in the
+    /// order of [`LeaderlessReplica::rank`]. They are part of the same section as `disks`.
+    pub leaderless: Vec<LeaderlessReplica>,
     /// The latest lines of the active controller's audit log, oldest first.
     pub decisions: Vec<AuditEntry>,
     /// Partitions that this broker leads, with records of an open transaction.
-    pub undecided: Vec<(String, i32)>,
+    pub open_transactions: Vec<(String, i32)>,
     /// One result for each probe in the request, or `None` if this broker does not lead the partition.
     pub logs: Vec<Option<ProbeResult>>,
     /// True if a partition of `__consumer_offsets` has no leader.
     pub lacks_coordinator: bool,
     /// The brokers that run Apache Kafka.
-    pub foreign: Vec<i32>,
+    pub kafka_brokers: Vec<i32>,
     /// True if a topic or broker has a replication throttle that the balancer set.
     pub has_throttle: bool,
     /// True if `states` lacks topics, because the user may not describe them.
     pub hides_topics: bool,
     /// True if `groups` omits groups, because the user may not describe them.
     pub hides_groups: bool,
-    /// True if `shares` is empty, because the user may not describe the cluster.
-    pub hides_shares: bool,
+    /// True if `replica_counts` is empty, because the user may not describe the cluster.
+    pub hides_replica_counts: bool,
 }
 
 /// The load of a broker during [`SAMPLE_SECONDS`].
@@ -225,7 +225,7 @@ pub struct GroupLag {
     pub hides_topics: bool,
     /// The group's positions, by topic. They cover the partitions with a committed offset, and all partitions
     /// of the topics that members consume.
-    pub places: Vec<(String, Vec<GroupPosition>)>,
+    pub positions: Vec<(String, Vec<GroupPosition>)>,
     /// True if the coordinator did not return the members' assignments, or they exceed the report's size
     /// limit.
     pub lacks_assignment: bool,
@@ -280,7 +280,7 @@ pub struct SharePartitionReport {
     /// The limit that currently prevents further records of the log from being delivered to any member.
     pub full: Option<QueueLimit>,
     /// Offset of the open transaction that a group with `read_committed` has reached and must wait for.
-    pub undecided_from: Option<i64>,
+    pub open_transaction_offset: Option<i64>,
     /// The group's dead letter topic.
     pub dead_letter_topic: Option<String>,
     /// Dead letters that this broker has written since it became the partition's leader.
@@ -343,11 +343,11 @@ pub struct LogDirReport {
     /// Fraction of the current scrub pass that has been verified, from 0 to 1.
     pub scrub_progress: f64,
     /// Number of corrupt ranges found.
-    pub damage_found: u64,
+    pub corruption_found: u64,
     /// Number of corrupt ranges repaired.
-    pub damage_repaired: u64,
+    pub corruption_repaired: u64,
     /// Replicas whose repair is not complete.
-    pub damaged_replicas: usize,
+    pub corrupt_replicas: usize,
     /// True if no new replicas are placed in the directory (KIP-1066).
     pub is_cordoned: bool,
 }

@@ -26,10 +26,10 @@ pub fn flush_log_with(flush: Flush) {
     let _ = FLUSH.set(flush);
 }
 
-/// Waits until the queued log lines are written, at most for `patience`. Call it before the process ends.
-pub fn flush_log(patience: Duration) {
+/// Waits until the queued log lines are written, at most for `timeout`. Call it before the process ends.
+pub fn flush_log(timeout: Duration) {
     if let Some(flush) = FLUSH.get() {
-        flush(patience);
+        flush(timeout);
     }
 }
 

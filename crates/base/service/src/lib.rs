@@ -1,8 +1,8 @@
 //! Runs the background services of a node (ADR 0036).
 //!
-//! A service is a named [`Task`] or [`Thread`] that outlives requests. A [`BackgroundThread`] is a thread that sleeps
-//! between rounds of work. Short-lived work that ends by itself is not a service, and is started with
-//! [`spawn_job`].
+//! A service is a named [`Task`] or [`Thread`] that outlives requests. A [`BackgroundThread`] is a thread
+//! that sleeps between rounds of work. Short-lived work that ends by itself is not a service, and is started
+//! with [`spawn_job`].
 //!
 //! A service retries transient errors, and calls [`halt`] after any other error.
 //!

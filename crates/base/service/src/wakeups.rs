@@ -68,7 +68,7 @@ impl WorkerState {
         self.yielded.lock().drain(..).for_each(Waker::wake);
     }
 
-    fn note_yield(&self, task: &Waker) {
+    fn record_yield(&self, task: &Waker) {
         let mut yielded = self.yielded.lock();
         if yielded.len() == YIELDS {
             yielded.pop_front();
@@ -150,7 +150,7 @@ impl Future for Rescuable {
         let poll = work.as_mut().poll(&mut Context::from_waker(waker));
         // Tokio forces a task to yield once it has used up its cooperative scheduling budget.
         if poll.is_pending() && !tokio::task::coop::has_budget_remaining() {
-            CURRENT.with(|own| own.note_yield(waker));
+            CURRENT.with(|own| own.record_yield(waker));
         }
         poll
     }
@@ -160,7 +160,7 @@ impl Future for Rescuable {
 /// behind their disk calls.
 pub async fn yield_now() {
     poll_fn(|context| {
-        CURRENT.with(|own| own.note_yield(context.waker()));
+        CURRENT.with(|own| own.record_yield(context.waker()));
         Poll::Ready(())
     })
     .await;

@@ -8,7 +8,7 @@ use ottla_types::Millis;
 use crate::{Ctx, Decision, RequestToken};
 
 /// A decision of the core `C`.
-pub type DecisionOf<C> = Decision<<C as Core>::Record, <C as Core>::Answer>;
+pub type DecisionOf<C> = Decision<<C as Core>::Record, <C as Core>::Response>;
 
 /// Rules that run on the leader of a log and decide on commands.
 pub trait Core {
@@ -17,7 +17,7 @@ pub trait Core {
     /// One record of the log.
     type Record;
     /// The response to a command.
-    type Answer;
+    type Response;
 
     /// Decides on one command. This cannot fail, because a rejection is also a response.
     ///
@@ -42,10 +42,10 @@ pub(crate) struct Leader<C: Core> {
     pub(crate) core: C,
     accepted: u64,
     committed: u64,
-    waiting: VecDeque<PendingResponse<C::Answer>>,
+    waiting: VecDeque<PendingResponse<C::Response>>,
     /// Responses to reads that also wait for a future record, whose commit proves that this node is still the
     /// leader.
-    unconfirmed: VecDeque<PendingResponse<C::Answer>>,
+    unconfirmed: VecDeque<PendingResponse<C::Response>>,
 }
 
 struct PendingResponse<A> {
@@ -103,7 +103,11 @@ impl<C: Core> Leader<C> {
 
     /// Holds responses back until the next record is committed, or until `deadline`. This prevents stale
     /// reads, because a deposed leader cannot commit that record.
-    pub(crate) fn hold_until_confirmed(&mut self, answers: Vec<(RequestToken, C::Answer)>, deadline: Millis) {
+    pub(crate) fn hold_until_confirmed(
+        &mut self,
+        answers: Vec<(RequestToken, C::Response)>,
+        deadline: Millis,
+    ) {
         let position = self.accepted + 1;
         let answers = answers.into_iter();
         self.unconfirmed.extend(answers.map(|(to, answer)| PendingResponse {
@@ -120,7 +124,7 @@ impl<C: Core> Leader<C> {
     }
 
     /// Takes the responses that wait for a record that the log has not accepted yet.
-    pub(crate) fn take_unconfirmed(&mut self) -> Vec<(RequestToken, C::Answer)> {
+    pub(crate) fn take_unconfirmed(&mut self) -> Vec<(RequestToken, C::Response)> {
         self.unconfirmed.drain(..).map(|held| (held.to, held.answer)).collect()
     }
 
@@ -130,14 +134,14 @@ impl<C: Core> Leader<C> {
     }
 
     /// Takes the next response whose records are committed, in the order of the decisions.
-    pub(crate) fn poll_answer(&mut self) -> Option<(RequestToken, C::Answer)> {
+    pub(crate) fn poll_response(&mut self) -> Option<(RequestToken, C::Response)> {
         let committed = self.committed;
         pop_if(&mut self.waiting, |first| first.position <= committed)
     }
 
     /// Takes the next response whose deadline has passed.
-    pub(crate) fn poll_overdue(&mut self, now: Millis) -> Option<(RequestToken, C::Answer)> {
-        let is_overdue = |first: &PendingResponse<C::Answer>| first.deadline <= now;
+    pub(crate) fn poll_overdue(&mut self, now: Millis) -> Option<(RequestToken, C::Response)> {
+        let is_overdue = |first: &PendingResponse<C::Response>| first.deadline <= now;
         pop_if(&mut self.waiting, is_overdue).or_else(|| pop_if(&mut self.unconfirmed, is_overdue))
     }
 

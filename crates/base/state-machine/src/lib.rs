@@ -9,8 +9,8 @@
 //!
 //! - [`Shard`] runs a [`Coordinator`] on one partition of an internal topic. A broker that loses the
 //!   partition drops the state, and the next leader loads it from the log.
-//! - [`Replicated`] runs a [`StateMachine`] on the metadata quorum. Followers apply committed records too, so the
-//!   state outlives leadership.
+//! - [`Replicated`] runs a [`StateMachine`] on the metadata quorum. Followers apply committed records too, so
+//!   the state outlives leadership.
 
 mod audit;
 mod leader;

@@ -21,7 +21,7 @@ pub trait StateMachine {
     /// One record of the log.
     type Record;
     /// The response to a command.
-    type Answer;
+    type Response;
 
     /// Returns the soft state that a new leader starts with. `state` holds all committed records.
     fn lead(state: &Self::State, now: Millis) -> Self::SoftState;
@@ -33,7 +33,7 @@ pub trait StateMachine {
         ctx: &mut Ctx<'_>,
         from: RequestToken,
         command: Self::Command,
-    ) -> Decision<Self::Record, Self::Answer>;
+    ) -> Decision<Self::Record, Self::Response>;
 
     /// True if the command's records may be logged in several batches when they are too many for one. A new
     /// leader may then find only the first batches, so the command must tolerate that.
@@ -72,7 +72,7 @@ struct LeaderState<M: StateMachine> {
 impl<M: StateMachine> Core for LeaderState<M> {
     type Command = M::Command;
     type Record = M::Record;
-    type Answer = M::Answer;
+    type Response = M::Response;
 
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: M::Command) -> DecisionOf<Self> {
         M::decide(&self.state, &mut self.soft, ctx, from, command)
@@ -95,7 +95,7 @@ impl<M: StateMachine> Core for LeaderState<M> {
 ///
 /// For each command, the driver calls [`draft`](Self::draft), proposes the records, and calls
 /// [`accept`](Self::accept) once the log has accepted them. It calls [`commit`](Self::commit) for each
-/// committed record, and then [`poll_answer`](Self::poll_answer) until no response is left.
+/// committed record, and then [`poll_response`](Self::poll_response) until no response is left.
 pub struct Replicated<M: StateMachine> {
     committed: M::State,
     applied: u64,
@@ -148,7 +148,7 @@ impl<M: StateMachine> Replicated<M> {
         ctx: &mut Ctx<'_>,
         from: RequestToken,
         command: M::Command,
-    ) -> Option<Decision<M::Record, M::Answer>> {
+    ) -> Option<Decision<M::Record, M::Response>> {
         Some(self.leader.as_mut()?.core.decide(ctx, from, command))
     }
 
@@ -156,7 +156,7 @@ impl<M: StateMachine> Replicated<M> {
     ///
     /// # Panics
     /// If this member does not lead.
-    pub fn accept(&mut self, decision: Decision<M::Record, M::Answer>) {
+    pub fn accept(&mut self, decision: Decision<M::Record, M::Response>) {
         let leader = self.leader.as_mut().expect("accept follows a draft of the same term");
         // Responses need no deadline, because the driver fails them when leadership is lost.
         leader.accept(decision, Millis(i64::MAX));
@@ -188,8 +188,8 @@ impl<M: StateMachine> Replicated<M> {
     }
 
     /// Takes the next response whose records are committed, in the order of the decisions.
-    pub fn poll_answer(&mut self) -> Option<(RequestToken, M::Answer)> {
-        self.leader.as_mut()?.poll_answer()
+    pub fn poll_response(&mut self) -> Option<(RequestToken, M::Response)> {
+        self.leader.as_mut()?.poll_response()
     }
 
     /// Returns when [`due`](Self::due) must be called next. `None` if this member does not lead.

@@ -101,13 +101,13 @@ pub trait Coordinator: Core {
     ) -> DecisionOf<Self>;
 
     /// Returns a response of the same type as `answer`, with `error`.
-    fn failed(answer: Self::Answer, error: ErrorCode) -> Self::Answer;
+    fn failed(answer: Self::Response, error: ErrorCode) -> Self::Response;
 
     /// Takes the side effects of the accepted records.
     fn take_work(&mut self) -> Vec<Self::Work>;
 
     /// Takes the log lines that decisions wrote for operators.
-    fn take_notes(&mut self) -> Vec<String>;
+    fn take_log_lines(&mut self) -> Vec<String>;
 }
 
 /// The transaction of a record.
@@ -150,9 +150,9 @@ pub struct AppendFailure {
 ///
 /// The driver passes each decision's records to the log and reports the result with
 /// [`appended`](Self::appended). When the records are durable, it calls [`commit`](Self::commit). After each
-/// call, it sends the responses from [`poll_answer`](Self::poll_answer) and performs the side effects from
-/// [`poll_work`](Self::poll_work). After each request and each commit, it also carries out the decision from
-/// [`poll_barrier`](Self::poll_barrier).
+/// call, it sends the responses from [`poll_response`](Self::poll_response) and performs the side effects
+/// from [`poll_work`](Self::poll_work). After each request and each commit, it also carries out the decision
+/// from [`poll_barrier`](Self::poll_barrier).
 pub struct Shard<C: Coordinator> {
     epoch: LeaderEpoch,
     timeout_ms: i64,
@@ -375,9 +375,9 @@ impl<C: Coordinator> Shard<C> {
 
     /// Takes the next response to send. A response whose deadline has passed gets
     /// `COORDINATOR_NOT_AVAILABLE`.
-    pub fn poll_answer(&mut self, now: Millis) -> Option<(RequestToken, C::Answer)> {
+    pub fn poll_response(&mut self, now: Millis) -> Option<(RequestToken, C::Response)> {
         let Stage::Leading(leader) = &mut self.stage else { return None };
-        if let Some(answer) = leader.poll_answer() {
+        if let Some(answer) = leader.poll_response() {
             return Some(answer);
         }
         let (token, answer) = leader.poll_overdue(now)?;
@@ -392,11 +392,11 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Takes the coordinator's log lines for operators.
-    pub fn take_notes(&mut self) -> Vec<String> {
-        if let Stage::Leading(leader) = &mut self.stage { leader.core.take_notes() } else { Vec::new() }
+    pub fn take_log_lines(&mut self) -> Vec<String> {
+        if let Stage::Leading(leader) = &mut self.stage { leader.core.take_log_lines() } else { Vec::new() }
     }
 
-    /// Returns when [`due`](Self::due) and [`poll_answer`](Self::poll_answer) must be called next.
+    /// Returns when [`due`](Self::due) and [`poll_response`](Self::poll_response) must be called next.
     pub fn deadline(&self) -> Option<Millis> {
         let Stage::Leading(leader) = &self.stage else { return None };
         leader.core.deadline().into_iter().chain(leader.overdue_at()).min()

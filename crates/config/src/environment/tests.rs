@@ -126,10 +126,9 @@ fn keeps_users_of_a_login_file_when_a_password_is_set() {
         ("KAFKA_CLIENT_PASSWORD", "stray"),
     ];
     let environment = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
-    let logins = Some(FileText { path: "jaas.conf", text });
+    let jaas_file = Some(FileText { path: "jaas.conf", text });
     let loaded =
-        load(&ConfigSources { environment: &environment, jaas_file: logins, ..ConfigSources::default() })
-            .unwrap();
+        load(&ConfigSources { environment: &environment, jaas_file, ..ConfigSources::default() }).unwrap();
     assert_eq!(users(&loaded, "SASL_PLAINTEXT"), ["admin:1"]);
     assert!(loaded.settings.initial_scram_users().is_empty());
     let warning = "KAFKA_CLIENT_PASSWORDS has no effect: the JAAS file has the users".to_owned();

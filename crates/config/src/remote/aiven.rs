@@ -55,19 +55,19 @@ const READ: &[&str] = &[
 
 /// Settings whose values are passed unchanged to the `object_store` crate, each with the name of its option
 /// there.
-type Copied = &'static [(&'static str, &'static str)];
-const S3: Copied = &[
+type PassThroughSettings = &'static [(&'static str, &'static str)];
+const S3: PassThroughSettings = &[
     ("storage.s3.region", "region"),
     ("storage.aws.access.key.id", "access_key_id"),
     ("storage.aws.secret.access.key", "secret_access_key"),
     ("storage.aws.session.token", "session_token"),
 ];
-const GOOGLE: Copied = &[
+const GOOGLE: PassThroughSettings = &[
     ("storage.gcs.endpoint.url", "base_url"),
     ("storage.gcs.credentials.json", "service_account_key"),
     ("storage.gcs.credentials.path", "application_credentials"),
 ];
-const AZURE: Copied = &[
+const AZURE: PassThroughSettings = &[
     ("storage.azure.endpoint.url", "endpoint"),
     ("storage.azure.account.name", "account_name"),
     ("storage.azure.account.key", "account_key"),
@@ -178,7 +178,7 @@ fn option(name: &str, value: &str) -> (String, String) {
     (name.to_owned(), value.to_owned())
 }
 
-fn copy(keys: PlugIn<'_>, copied: Copied) -> Options {
+fn copy(keys: PlugIn<'_>, copied: PassThroughSettings) -> Options {
     copied.iter().filter_map(|(key, name)| Some(option(name, keys.text(key)?))).collect()
 }
 

@@ -23,7 +23,7 @@ const MANY_PARTITIONS: usize = 20_000;
 
 /// The replica moves that a user has started in this console. Only one job runs at a time.
 #[derive(Default)]
-pub(crate) struct Job {
+pub(crate) struct BalanceJob {
     title: String,
     owner: Option<Principal>,
     progress: Progress,
@@ -36,11 +36,11 @@ pub(crate) struct Job {
     end: Option<(Tone, String)>,
 }
 
-/// Records the progress of a balancer run in the [`Job`].
+/// Records the progress of a balancer run in the [`BalanceJob`].
 struct JobReporter(Arc<ConsoleState>);
 
 impl JobReporter {
-    fn with<T>(&self, change: impl FnOnce(&mut Job) -> T) -> T {
+    fn with<T>(&self, change: impl FnOnce(&mut BalanceJob) -> T) -> T {
         change(self.0.job.lock().get_or_insert_default())
     }
 }
@@ -217,7 +217,7 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: MoveLimits, pla
         return Err(PageError::busy("Other moves are running. Wait until they finish, or stop them."));
     }
     let progress = Progress { moves_left: plan.moves.len(), bytes_left: plan.bytes(), ..Progress::default() };
-    *job = Some(Job { title, owner: request.user.clone(), progress, ..Job::default() });
+    *job = Some(BalanceJob { title, owner: request.user.clone(), progress, ..BalanceJob::default() });
     let shared = request.shared.clone();
     let client = request.new_client(CALL_TIMEOUT);
     let drained = goals.leaving.first().copied();

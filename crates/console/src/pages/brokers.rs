@@ -7,7 +7,7 @@ use ottla_balancer_core::{Load, Quorum};
 use ottla_client::Node;
 use ottla_diagnosis::{BrokerState, ClusterSnapshot, Diagnosis, QuorumState, disk_finding};
 use ottla_gatherer::{CLUSTER, controllers, gather};
-use ottla_report::{network::NodeView, part};
+use ottla_report::{network::NodeView, section};
 use ottla_types::{CollectTree as _, NodeId};
 
 use super::{balance, findings};
@@ -17,7 +17,7 @@ use crate::{
 };
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
-    let (nodes, mut snapshot) = gather(request.client(), CLUSTER | part::TOPICS, None).await?;
+    let (nodes, mut snapshot) = gather(request.client(), CLUSTER | section::TOPICS, None).await?;
     snapshot.controllers = controllers(request.client()).await;
     let is_denied = snapshot.reports.values().any(|report| report.denied != 0);
     let views = &snapshot.network;
@@ -45,12 +45,12 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 }
 
 fn loads(snapshot: &ClusterSnapshot) -> BTreeMap<NodeId, Load> {
-    let shares = snapshot
+    let replica_counts = snapshot
         .layout
         .iter()
-        .flat_map(|layout| &layout.shares)
+        .flat_map(|layout| &layout.replica_counts)
         .map(|&(id, replicas, leaders)| (id, Load { replicas, leaders, ..Load::default() }));
-    let mut loads: BTreeMap<NodeId, Load> = shares.collect_tree();
+    let mut loads: BTreeMap<NodeId, Load> = replica_counts.collect_tree();
     for (id, report) in &snapshot.reports {
         let load = loads.entry(*id).or_default();
         load.bytes = report.topics.iter().map(|topic| topic.bytes).sum();
@@ -117,8 +117,8 @@ fn disks(snapshot: &ClusterSnapshot) -> Markup {
                     } }
                     td.tight { (format!("{:.0} % verified", disk.scrub_progress * 100.0)) }
                     td {
-                        @if disk.damage_found == 0 { span.hint { "none found" } }
-                        @else { (count(disk.damage_found, "range")) " found, " (number(disk.damage_repaired)) " repaired" }
+                        @if disk.corruption_found == 0 { span.hint { "none found" } }
+                        @else { (count(disk.corruption_found, "range")) " found, " (number(disk.corruption_repaired)) " repaired" }
                     }
                 }
             }

@@ -1,7 +1,7 @@
 //! The charts of the overview and of a group.
 
 use maud::{Markup, html};
-use ottla_report::{Report, part};
+use ottla_report::{Report, section};
 use ottla_types::CollectTree as _;
 
 use crate::{
@@ -22,11 +22,11 @@ fn records(lag: f32) -> String {
     html::count(lag as i64, "record")
 }
 
-/// Draws traffic, latency and lag. The reports need [`part::SAMPLES`].
+/// Draws traffic, latency and lag. The reports need [`section::SAMPLES`].
 pub(super) fn of_cluster(request: &Request, reports: &BrokerResponses<Report>) -> Markup {
     // The cached samples may have been fetched for other users, so a broker must confirm that this user may
     // see them.
-    if reports.by_node.is_empty() || reports.denies(part::SAMPLES) {
+    if reports.by_node.is_empty() || reports.denies(section::SAMPLES) {
         return html::empty(
             "The charts need a broker that answers, and the permission Describe on the cluster.",
         );

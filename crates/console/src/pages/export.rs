@@ -109,7 +109,7 @@ fn line(
     texts: &DecodedRecord,
 ) -> io::Result<()> {
     write!(out, r#"{{"partition":{partition},"offset":{},"timestamp":{},"#, item.offset, item.timestamp)?;
-    match item.fate {
+    match item.outcome {
         TransactionOutcome::Committed => {}
         TransactionOutcome::Aborted => write!(out, r#""transaction":"aborted","#)?,
         TransactionOutcome::Undecided => write!(out, r#""transaction":"undecided","#)?,

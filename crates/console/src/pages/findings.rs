@@ -10,7 +10,7 @@ use crate::{
 
 pub(crate) fn tone(severity: Severity) -> Tone {
     match severity {
-        Severity::Fault => Tone::Bad,
+        Severity::Critical => Tone::Bad,
         Severity::Warning | Severity::Unknown => Tone::Warn,
         Severity::Note => Tone::Plain,
         Severity::Good => Tone::Good,

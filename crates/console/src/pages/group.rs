@@ -25,7 +25,7 @@ pub(crate) fn head(request: &Request, id: &str) -> Markup {
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let id = request.text("group");
-    let details = GroupDetails::gather_with(request.client(), id, ottla_report::part::SAMPLES).await?;
+    let details = GroupDetails::gather_with(request.client(), id, ottla_report::section::SAMPLES).await?;
     let group = &details.diagnosis;
     let (shown, pages) = html::paginate(request, details.positions.len());
     // A share group cannot skip a single record.

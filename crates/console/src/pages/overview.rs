@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use ottla_diagnosis::{Diagnosis, Severity};
 use ottla_gatherer::{CLUSTER, GROUPS, controllers, gather};
-use ottla_report::{TopicState, part};
+use ottla_report::{TopicState, section};
 use ottla_types::is_protected_topic;
 
 use super::{findings, groups};
@@ -18,11 +18,11 @@ const SHOWN_GROUPS: usize = 5;
 
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
-    let (nodes, mut snapshot) = gather(client, CLUSTER | GROUPS | part::SAMPLES, None).await?;
+    let (nodes, mut snapshot) = gather(client, CLUSTER | GROUPS | section::SAMPLES, None).await?;
     // Responses on a connection arrive in order, so the requests that may wait for a controller are sent
     // last.
     let (quorum, decisions) =
-        futures::join!(controllers(client), cluster::any_report(client, part::DECISIONS));
+        futures::join!(controllers(client), cluster::any_report(client, section::DECISIONS));
     snapshot.controllers = quorum;
     let bound = if snapshot.has_all_groups() { "" } else { "≥ " };
     let diagnosis = Diagnosis::of(&snapshot);

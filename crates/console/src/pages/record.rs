@@ -5,7 +5,7 @@ use ottla_client::dead_letters::Origin;
 use ottla_records::RecordView;
 use ottla_types::TopicPartition;
 
-use super::{records::fate, schemas::schema_link};
+use super::{records::outcome_badge, schemas::schema_link};
 use crate::{
     cluster,
     html::{self, Tone},
@@ -15,11 +15,11 @@ use crate::{
 };
 
 /// Maximum bytes of HTML for a value. The rest is only available in the download.
-const VALUE_ROOM: usize = 384 << 10;
+const MAX_VALUE_BYTES: usize = 384 << 10;
 /// The same limit for a key, and for one header.
-const FIELD_ROOM: usize = 64 << 10;
+const MAX_FIELD_BYTES: usize = 64 << 10;
 /// Bytes of HTML after which further headers are left out.
-const HEADERS_ROOM: usize = 128 << 10;
+const MAX_HEADERS_BYTES: usize = 128 << 10;
 
 /// Returns a partition of the request's topic.
 pub(super) async fn source(request: &Request, partition: i32) -> Result<PartitionSource<'_>> {
@@ -101,7 +101,7 @@ impl Page<'_> {
                 (html::alert(Tone::Plain, &html! { "Offset " (wanted) " is a marker, or was compacted. This is the next record." }))
             }
             p {
-                "Topic " (html::topic_link(topic)) " · " (html::format_timestamp_ms(self.record.timestamp)) " UTC " (fate(outcome))
+                "Topic " (html::topic_link(topic)) " · " (html::format_timestamp_ms(self.record.timestamp)) " UTC " (outcome_badge(outcome))
                 @if let Some(Origin { topic, partition, offset, .. }) = origin {
                     " · dead letter for " a href=(html::record_url(topic, partition, offset)) { "offset " (offset) " of " (topic) "-" (partition) }
                 }
@@ -134,8 +134,8 @@ impl Page<'_> {
 
     fn parts(&self) -> Markup {
         html! {
-            (self.field("Key", KeyOrValue::Key, FIELD_ROOM))
-            (self.field("Value", KeyOrValue::Value, VALUE_ROOM))
+            (self.field("Key", KeyOrValue::Key, MAX_FIELD_BYTES))
+            (self.field("Value", KeyOrValue::Value, MAX_VALUE_BYTES))
             (self.headers())
         }
     }
@@ -191,13 +191,13 @@ impl Page<'_> {
         let mut rows = String::new();
         let mut count = 0;
         for header in all {
-            if rows.len() > HEADERS_ROOM {
+            if rows.len() > MAX_HEADERS_BYTES {
                 break;
             }
-            let key = RenderedBytes::of(header.key, "text", FIELD_ROOM / 16);
+            let key = RenderedBytes::of(header.key, "text", MAX_FIELD_BYTES / 16);
             let value = header
                 .value
-                .map(|value| RenderedBytes::of(value, self.source.request.text("as"), FIELD_ROOM));
+                .map(|value| RenderedBytes::of(value, self.source.request.text("as"), MAX_FIELD_BYTES));
             let row = html! { tr {
                 td.who { code { (key.content) @if key.is_truncated { "…" } } }
                 td.fill { @match value {

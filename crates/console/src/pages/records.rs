@@ -283,8 +283,8 @@ pub(crate) async fn tail(request: &Request) -> Result<Reply> {
     }))
 }
 
-pub(crate) fn fate(fate: TransactionOutcome) -> Markup {
-    match fate {
+pub(crate) fn outcome_badge(outcome: TransactionOutcome) -> Markup {
+    match outcome {
         TransactionOutcome::Committed => html! {},
         TransactionOutcome::Aborted => html::badge(Tone::Bad, "aborted"),
         TransactionOutcome::Undecided => html::badge(Tone::Warn, "undecided"),
@@ -302,7 +302,7 @@ fn rows(request: &Request, rows: &[Row]) -> Markup {
                 @if let Some([key, value]) = &row.content {
                     td.short { (key) }
                     td.long { details data-url={ (url) "&inline=1" } {
-                        summary { (fate(row.fate)) " " (value) }
+                        summary { (outcome_badge(row.outcome)) " " (value) }
                         div { a href=(url) { "Open the record" } }
                     } }
                 } @else {

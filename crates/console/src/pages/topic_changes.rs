@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use ottla_client::{Error, OffsetSpec, Topic, new_topic, topic_name};
 use ottla_codec::messages::create_partitions_request::CreatePartitionsTopic;
-use ottla_report::part;
+use ottla_report::section;
 use ottla_types::ErrorCode;
 use serde_json::json;
 
@@ -130,7 +130,7 @@ async fn loss(request: &Request, topic: &Topic) -> Result<Markup> {
     }
     let client = request.client();
     let (contents, reports) =
-        futures::join!(OffsetRanges::of(client, [topic]), cluster::reports(client, part::GROUPS, None));
+        futures::join!(OffsetRanges::of(client, [topic]), cluster::reports(client, section::GROUPS, None));
     let reports = reports?;
     let mut unread = readers(&reports, &topic.name);
     unread.retain(|_, lag| *lag > 0);

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use maud::{Markup, html};
 use ottla_client::{Config, ConfigScope, Resource};
-use ottla_report::{PartitionCondition, Report, TopicState, TopicUsage, part};
+use ottla_report::{PartitionCondition, Report, TopicState, TopicUsage, section};
 use ottla_types::{TopicPartition, is_protected_topic};
 
 use crate::{
@@ -50,8 +50,8 @@ fn health(topic: &TopicState) -> (Tone, String) {
 
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let (topics, reports) = futures::join!(
-        cluster::any_report(request.client(), part::STATES),
-        cluster::reports(request.client(), part::TOPICS, None)
+        cluster::any_report(request.client(), section::STATES),
+        cluster::reports(request.client(), section::TOPICS, None)
     );
     let mut topics = topics?.states;
     let reports = reports?;
@@ -129,17 +129,17 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let (shown, pages) = html::paginate(request, topic.partitions.len());
     let resource = [Resource::new(ConfigScope::Topic, name)];
     let (reports, contents, config, states) = futures::join!(
-        cluster::reports(client, part::TOPICS, Some(name)),
+        cluster::reports(client, section::TOPICS, Some(name)),
         OffsetRanges::of(client, [&topic]),
         client.configs(&resource, false),
-        cluster::any_report(client, part::STATES),
+        cluster::any_report(client, section::STATES),
     );
     let reports = reports?;
     let used = uses(&reports).remove(name);
     // Without an active controller, the metadata still lists dead brokers as leaders and in-sync replicas.
     let runs = |id| reports.by_node.contains_key(id);
     // Reassignments are only shown to users who have the permission to see the sizes.
-    let image = (!reports.denies(part::TOPICS)).then(|| request.shared.parts.image.get());
+    let image = (!reports.denies(section::TOPICS)).then(|| request.shared.parts.image.get());
     let is_new = |index, id| {
         let known = image.as_ref().and_then(|image| image.partition(name, index));
         known.is_some_and(|it| it.adding_replicas_catching_up().any(|new| new == id))
@@ -199,7 +199,7 @@ fn retention(config: &Config) -> String {
 pub(crate) async fn groups(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let topic = cluster::topic(request.client(), name).await?;
-    let reports = cluster::reports(request.client(), part::GROUPS, None).await?;
+    let reports = cluster::reports(request.client(), section::GROUPS, None).await?;
     let is_whole = topic
         .partitions
         .iter()

@@ -6,7 +6,7 @@ use ottla_client::{AbortTransactionSpec, Client, OpenTransaction, is_overdue, te
 use ottla_codec::messages::{
     ListTransactionsRequest, list_transactions_response::TransactionState as Listing,
 };
-use ottla_report::part;
+use ottla_report::section;
 use ottla_types::TopicPartition;
 
 use crate::{
@@ -58,7 +58,7 @@ async fn drop_known(client: &Client, old: &mut Vec<OpenTransaction>) -> Result<(
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let client = request.client();
     let listed = open(client).await?;
-    let reports = cluster::reports(client, part::OPEN_TRANSACTIONS, None).await?;
+    let reports = cluster::reports(client, section::OPEN_TRANSACTIONS, None).await?;
     let mut ids: Vec<&str> =
         listed.all().flatten().map(|listing| listing.transactional_id.as_str()).collect();
     ids.sort_unstable();
@@ -77,13 +77,13 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
             }
         }
     };
-    let undecided = reports
+    let open_transactions = reports
         .all()
-        .flat_map(|it| &it.undecided)
+        .flat_map(|it| &it.open_transactions)
         .map(|(topic, index)| TopicPartition::new(topic.as_str(), *index));
     let live = html! {
         (listed.warning())
-        (all_hanging(request, undecided.collect()).await)
+        (all_hanging(request, open_transactions.collect()).await)
         @if ids.is_empty() { (html::empty("The coordinators know no open transaction.")) }
         @else { (html::table("Open transactions", &["Transactional id", "State", "#Open for", "#Timeout", "Partitions", "_Action"], &rows)) (pages) }
     };
@@ -91,12 +91,12 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
 }
 
 /// Returns a warning for each hanging transaction in these partitions.
-async fn all_hanging(request: &Request, undecided: Vec<TopicPartition>) -> Markup {
+async fn all_hanging(request: &Request, open_transactions: Vec<TopicPartition>) -> Markup {
     // A single request narrows the search to the few partitions that have an old open transaction.
-    let producers = if undecided.is_empty() {
+    let producers = if open_transactions.is_empty() {
         Ok(Vec::new())
     } else {
-        request.client().producers(&undecided, None).await
+        request.client().producers(&open_transactions, None).await
     };
     let is_old = |it| is_overdue(it, request.now(), HANGING_MS);
     let mut found = Vec::new();

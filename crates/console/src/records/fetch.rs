@@ -56,14 +56,14 @@ pub(crate) struct ScannedRecord<'a> {
     pub timestamp: i64,
     /// The cost of reading this record, in bytes.
     pub bytes: usize,
-    pub fate: TransactionOutcome,
-    /// `None` if the record or its batch is too large, in which case `fate` is meaningless.
+    pub outcome: TransactionOutcome,
+    /// `None` if the record or its batch is too large, in which case `outcome` is meaningless.
     pub record: Option<RecordView<'a>>,
 }
 
 impl ScannedRecord<'_> {
     fn too_large(offset: i64, timestamp: i64, bytes: usize) -> Self {
-        Self { offset, timestamp, bytes, fate: TransactionOutcome::Committed, record: None }
+        Self { offset, timestamp, bytes, outcome: TransactionOutcome::Committed, record: None }
     }
 }
 
@@ -162,7 +162,7 @@ impl PartitionSource<'_> {
         for offsets in [from..near, near..i64::MAX] {
             let mut found = None;
             let mut each = |item: &ScannedRecord<'_>| {
-                found = Some(item.record.map(|record| read(&record, item.fate)).ok_or(item.offset));
+                found = Some(item.record.map(|record| read(&record, item.outcome)).ok_or(item.offset));
                 false
             };
             if self.scan(offsets, &mut each).await?.is_none() {
@@ -212,7 +212,7 @@ impl PartitionSource<'_> {
                 each(&ScannedRecord::too_large(offset, timestamp, bytes))
             }
             ScanItem::Record(one) => {
-                let fate = match one.is_aborted {
+                let outcome = match one.is_aborted {
                     true => TransactionOutcome::Aborted,
                     false if one.batch.header.is_transactional() && data.last_stable_offset < 0 => {
                         TransactionOutcome::Undecided
@@ -221,7 +221,7 @@ impl PartitionSource<'_> {
                 };
                 let RecordView { offset, timestamp, .. } = one.record;
                 let bytes = one.record.size() + RECORD_COST * (1 + one.record.headers.len());
-                each(&ScannedRecord { offset, timestamp, bytes, fate, record: Some(one.record) })
+                each(&ScannedRecord { offset, timestamp, bytes, outcome, record: Some(one.record) })
             }
         };
         let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
@@ -264,17 +264,16 @@ impl PartitionSource<'_> {
         &self,
         offset: i64,
         bytes: i32,
-        is_committed: bool,
+        read_committed: bool,
         wait_ms: i32,
     ) -> Result<PartitionData, Error> {
         let from = vec![Position::new(TopicPartition::new(self.topic, self.partition), offset)];
-        let options =
-            FetchOptions { wait_ms, max_bytes: bytes, partition_bytes: bytes, read_committed: is_committed };
+        let options = FetchOptions { wait_ms, max_bytes: bytes, partition_bytes: bytes, read_committed };
         let found = self.request.fetcher().fetch(self.leader, from, options).await?.pop();
         let (_, mut data) =
             found.ok_or_else(|| Error::from_code(ErrorCode::THROTTLING_QUOTA_EXCEEDED, None))?;
         Error::check(data.error_code, None)?;
-        if !is_committed {
+        if !read_committed {
             data.last_stable_offset = -1;
         }
         Ok(data)

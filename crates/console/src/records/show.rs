@@ -45,8 +45,8 @@ impl Render for Preview {
     }
 }
 
-/// Returns the bytes as text, unless they are binary. If they were truncated (`is_truncated`), a partial character
-/// at the end is ignored.
+/// Returns the bytes as text, unless they are binary. If they were truncated (`is_truncated`), a partial
+/// character at the end is ignored.
 pub(crate) fn as_text(bytes: &[u8], is_truncated: bool) -> Option<&str> {
     let text = match str::from_utf8(bytes) {
         Err(error) if is_truncated && error.error_len().is_none() => {

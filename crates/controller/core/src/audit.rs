@@ -21,7 +21,7 @@ use ottla_metadata::{Image, MetadataEntry};
 use ottla_state_machine::AuditLine;
 use ottla_types::{FirstFew, TopicId, is_protected_topic};
 
-pub(crate) use cause::Cause;
+pub(crate) use cause::AuditCause;
 pub use cause::RequestSender;
 use event::Event;
 
@@ -34,7 +34,7 @@ const MAX_TEXT: usize = 256;
 const MAX_NAMES: usize = 2000;
 
 /// Returns the audit lines for a decision. `state` is the state before the records in `records` are applied.
-pub(crate) fn describe(state: &State, cause: &Cause, records: &[MetadataEntry]) -> Vec<AuditLine> {
+pub(crate) fn describe(state: &State, cause: &AuditCause, records: &[MetadataEntry]) -> Vec<AuditLine> {
     if records.is_empty() {
         return Vec::new();
     }
@@ -78,7 +78,7 @@ impl ChangesByEvent {
         if let Some(list) = lists.last_mut().filter(|list| !(list.is_full() && event.lists_every_object())) {
             return list.push(name);
         }
-        let mut list = match event.words().noun {
+        let mut list = match event.wording().noun {
             event::PARTITION => FirstFew::default(),
             _ => FirstFew::new(MAX_NAMES),
         };
@@ -87,8 +87,8 @@ impl ChangesByEvent {
     }
 }
 
-fn line(state: &State, cause: &Cause, event: Event, names: &FirstFew) -> AuditLine {
-    let event::EventWording { name, before, noun, after } = event.words();
+fn line(state: &State, cause: &AuditCause, event: Event, names: &FirstFew) -> AuditLine {
+    let event::EventWording { name, before, noun, after } = event.wording();
     let change = match names.count() {
         1 => format!("{before} {noun} {names}{after}"),
         count => format!("{before} {count} {noun}s{after}: {names}"),

@@ -34,7 +34,7 @@ pub enum BrokerLossEvidence {
     Restart,
 }
 
-/// A command. Each command that carries a request gets the [`Answer`] of the same name.
+/// A command. Each command that carries a request gets the [`CommandResponse`] of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// Starts the work of a new active controller. Sent by the controller itself.
@@ -194,7 +194,7 @@ pub enum CommandResponse {
 
 impl CoreTypes for Controller {
     type Command = Command;
-    type Answer = CommandResponse;
+    type Response = CommandResponse;
 }
 
 ottla_state_machine::core_requests! { Controller;
@@ -272,13 +272,13 @@ pub struct WithSender<Q> {
 }
 
 impl<Q: CoreRequest<Controller>> CoreRequest<Controller> for WithSender<Q> {
-    type Answer = Q::Answer;
+    type Output = Q::Output;
 
     fn command(self) -> Command {
         Command::WithSender(self.sender, Box::new(self.request.command()))
     }
 
-    fn answer(answer: CommandResponse) -> Option<Q::Answer> {
+    fn answer(answer: CommandResponse) -> Option<Q::Output> {
         Q::answer(answer)
     }
 }
@@ -293,7 +293,7 @@ pub struct Metered<Q> {
 }
 
 impl<Q: CoreRequest<Controller>> CoreRequest<Controller> for Metered<Q> {
-    type Answer = Q::Answer;
+    type Output = Q::Output;
 
     fn command(self) -> Command {
         let command = self.request.command();
@@ -303,7 +303,7 @@ impl<Q: CoreRequest<Controller>> CoreRequest<Controller> for Metered<Q> {
         }
     }
 
-    fn answer(answer: CommandResponse) -> Option<Q::Answer> {
+    fn answer(answer: CommandResponse) -> Option<Q::Output> {
         Q::answer(answer)
     }
 }

@@ -47,8 +47,8 @@ impl ElectionConfig {
     }
 }
 
-/// A requested change of one partition. [`PartitionChangeBuilder::new`] starts from the current state, and callers then set
-/// the fields that should differ.
+/// A requested change of one partition. [`PartitionChangeBuilder::new`] starts from the current state, and
+/// callers then set the fields that should differ.
 pub(crate) struct PartitionChangeBuilder<'a> {
     old: &'a Partition,
     rules: ElectionConfig,

@@ -1,13 +1,13 @@
 //! The cluster's controller: turns requests into metadata records and responses. Pure: no I/O, no clock, no
 //! random numbers of its own.
 //!
-//! [`Controller`] is a replicated state [`StateMachine`]. Its hard state is the metadata [`Image`], which every
-//! node derives from the log, plus this node's static settings. Its soft state, such as broker sessions and
-//! timers, exists only on the active controller and is not replicated. A [`Command`] carries a request as it
-//! came over the wire, and an [`Answer`] carries the response.
+//! [`Controller`] is a replicated state [`StateMachine`]. Its hard state is the metadata [`Image`], which
+//! every node derives from the log, plus this node's static settings. Its soft state, such as broker sessions
+//! and timers, exists only on the active controller and is not replicated. A [`Command`] carries a request as
+//! it came over the wire, and a [`CommandResponse`] carries the response.
 //!
-//! Handling one command is a *decision*. It reads the state and returns metadata records ([`MetadataEntry`]), which
-//! the quorum commits and every node applies.
+//! Handling one command is a *decision*. It reads the state and returns metadata records ([`MetadataEntry`]),
+//! which the quorum commits and every node applies.
 //!
 //! | Module | Concern |
 //! |---|---|
@@ -162,7 +162,7 @@ impl StateMachine for Controller {
     type SoftState = SoftState;
     type Command = Command;
     type Record = MetadataEntry;
-    type Answer = CommandResponse;
+    type Response = CommandResponse;
 
     fn lead(state: &State, now: Millis) -> SoftState {
         SoftState::new(state, now)
@@ -175,7 +175,7 @@ impl StateMachine for Controller {
         from: RequestToken,
         command: Command,
     ) -> Decision<MetadataEntry, CommandResponse> {
-        let cause = audit::Cause::of(&state.image, &command);
+        let cause = audit::AuditCause::of(&state.image, &command);
         let mut builder = DecisionBuilder {
             state,
             soft,
@@ -186,9 +186,9 @@ impl StateMachine for Controller {
             payer: None,
         };
         let answer = builder.execute(command);
-        let answers = answer.map(|answer| (from, answer)).into_iter().collect();
+        let responses = answer.map(|answer| (from, answer)).into_iter().collect();
         builder.soft.audit = audit::describe(state, &cause, &builder.records);
-        Decision { records: builder.records, responses: answers }
+        Decision { records: builder.records, responses }
     }
 
     fn take_audit(soft: &mut SoftState) -> Vec<AuditLine> {

@@ -25,8 +25,8 @@ pub(crate) struct AffectedPartitions<'a> {
     pub(crate) filter: &'a dyn Fn(&Partition) -> bool,
     /// Broker that leaves all ISRs and may not lead.
     pub(crate) removed_broker: Option<NodeId>,
-    /// True if `removed_broker` may have lost records of the partition. Then this broker also leaves the eligible
-    /// leader replicas.
+    /// True if `removed_broker` may have lost records of the partition. Then this broker also leaves the
+    /// eligible leader replicas.
     pub(crate) unclean: &'a dyn Fn(&Partition) -> bool,
     /// Broker that this decision unfences. The image still shows this broker as fenced.
     pub(crate) unfenced_broker: Option<NodeId>,
@@ -36,14 +36,8 @@ pub(crate) struct AffectedPartitions<'a> {
 
 impl<'a> AffectedPartitions<'a> {
     /// Selects partitions for an event that does not change the availability of any broker.
-    pub(crate) fn matching(which: &'a dyn Fn(&Partition) -> bool) -> Self {
-        Self {
-            filter: which,
-            removed_broker: None,
-            unclean: &|_| false,
-            unfenced_broker: None,
-            limit: usize::MAX,
-        }
+    pub(crate) fn matching(filter: &'a dyn Fn(&Partition) -> bool) -> Self {
+        Self { filter, removed_broker: None, unclean: &|_| false, unfenced_broker: None, limit: usize::MAX }
     }
 }
 
@@ -139,7 +133,7 @@ impl DecisionBuilder<'_, '_> {
         self.change_where(topic, index, |_| true, intent)
     }
 
-    /// Like [`Self::change`], but `removed_broker` may not lead even if that broker is active.
+    /// Like [`Self::change`], but `without` may not lead even if that broker is active.
     pub(crate) fn change_without(
         &mut self,
         topic: &Topic,

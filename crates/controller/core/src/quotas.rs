@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use ottla_codec::{
     messages::{
         AlterClientQuotasRequest, AlterClientQuotasResponse,
-        alter_client_quotas_request::EntryData as Wanted, alter_client_quotas_response as answered,
+        alter_client_quotas_request::EntryData as RequestEntry, alter_client_quotas_response as answered,
     },
     persisted::metadata::{ClientQuotaRecord, client_quota_record::EntityData},
     text::wire,
@@ -121,7 +121,7 @@ impl DecisionBuilder<'_, '_> {
     fn quota_records(
         &self,
         entity: &Entity<'_>,
-        wanted: &Wanted,
+        wanted: &RequestEntry,
     ) -> Result<Vec<ClientQuotaRecord>, ApiError> {
         check_entity(entity)?;
         let key = entity.iter().map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned)));

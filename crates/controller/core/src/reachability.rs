@@ -98,12 +98,12 @@ impl Reachability {
         let gains = |to: NodeId| support(to) >= min_isr.max(support(leader) + 1);
         // The leader does not probe possible successors. Only the followers that cannot reach the leader do,
         // so only they can confirm that a successor is reachable.
-        let is_vouched_for = |to: NodeId| {
+        let is_confirmed = |to: NodeId| {
             let mut isolated =
                 live.iter().filter(|from| **from != to && self.cannot_reach(**from, leader)).peekable();
             isolated.peek().is_none() || isolated.any(|from| !self.cannot_reach(*from, to))
         };
-        let is_better = |to: &NodeId| isr.contains(to) && gains(*to) && is_vouched_for(*to);
+        let is_better = |to: &NodeId| isr.contains(to) && gains(*to) && is_confirmed(*to);
         // On a tie, avoid a successor that cannot reach the old leader: a link is often broken in both
         // directions, although only the follower has noticed.
         let rank = |to: &NodeId| (live.len() - support(*to), self.cannot_reach(*to, leader));

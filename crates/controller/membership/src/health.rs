@@ -1,9 +1,9 @@
 //! Tracks what this node knows about the liveness of every other broker's process (ADR 0011).
 //!
 //! The information comes from two connections to each broker. [`neighbors`] maintains the one on which a
-//! broker sends probes, and [`idle_connections`] maintains an idle one on which a controller sends nothing. They cannot
-//! be the same connection: killing a process that has an unread probe resets the connection, and only an
-//! orderly close (FIN) proves that the process has exited.
+//! broker sends probes, and [`idle_connections`] maintains an idle one on which a controller sends nothing.
+//! They cannot be the same connection: killing a process that has an unread probe resets the connection, and
+//! only an orderly close (FIN) proves that the process has exited.
 //!
 //! Three modules read this state. `responses` delays Metadata responses, [`presence`](crate::presence) fences
 //! a killed broker, and [`connectivity`](crate::connectivity) does not count a killed broker as unresponsive.

@@ -135,20 +135,11 @@ pub fn start(
     let (version, kraft_version) = watch::channel(0);
     let (error, error_receiver) = watch::channel(None);
     let logged = None;
-    let followed = false;
+    let has_fetched = false;
     let first_ms = i64::from(quorum.retry_backoff_ms);
     let retry = Backoff::from_millis(first_ms, MAX_RETRY_MS.max(first_ms));
-    let runner = Runner {
-        observer,
-        store,
-        publish,
-        connections,
-        retry,
-        leader,
-        version,
-        logged,
-        has_fetched: followed,
-    };
+    let runner =
+        Runner { observer, store, publish, connections, retry, leader, version, logged, has_fetched };
     let runtime = tokio::runtime::Handle::current();
     let thread = Thread::start("metadata-fetch", move || {
         if let Err(problem) = runtime.block_on(runner.run(stopping)) {

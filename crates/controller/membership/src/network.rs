@@ -1,8 +1,8 @@
 //! Compares this node's clock with those of other nodes, and reports unreachable peers (ADR 0049).
 //!
 //! A wrong wall clock can make retention delete fresh records, so each node periodically requests the time
-//! from a few other nodes, its *witnesses*. One such exchange is a *round*. [`ottla_clock::Keeper`] decides
-//! which time to trust, and this module sends and handles the requests.
+//! from a few other nodes, its *witnesses*. One such exchange is a *round*. [`ottla_clock::ClockCorrector`]
+//! decides which time to trust, and this module sends and handles the requests.
 
 mod handler;
 mod notices;
@@ -149,8 +149,8 @@ impl NetworkWatch {
     async fn round(&self, controller: &ActiveController, is_urgent: bool) -> ClockRound {
         let clock = &self.parts.clock;
         let witnesses = self.witnesses(controller);
-        let company = self.company(controller);
-        let mut round = ClockRound { connectivity: company, readings: Vec::new(), silent: witnesses.len() };
+        let connectivity = self.company(controller);
+        let mut round = ClockRound { connectivity, readings: Vec::new(), silent: witnesses.len() };
         let deadline = Instant::now() + ROUND_TIMEOUT;
         let mut asked: FuturesUnordered<_> = witnesses.iter().map(|witness| self.ask_time(witness)).collect();
         while let Ok(Some(told)) = timeout_at(deadline, asked.next()).await {

@@ -23,8 +23,8 @@ const SETTINGS: StateKey<String> = StateKey::new("ottla.state.mirror.setting.", 
 const SECRETS: StateKey<String> = StateKey::new("ottla.state.secret.mirror.setting.", 1);
 /// See [`old_producer_ids`].
 pub const OLD_PRODUCER_IDS: StateKey<ProducerId> = StateKey::new("ottla.state.mirror.old-producer-ids", 1);
-/// A topic's [`MirrorTopicSpec::complete_at`](crate::MirrorTopicSpec::complete_at), by chunk of partitions. Each value
-/// holds the earliest time among the chunk's partitions, and the offset of each.
+/// A topic's [`MirrorTopicSpec::complete_at`](crate::MirrorTopicSpec::complete_at), by chunk of partitions.
+/// Each value holds the earliest time among the chunk's partitions, and the offset of each.
 pub const COMPLETE: StateKey<(i64, Vec<Offset>)> = StateKey::new("ottla.state.mirror.complete.", 1);
 /// A topic's [`MirroredTopic::drained_ends`], by chunk of partitions.
 pub const DRAINED: StateKey<Vec<Offset>> = StateKey::new("ottla.state.mirror.drained.", 1);

@@ -35,10 +35,10 @@ impl Membership {
 ///
 /// # Errors
 /// If the file cannot be renamed.
-pub fn set_aside_corrupt_bootstrap(dir: &Path) -> Result<(), RaftError> {
+pub fn quarantine_corrupt_bootstrap(dir: &Path) -> Result<(), RaftError> {
     match checkpoint::read(dir, SnapshotId::BOOTSTRAP) {
         Err(RaftError::CorruptSnapshot { why, .. }) => {
-            checkpoint::set_aside(dir, SnapshotId::BOOTSTRAP, &why)
+            checkpoint::quarantine(dir, SnapshotId::BOOTSTRAP, &why)
         }
         _ => Ok(()),
     }
@@ -47,8 +47,8 @@ pub fn set_aside_corrupt_bootstrap(dir: &Path) -> Result<(), RaftError> {
 /// Writes the bootstrap snapshot of a node that is being formatted. Creates the metadata log's directory if
 /// necessary.
 ///
-/// `quorum` has the initial voters; it is empty for a node that joins later. `records` is one batch of metadata
-/// records.
+/// `quorum` has the initial voters; it is empty for a node that joins later. `records` is one batch of
+/// metadata records.
 ///
 /// # Errors
 /// If the snapshot cannot be written.

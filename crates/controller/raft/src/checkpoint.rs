@@ -82,7 +82,7 @@ pub fn read(dir: &Path, id: SnapshotId) -> Result<Vec<Batch>, RaftError> {
 ///
 /// # Errors
 /// If the file cannot be renamed.
-pub fn set_aside(dir: &Path, id: SnapshotId, why: &str) -> Result<(), RaftError> {
+pub fn quarantine(dir: &Path, id: SnapshotId, why: &str) -> Result<(), RaftError> {
     let path = id.path(dir);
     let to = path.with_extension("checkpoint.damaged");
     fs::rename(&path, &to).map_err(io_error(&path))?;

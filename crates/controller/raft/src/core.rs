@@ -46,7 +46,7 @@ pub enum Output<'a, M: StateMachine> {
     /// A decision was committed, and this line was written to the audit log.
     Audited(ottla_state_machine::AuditLine),
     /// Answer to a command. Every token gets exactly one answer, at the latest when the core stops.
-    Answer(RequestToken, Result<M::Answer, SubmitError>),
+    Response(RequestToken, Result<M::Response, SubmitError>),
     /// Answer to a change of the voters.
     VoterChangeResult(RequestToken, Result<(), ApiError>),
     /// New addresses of members: raft id and endpoints to try.
@@ -70,7 +70,7 @@ pub struct Core<M: StateMachine> {
     quorum: Membership,
     /// Accepted commands without an answer yet.
     waiting: BTreeSet<RequestToken>,
-    answers: VecDeque<(RequestToken, Result<M::Answer, SubmitError>)>,
+    answers: VecDeque<(RequestToken, Result<M::Response, SubmitError>)>,
     changes: voters::VoterChanges,
     /// Term in which this member proposed a leader change record.
     opened_term: u64,
@@ -97,7 +97,7 @@ pub struct Core<M: StateMachine> {
     /// True once this member is shutting down. It accepts no commands, and transfers its leadership if it
     /// leads.
     leaving: bool,
-    noted_leader: (Option<NodeId>, LeaderEpoch),
+    recorded_leader: (Option<NodeId>, LeaderEpoch),
     /// Sender and reason of the last rejected message, so that a rejection is logged only once although
     /// members resend a message several times a second.
     last_refusal: Option<(u64, String)>,
@@ -165,7 +165,7 @@ impl<M: StateMachine> Core<M> {
             own_messages: Vec::new(),
             next_handover: Millis(0),
             leaving: false,
-            noted_leader: (None, 0),
+            recorded_leader: (None, 0),
             last_refusal: None,
             options,
         };
@@ -293,7 +293,7 @@ impl<M: StateMachine> Core<M> {
         self.decide(token, command, ctx);
     }
 
-    fn answer(&mut self, token: RequestToken, answer: Result<M::Answer, SubmitError>) {
+    fn answer(&mut self, token: RequestToken, answer: Result<M::Response, SubmitError>) {
         if self.waiting.remove(&token) {
             self.answers.push_back((token, answer));
         }
@@ -306,7 +306,7 @@ impl<M: StateMachine> Core<M> {
 
     fn send_answers(&mut self, out: &mut Sink<'_, M>) {
         while let Some((token, answer)) = self.answers.pop_front() {
-            out(Output::Answer(token, answer));
+            out(Output::Response(token, answer));
         }
         while let Some((token, answer)) = self.changes.answers.pop_front() {
             out(Output::VoterChangeResult(token, answer));
@@ -330,7 +330,7 @@ impl<M: StateMachine> Core<M> {
             for command in self.machine.due(ctx.now) {
                 self.decide(RequestToken(0), command, ctx);
             }
-            while let Some((token, answer)) = self.machine.poll_answer() {
+            while let Some((token, answer)) = self.machine.poll_response() {
                 self.answer(token, Ok(answer));
             }
             self.advance_voter_change(ctx)?;
@@ -349,7 +349,7 @@ impl<M: StateMachine> Core<M> {
         self.update_rejoining()?;
         let messages = std::mem::take(&mut self.own_messages);
         self.transmit(messages, out);
-        self.note_leader();
+        self.record_leader();
         self.set_alarm(ctx.now);
         self.sync_if_due(ctx.now)?;
         self.maintain_logs(ctx)
@@ -365,7 +365,7 @@ impl<M: StateMachine> Core<M> {
         self.abandon_changes();
         self.send_answers(out);
         self.log.sync()?;
-        if let Err(error) = self.note_vote() {
+        if let Err(error) = self.record_vote() {
             tracing::warn!("Cannot write quorum-state: {error}");
         }
         Ok(())
@@ -373,14 +373,14 @@ impl<M: StateMachine> Core<M> {
 
     /// Writes the vote from an unfinished election to `quorum-state`. Otherwise a Kafka controller that takes
     /// over this directory could vote again, and the epoch could get a second leader.
-    fn note_vote(&mut self) -> Result<(), RaftError> {
+    fn record_vote(&mut self) -> Result<(), RaftError> {
         let stored = self.raw.store().hard_state();
         let epoch = epoch_of(stored.term);
         if let Some(candidate) = node_of(stored.vote)
             && stored.vote != self.raft_id
-            && self.files.noted_epoch()? < Some(epoch)
+            && self.files.recorded_epoch()? < Some(epoch)
         {
-            self.files.note_vote(candidate, epoch)?;
+            self.files.record_vote(candidate, epoch)?;
         }
         Ok(())
     }
@@ -395,16 +395,16 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Updates Kafka's `quorum-state` file after a change of leader or epoch.
-    fn note_leader(&mut self) {
+    fn record_leader(&mut self) {
         let now = (self.leader(), epoch_of(self.raw.raft.term));
-        if now == self.noted_leader {
+        if now == self.recorded_leader {
             return;
         }
-        self.noted_leader = now;
+        self.recorded_leader = now;
         if let (Some(leader), epoch) = now
             // An error is only logged, because only a Kafka controller that takes over this directory needs
             // the file.
-            && let Err(error) = self.files.note_leader(leader, epoch)
+            && let Err(error) = self.files.record_leader(leader, epoch)
         {
             tracing::warn!("Cannot write quorum-state: {error}");
         }

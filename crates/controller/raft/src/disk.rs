@@ -61,21 +61,21 @@ pub trait Files: Send + 'static {
     /// Writes a snapshot atomically and syncs it. Waits for free space if the disk is full.
     fn write(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<(), RaftError>;
     /// Same as [`write`](Self::write), but writes nothing and returns false on a full disk.
-    fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {
+    fn write_unless_full(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {
         self.write(id, batches).map(|()| true)
     }
     /// Deletes a snapshot.
     fn remove(&mut self, id: SnapshotId) -> Result<(), RaftError>;
     /// Takes a corrupt snapshot out of use, and logs the reason `why`.
-    fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), RaftError>;
+    fn quarantine(&mut self, id: SnapshotId, why: &str) -> Result<(), RaftError>;
     /// Returns the path of a snapshot, for messages.
     fn path(&self, id: SnapshotId) -> PathBuf;
     /// Records the leader, for a Kafka controller that takes over the directory.
-    fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
+    fn record_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
     /// Records a vote instead, in an epoch whose leader is unknown.
-    fn note_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
+    fn record_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError>;
     /// Returns the recorded leader epoch.
-    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError>;
+    fn recorded_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError>;
 }
 
 /// All persistent data of a member.
@@ -170,7 +170,7 @@ impl Files for DirFiles {
         retry_while_disk_full(&self.1, || checkpoint::add(&self.0, id, batches))
     }
 
-    fn write_if_room(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {
+    fn write_unless_full(&mut self, id: SnapshotId, batches: &[Bytes]) -> Result<bool, RaftError> {
         checkpoint::write_if_space(&self.0, batches, || checkpoint::add(&self.0, id, batches))
     }
 
@@ -178,23 +178,23 @@ impl Files for DirFiles {
         checkpoint::remove(&self.0, id)
     }
 
-    fn set_aside(&mut self, id: SnapshotId, why: &str) -> Result<(), RaftError> {
-        checkpoint::set_aside(&self.0, id, why)
+    fn quarantine(&mut self, id: SnapshotId, why: &str) -> Result<(), RaftError> {
+        checkpoint::quarantine(&self.0, id, why)
     }
 
     fn path(&self, id: SnapshotId) -> PathBuf {
         id.path(&self.0)
     }
 
-    fn note_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+    fn record_leader(&mut self, leader: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
         quorum_state::write(&self.0, leader, NO_LEADER, epoch)
     }
 
-    fn note_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+    fn record_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
         quorum_state::write(&self.0, NO_LEADER, candidate, epoch)
     }
 
-    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {
+    fn recorded_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {
         quorum_state::epoch(&self.0)
     }
 }

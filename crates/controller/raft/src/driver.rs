@@ -106,7 +106,7 @@ where
     M::State: Send,
     M::SoftState: Send,
     M::Command: Send,
-    M::Answer: Send,
+    M::Response: Send,
 {
     let DriverContext { codec, initial, disk, metrics, clock, mut rng, mut publish, transport } = parts;
     let (events, queue) = sync_channel(QUEUE_CAPACITY);
@@ -171,7 +171,7 @@ impl<M: StateMachine> Effects<M> {
             }
             Output::Addresses(addresses) => self.transport.addresses(addresses),
             // The caller may have dropped the future.
-            Output::Answer(token, answer) => {
+            Output::Response(token, answer) => {
                 let Some((since, reply)) = self.waiting.remove(&token) else { return };
                 if answer.is_ok() {
                     let time = self.clock.monotonic().saturating_sub(since);

@@ -33,7 +33,7 @@ pub enum RejectedSender {
     DuplicateNodeId,
 }
 
-pub(crate) type Reply<M> = oneshot::Sender<Result<<M as StateMachine>::Answer, SubmitError>>;
+pub(crate) type Reply<M> = oneshot::Sender<Result<<M as StateMachine>::Response, SubmitError>>;
 pub(crate) type VoterChangeReply = oneshot::Sender<Result<(), ApiError>>;
 
 /// Events for the driver's thread.
@@ -108,9 +108,9 @@ impl<M: StateMachine> Handle<M> {
     pub fn submit(
         &self,
         command: M::Command,
-    ) -> impl Future<Output = Result<M::Answer, SubmitError>> + Send + use<M>
+    ) -> impl Future<Output = Result<M::Response, SubmitError>> + Send + use<M>
     where
-        M::Answer: Send,
+        M::Response: Send,
     {
         let (reply, answer) = oneshot::channel();
         let queued = self.events.try_send(Event::Command(command, reply)).map_err(|error| match error {

@@ -47,7 +47,7 @@ mod testing;
 mod wire;
 
 pub use audit::AUDIT_LOGGER;
-pub use bootstrap::{set_aside_corrupt_bootstrap, write_bootstrap};
+pub use bootstrap::{quarantine_corrupt_bootstrap, write_bootstrap};
 pub use checkpoint::SnapshotId;
 pub use codec::{Codec, Decoded};
 pub use core::{Core, Output, PeerInfo, QuorumView, ReplicaView, Sink, VoterChange};

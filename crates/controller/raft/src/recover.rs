@@ -67,15 +67,15 @@ pub(crate) fn recover<M: StateMachine>(
             Err(error) => return Err(error),
         }
     }
-    let noted_term = u64::try_from(files.noted_epoch()?.unwrap_or(0)).unwrap_or(0);
+    let recorded_term = u64::try_from(files.recorded_epoch()?.unwrap_or(0)).unwrap_or(0);
     // The first voter of a dynamic quorum looks like a single voter if it has lost both logs, although other
     // voters may have joined since.
     let has_lost_all =
-        raft.is_none() && replayed.end == 0 && noted_term > 0 && replayed.quorum.kraft_version > 0;
+        raft.is_none() && replayed.end == 0 && recorded_term > 0 && replayed.quorum.kraft_version > 0;
     let is_alone = new_store::is_alone(raft, &replayed.quorum, options);
     if is_alone && has_lost_all {
         corruption =
-            Some(RaftError::Corrupt { offset: 0, why: format!("it is empty in epoch {noted_term}") });
+            Some(RaftError::Corrupt { offset: 0, why: format!("it is empty in epoch {recorded_term}") });
     }
     let is_alone = is_alone && !has_lost_all;
     let (mut store, (applied, compaction_points)) = match (old, progress, corruption) {
@@ -83,21 +83,21 @@ pub(crate) fn recover<M: StateMachine>(
         (Ok(store), Some(progress), _) => (store, progress),
         (old, _, corruption) => {
             let store = match is_alone {
-                true => new_store::for_single_voter(old, &replayed, noted_term, &mut *log, options)?,
+                true => new_store::for_single_voter(old, &replayed, recorded_term, &mut *log, options)?,
                 false => new_store::for_rejoining(old, &replayed, corruption, &mut *log, options)?,
             };
             let cut = store.compaction_point();
             (store, (cut.index, CompactionPoints::new(cut, options.max_entries)))
         }
     };
-    if !is_alone && store.lost_term().is_none() && noted_term > store.hard_state().term {
+    if !is_alone && store.lost_term().is_none() && recorded_term > store.hard_state().term {
         tracing::warn!(
-            "Raft's store lacks epoch {noted_term}, which quorum-state names. This controller does not vote \
-             until it is up to date"
+            "Raft's store lacks epoch {recorded_term}, which quorum-state names. This controller does not \
+             vote until it is up to date"
         );
         store.set_rejoining(true)?;
     }
-    chosen.corrupt.iter().try_for_each(|(id, why)| files.set_aside(*id, why))?;
+    chosen.corrupt.iter().try_for_each(|(id, why)| files.quarantine(*id, why))?;
     // A stored membership change was necessarily committed, so raise the commit index to it. A leader cannot
     // offer a snapshot until it has applied that change, and the quorum may depend on a voter that is waiting
     // for a snapshot.
@@ -191,7 +191,7 @@ pub(crate) struct CompactionPoints {
 }
 
 impl CompactionPoints {
-    /// Records points after `compaction_point`, two for every `max_entries` entries.
+    /// Records points after `cut`, two for every `max_entries` entries.
     pub(crate) fn new(cut: CompactionPoint, max_entries: u64) -> Self {
         Self { last: cut.index, step: (max_entries / 2).max(1), points: VecDeque::new() }
     }

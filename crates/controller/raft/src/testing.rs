@@ -146,7 +146,8 @@ impl MemoryDisk {
     }
 
     /// Makes every write after the next `writes` fail, as if the process had been killed at that point.
-    /// Writes succeed again after [`crash`](Self::crash) or [`restart_without_data_loss`](Self::restart_without_data_loss).
+    /// Writes succeed again after [`crash`](Self::crash) or
+    /// [`restart_without_data_loss`](Self::restart_without_data_loss).
     pub fn fail_after(&self, writes: u64) {
         self.contents().writes_left = Some(writes);
     }
@@ -273,7 +274,7 @@ impl Files for MemoryDisk {
         self.contents().files.remove(&id).map(drop).ok_or_else(|| missing(id))
     }
 
-    fn set_aside(&mut self, id: SnapshotId, _: &str) -> Result<(), RaftError> {
+    fn quarantine(&mut self, id: SnapshotId, _: &str) -> Result<(), RaftError> {
         self.remove(id)
     }
 
@@ -281,16 +282,16 @@ impl Files for MemoryDisk {
         id.path(Path::new(""))
     }
 
-    fn note_leader(&mut self, _: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+    fn record_leader(&mut self, _: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
         self.contents().noted = Some(epoch);
         Ok(())
     }
 
-    fn note_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
-        self.note_leader(candidate, epoch)
+    fn record_vote(&mut self, candidate: NodeId, epoch: LeaderEpoch) -> Result<(), RaftError> {
+        self.record_leader(candidate, epoch)
     }
 
-    fn noted_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {
+    fn recorded_epoch(&self) -> Result<Option<LeaderEpoch>, RaftError> {
         Ok(self.contents().noted)
     }
 }

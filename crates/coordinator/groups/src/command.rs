@@ -23,8 +23,8 @@ use crate::{
     },
 };
 
-/// A request or event for the groups of one partition. [`Ask`](ottla_state_machine::Ask) builds it from a
-/// typed request.
+/// A request or event for the groups of one partition. [`CoreRequest`](ottla_state_machine::CoreRequest)
+/// builds it from a typed request.
 #[derive(Clone, Debug)]
 pub enum Command {
     /// A request of the classic protocol.

@@ -141,7 +141,7 @@ impl GroupTypeRules for Consumer {
         }
     }
 
-    fn own_records(state: &Subscriptions) -> Vec<[ConsumerGroupRecord; 2]> {
+    fn specific_records(state: &Subscriptions) -> Vec<[ConsumerGroupRecord; 2]> {
         let regexes = (state.resolved.iter()).map(|(regex, topics)| {
             [Some(topics.clone()), None].map(|it| ConsumerGroupRecord::Regex(regex.clone(), it))
         });

@@ -59,7 +59,7 @@ impl Groups {
         let timers = TimerQueue::default();
         Self {
             groups: HashMap::new(),
-            shared: GroupsContext { config, cluster, timers, notes: Vec::new(), work: Vec::new() },
+            shared: GroupsContext { config, cluster, timers, log_lines: Vec::new(), work: Vec::new() },
             open: OpenTransactions::default(),
             missing_tombstones: BTreeMap::new(),
             journal: UndoJournal::default(),
@@ -132,7 +132,7 @@ impl Groups {
         let mut journal = UndoJournal { group: id.clone(), records, undo, replaced, repair: None };
         if !has_succeeded {
             turn.records.clear();
-            turn.notes.clear();
+            turn.log_lines.clear();
             journal.undo_from(0, &mut self.groups, &mut turn);
         }
         self.journal = journal;
@@ -218,7 +218,7 @@ impl Groups {
 impl Core for Groups {
     type Command = Command;
     type Record = Record;
-    type Answer = GroupResponse;
+    type Response = GroupResponse;
 
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> GroupDecision {
         self.journal.undo.clear();
@@ -416,8 +416,8 @@ impl Coordinator for Groups {
         mem::take(&mut self.shared.work)
     }
 
-    fn take_notes(&mut self) -> Vec<String> {
-        mem::take(&mut self.shared.notes)
+    fn take_log_lines(&mut self) -> Vec<String> {
+        mem::take(&mut self.shared.log_lines)
     }
 }
 

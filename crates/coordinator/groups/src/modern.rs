@@ -7,9 +7,10 @@
 //!             (Assigning)             (Reconciling)              (Stable)
 //! ```
 //!
-//! Each member is stored as three records: its [`MemberMetadata`], its target assignment and its [`Current`]
-//! assignment. The state of a group is the last value of each key, so a compacted log yields the same group.
-//! A decision applies its records immediately, and undoes those that the log refuses (ADR 0030).
+//! Each member is stored as three records: its [`MemberMetadata`], its target assignment and its
+//! [`CurrentAssignment`] assignment. The state of a group is the last value of each key, so a compacted log
+//! yields the same group. A decision applies its records immediately, and undoes those that the log refuses
+//! (ADR 0030).
 
 mod commits;
 mod membership;
@@ -69,10 +70,10 @@ pub(crate) trait GroupTypeRules: GroupKind {
     fn command(assigned: ComputedAssignment<Self>) -> Command;
 
     /// Applies a type-specific record. Returns the record with the key's previous value.
-    fn apply(state: &mut Self::State, own: Self::Own) -> Self::Own;
+    fn apply(state: &mut Self::State, own: Self::SpecificRecord) -> Self::SpecificRecord;
 
     /// Returns the current type-specific records, each with its tombstone.
-    fn own_records(state: &Self::State) -> Vec<[Self::Own; 2]>;
+    fn specific_records(state: &Self::State) -> Vec<[Self::SpecificRecord; 2]>;
 
     /// Updates the counts in the type-specific state when a member joins, changes or leaves.
     fn recount(_: &mut Self::State, _former: Option<&Self::Details>, _new: Option<&Self::Details>) {}
@@ -242,13 +243,15 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         self.epoch.is_some()
             || self.target.is_some()
             || !self.is_empty()
-            || !K::own_records(&self.type_state).is_empty()
+            || !K::specific_records(&self.type_state).is_empty()
     }
 
     pub(crate) fn records(&self) -> Vec<Record> {
         let mut records = vec![ModernRecord::Epoch(self.epoch.clone())];
         records.extend(
-            K::own_records(&self.type_state).into_iter().map(|[record, _]| ModernRecord::Specific(record)),
+            K::specific_records(&self.type_state)
+                .into_iter()
+                .map(|[record, _]| ModernRecord::Specific(record)),
         );
         for id in self.ids() {
             records.push(ModernRecord::Member(id.clone(), self.profiles.get(id).cloned()));
@@ -262,7 +265,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
 
     pub(crate) fn tombstones(&self) -> Vec<Record> {
         let members = self.ids().into_iter().flat_map(Self::member_tombstones);
-        let own = K::own_records(&self.type_state)
+        let own = K::specific_records(&self.type_state)
             .into_iter()
             .map(|[_, tombstone]| ModernRecord::Specific(tombstone));
         let records =

@@ -147,7 +147,7 @@ impl OffsetTable {
         self.topics.iter().map(of_topic).collect()
     }
 
-    /// Returns the response to [`Positions`](crate::Positions).
+    /// Returns the response to [`FetchBackupOffsets`](crate::FetchBackupOffsets).
     pub(crate) fn positions(&self) -> Vec<FetchedTopic> {
         let mut topics = self.fetch_all(false);
         for (name, partition) in self.unstable.keys().filter(|(name, _)| !self.has_topic(name)) {

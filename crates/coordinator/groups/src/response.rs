@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// The response to a command. [`Ask`](ottla_state_machine::Ask) maps each request type to its variant.
+/// The response to a command. [`CoreRequest`](ottla_state_machine::CoreRequest) maps each request type to its
+/// variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupResponse {
     /// Response to JoinGroup.

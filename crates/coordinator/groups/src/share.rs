@@ -106,11 +106,11 @@ impl GroupTypeRules for Share {
         Command::Share(ShareCommand::Assigned(assigned))
     }
 
-    fn apply(state: &mut ShareGroupState, own: Self::Own) -> Self::Own {
+    fn apply(state: &mut ShareGroupState, own: Self::SpecificRecord) -> Self::SpecificRecord {
         mem::replace(&mut state.partitions, own)
     }
 
-    fn own_records(state: &ShareGroupState) -> Vec<[Self::Own; 2]> {
+    fn specific_records(state: &ShareGroupState) -> Vec<[Self::SpecificRecord; 2]> {
         state.partitions.iter().map(|it| [Some(it.clone()), None]).collect()
     }
 

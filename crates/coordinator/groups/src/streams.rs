@@ -114,7 +114,7 @@ impl GroupTypeRules for Streams {
         Command::Streams(StreamsCommand::Assigned(assigned))
     }
 
-    fn apply(state: &mut StreamsState, topology: Self::Own) -> Self::Own {
+    fn apply(state: &mut StreamsState, topology: Self::SpecificRecord) -> Self::SpecificRecord {
         state.subtopology_by_topic.clear();
         for (id, subtopology) in topology.iter().flat_map(|topology| &topology.subtopologies) {
             let repartitioned = subtopology.repartition_source_topics.iter().map(|topic| &topic.name);
@@ -126,7 +126,7 @@ impl GroupTypeRules for Streams {
         mem::replace(&mut state.topology, topology)
     }
 
-    fn own_records(state: &StreamsState) -> Vec<[Self::Own; 2]> {
+    fn specific_records(state: &StreamsState) -> Vec<[Self::SpecificRecord; 2]> {
         state.topology.iter().map(|topology| [Some(topology.clone()), None]).collect()
     }
 

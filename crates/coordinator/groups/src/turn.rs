@@ -15,19 +15,19 @@ pub(crate) struct GroupsContext {
     pub(crate) cluster: ClusterView,
     pub(crate) timers: TimerQueue<Timer>,
     /// Log lines for operators. The driver takes them after every decision.
-    pub(crate) notes: Vec<String>,
+    pub(crate) log_lines: Vec<String>,
     pub(crate) work: Vec<Work>,
 }
 
 impl GroupsContext {
     /// Begins a decision.
     pub(crate) fn turn<'a, 'c>(&'a mut self, ctx: &'a mut Ctx<'c>) -> DecisionContext<'a, 'c> {
-        let Self { config, cluster, timers, notes, work } = self;
+        let Self { config, cluster, timers, log_lines, work } = self;
         DecisionContext {
             config,
             cluster,
             timers,
-            notes,
+            log_lines,
             work,
             ctx,
             records: vec![],
@@ -53,7 +53,7 @@ pub(crate) struct DecisionContext<'a, 'c> {
     pub(crate) config: &'a GroupsConfig,
     pub(crate) cluster: &'a mut ClusterView,
     pub(crate) timers: &'a mut TimerQueue<Timer>,
-    pub(crate) notes: &'a mut Vec<String>,
+    pub(crate) log_lines: &'a mut Vec<String>,
     pub(crate) work: &'a mut Vec<Work>,
     pub(crate) ctx: &'a mut Ctx<'c>,
     pub(crate) records: Vec<Record>,

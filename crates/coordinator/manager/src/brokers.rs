@@ -155,9 +155,9 @@ mod tests {
         image.apply(&MetadataEntry::at_level(broker, i16::MAX));
 
         // Longer than the test waits, so that no timeout opens the second connection.
-        let patience = Duration::from_secs(600);
+        let time_limit = Duration::from_secs(600);
         let options =
-            PeerOptions { request_timeout: patience, setup_timeout: patience, ..PeerOptions::default() };
+            PeerOptions { request_timeout: time_limit, setup_timeout: time_limit, ..PeerOptions::default() };
         let brokers = ClusterBrokers::new("B", options);
         let markers = tokio::spawn(brokers.write_markers(&image, 2, WriteTxnMarkersRequest::default()));
         let joining = tokio::spawn(brokers.add_partitions(&image, 2, AddPartitionsToTxnRequest::default()));

@@ -67,7 +67,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
     pub fn start(
         node_id: NodeId,
         initial_partitions: i32,
-        parts: C::Parts,
+        parts: C::Dependencies,
         log: Arc<dyn TopicLog>,
         clock: Arc<dyn Clock>,
         rng: Box<dyn FnMut() -> u64 + Send>,
@@ -84,7 +84,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
             runtime: runtime.clone(),
             alarm: alarm.clone(),
             load_times: RecentTimes::default(),
-            counts: C::Counts::default(),
+            counts: C::Metrics::default(),
             memory: OnceLock::new(),
         });
         let coordinators = Arc::new(Self {
@@ -110,7 +110,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
     /// Submits a request to the shard that owns `key`, the group id or transactional id. Requests take effect
     /// in the order of the calls.
     #[must_use]
-    pub fn submit<Q: CoreRequest<C>>(&self, key: &str, question: Q) -> PendingResponse<Q::Answer> {
+    pub fn submit<Q: CoreRequest<C>>(&self, key: &str, question: Q) -> PendingResponse<Q::Output> {
         self.submit_for(None, key, question)
     }
 
@@ -122,7 +122,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
         client: Option<&StateCreator<'_>>,
         key: &str,
         question: Q,
-    ) -> PendingResponse<Q::Answer> {
+    ) -> PendingResponse<Q::Output> {
         let shard = {
             let shards = self.shards.read();
             shards.led.get(&partition_for_key(key, shards.partitions)).cloned()
@@ -133,7 +133,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
 
     /// Submits a request to the shard of a partition.
     #[must_use]
-    pub fn submit_to<Q: CoreRequest<C>>(&self, partition: i32, question: Q) -> PendingResponse<Q::Answer> {
+    pub fn submit_to<Q: CoreRequest<C>>(&self, partition: i32, question: Q) -> PendingResponse<Q::Output> {
         let shard = self.shards.read().led.get(&partition).cloned();
         shard.map_or(PendingResponse::Now(Err(ErrorCode::NOT_COORDINATOR)), |shard| shard.submit(question))
     }
@@ -170,7 +170,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
 
     /// Returns the counters of accepted records.
     #[must_use]
-    pub fn counts(&self) -> &C::Counts {
+    pub fn counts(&self) -> &C::Metrics {
         &self.world.counts
     }
 
@@ -178,7 +178,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
     pub(crate) fn submit_to_all<Q: CoreRequest<C> + Clone>(
         &self,
         question: &Q,
-    ) -> Vec<PendingResponse<Q::Answer>> {
+    ) -> Vec<PendingResponse<Q::Output>> {
         self.submit_by_partition(question).into_iter().map(|(_, pending)| pending).collect()
     }
 
@@ -188,7 +188,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
     pub fn submit_by_partition<Q: CoreRequest<C> + Clone>(
         &self,
         question: &Q,
-    ) -> Vec<(i32, PendingResponse<Q::Answer>)> {
+    ) -> Vec<(i32, PendingResponse<Q::Output>)> {
         let shards = self.shards.read().all();
         let submit = |shard: &Arc<Driver<C>>| match shard.is_stuck(DiskState::Stalled) {
             true => PendingResponse::Now(Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)),
@@ -209,7 +209,7 @@ impl<C: HostedCoordinator> Coordinators<C> {
 
     /// Changes the shared parts, and passes the command that `change` returns to all shards, including those
     /// that are still loading.
-    pub(crate) fn change_parts(&self, change: impl FnOnce(&C::Parts) -> Option<C::Command>) {
+    pub(crate) fn change_parts(&self, change: impl FnOnce(&C::Dependencies) -> Option<C::Command>) {
         let _applying = self.applying.lock();
         if let Some(command) = change(&self.world.parts) {
             self.update_shards(&self.world.image.get(), Some(command));

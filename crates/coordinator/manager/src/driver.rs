@@ -61,7 +61,7 @@ enum Submitted<A> {
 
 /// The log, clock and other dependencies that all shards of a topic share.
 pub(crate) struct SharedContext<C: HostedCoordinator> {
-    pub(crate) parts: C::Parts,
+    pub(crate) parts: C::Dependencies,
     /// The newest image. If a record names a topic that is not in this image, the topic was deleted.
     pub(crate) image: ImageCell,
     pub(crate) log: Arc<dyn TopicLog>,
@@ -71,7 +71,7 @@ pub(crate) struct SharedContext<C: HostedCoordinator> {
     pub(crate) alarm: Arc<Alarm>,
     /// Times for loading a partition.
     pub(crate) load_times: RecentTimes,
-    pub(crate) counts: C::Counts,
+    pub(crate) counts: C::Metrics,
     /// The memory pool for the state of all shards. If it is unset, the state is neither accounted for nor
     /// limited.
     pub(crate) memory: OnceLock<Arc<ClientStateMemory>>,
@@ -98,7 +98,7 @@ pub struct Driver<C: HostedCoordinator> {
 
 struct State<C: HostedCoordinator> {
     shard: Shard<C>,
-    waiting: HashMap<RequestToken, oneshot::Sender<Outcome<C::Answer>>>,
+    waiting: HashMap<RequestToken, oneshot::Sender<Outcome<C::Response>>>,
     next_token: u64,
     /// Appends that are not durable yet, each with the shard's position after the append.
     appends: VecDeque<(u64, Durable)>,
@@ -174,8 +174,8 @@ impl<C: HostedCoordinator> Driver<C> {
         self: &Arc<Self>,
         client: Option<&StateCreator<'_>>,
         question: Q,
-    ) -> PendingResponse<Q::Answer> {
-        let typed = |answer: C::Answer| Q::answer(answer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
+    ) -> PendingResponse<Q::Output> {
+        let typed = |answer: C::Response| Q::answer(answer).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR);
         match self.submit_command(client, question.command()) {
             Ok(Submitted::Answered(answer)) => PendingResponse::Now(typed(answer)),
             Ok(Submitted::Waiting(receiver)) => PendingResponse::Later(Box::pin(async move {
@@ -187,7 +187,7 @@ impl<C: HostedCoordinator> Driver<C> {
     }
 
     /// Submits a request without checking for free memory, as for the broker's own requests.
-    pub(crate) fn submit<Q: CoreRequest<C>>(self: &Arc<Self>, question: Q) -> PendingResponse<Q::Answer> {
+    pub(crate) fn submit<Q: CoreRequest<C>>(self: &Arc<Self>, question: Q) -> PendingResponse<Q::Output> {
         self.submit_for(None, question)
     }
 
@@ -197,7 +197,7 @@ impl<C: HostedCoordinator> Driver<C> {
         self: &Arc<Self>,
         client: Option<&StateCreator<'_>>,
         command: C::Command,
-    ) -> Outcome<Submitted<C::Answer>> {
+    ) -> Outcome<Submitted<C::Response>> {
         let mut state = self.lock_unless(DiskState::Hung).ok_or(ErrorCode::NOT_COORDINATOR)?;
         if let Some(client) = client {
             state.reserve(client, &command, self.world.clock.ticks())?;
@@ -218,7 +218,7 @@ impl<C: HostedCoordinator> Driver<C> {
         state: &mut State<C>,
         token: RequestToken,
         command: C::Command,
-    ) -> Outcome<Option<C::Answer>> {
+    ) -> Outcome<Option<C::Response>> {
         blocking::block_in_place_if(state.shard.is_long(&command), || {
             let decision = self.world.with_ctx(|ctx| state.shard.decide(ctx, token, command))?;
             let answer = self.carry_out(state, decision, Some(token));
@@ -232,7 +232,7 @@ impl<C: HostedCoordinator> Driver<C> {
         self: &Arc<Self>,
         state: &mut State<C>,
         own: Option<RequestToken>,
-    ) -> Option<C::Answer> {
+    ) -> Option<C::Response> {
         let decision =
             state.shard.poll_barrier(|epoch| self.world.log.commits_alone(self.partition, epoch))?;
         self.carry_out(state, decision, own)
@@ -275,7 +275,7 @@ impl<C: HostedCoordinator> Driver<C> {
         state: &mut State<C>,
         decision: DecisionOf<C>,
         own: Option<RequestToken>,
-    ) -> Option<C::Answer> {
+    ) -> Option<C::Response> {
         let (result, durable) = self.append(state.shard.epoch(), &decision.records);
         if result.is_ok() {
             C::count(&self.world.counts, &decision.records, own.is_some());
@@ -287,8 +287,8 @@ impl<C: HostedCoordinator> Driver<C> {
             counted.changed(self.world.clock.ticks());
         }
         self.world.with_ctx(|ctx| state.shard.appended(ctx, decision, result));
-        for note in state.shard.take_notes() {
-            tracing::info!("[{}] {note}", C::NAME);
+        for line in state.shard.take_log_lines() {
+            tracing::info!("[{}] {line}", C::NAME);
         }
         let position = state.shard.accepted();
         match durable {
@@ -391,7 +391,7 @@ impl<C: HostedCoordinator> State<C> {
         RequestToken(self.next_token)
     }
 
-    fn wait_for(&mut self, token: RequestToken) -> oneshot::Receiver<Outcome<C::Answer>> {
+    fn wait_for(&mut self, token: RequestToken) -> oneshot::Receiver<Outcome<C::Response>> {
         let (sender, receiver) = oneshot::channel();
         // Removes the senders of clients that closed their connection.
         if self.waiting.len() >= 1024 && self.waiting.len().is_power_of_two() {
@@ -402,9 +402,9 @@ impl<C: HostedCoordinator> State<C> {
     }
 
     /// Sends all responses that are due, except the one to the request `own`, which is returned.
-    fn send_answers(&mut self, now: Millis, own: Option<RequestToken>) -> Option<C::Answer> {
+    fn send_answers(&mut self, now: Millis, own: Option<RequestToken>) -> Option<C::Response> {
         let mut to_own = None;
-        while let Some((token, answer)) = self.shard.poll_answer(now) {
+        while let Some((token, answer)) = self.shard.poll_response(now) {
             if Some(token) == own {
                 to_own = Some(answer);
             } else if let Some(waiting) = self.waiting.remove(&token) {

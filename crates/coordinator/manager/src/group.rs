@@ -49,8 +49,8 @@ impl GroupDependencies {
 impl HostedCoordinator for Groups {
     const TOPIC: &'static str = OFFSETS_TOPIC;
     const KIND: StateKind = StateKind::Groups;
-    type Parts = GroupDependencies;
-    type Counts = GroupMetrics;
+    type Dependencies = GroupDependencies;
+    type Metrics = GroupMetrics;
 
     fn count(counts: &GroupMetrics, records: &[Record], asked: bool) {
         for record in records {

@@ -11,7 +11,7 @@ use crate::driver::Driver;
 
 /// A coordinator that this crate can run on the partitions of an internal topic.
 pub trait HostedCoordinator:
-    Coordinator<Command: Clone + Send, Answer: Send, Work: Send> + Sized + Send + 'static
+    Coordinator<Command: Clone + Send, Response: Send, Work: Send> + Sized + Send + 'static
 {
     /// The name of the topic.
     const TOPIC: &'static str;
@@ -20,23 +20,23 @@ pub trait HostedCoordinator:
     const KIND: StateKind;
 
     /// The settings and dependencies that the coordinators of all partitions share.
-    type Parts: Send + Sync + 'static;
+    type Dependencies: Send + Sync + 'static;
 
     /// Counters of accepted records, for metrics.
-    type Counts: Default + Send + Sync + 'static;
+    type Metrics: Default + Send + Sync + 'static;
 
     /// Counts records that the log has accepted. `asked` is true if a client's request has caused them.
-    fn count(counts: &Self::Counts, records: &[Self::Record], asked: bool);
+    fn count(counts: &Self::Metrics, records: &[Self::Record], asked: bool);
 
     /// Returns the coordinator of an empty partition.
-    fn new(parts: &Self::Parts, image: &Arc<Image>) -> Self;
+    fn new(parts: &Self::Dependencies, image: &Arc<Image>) -> Self;
 
     /// Reports the offset of the record that is loaded next. Only a coordinator that prunes its log needs it.
     fn before_load(&mut self, _offset: Offset) {}
 
     /// True if the response is an error that a client does not retry. A coordinator that may have been
     /// deposed withholds such an error, because the client may already have continued at the new coordinator.
-    fn is_fatal_error(_answer: &Self::Answer) -> bool {
+    fn is_fatal_error(_answer: &Self::Response) -> bool {
         false
     }
 
@@ -45,5 +45,5 @@ pub trait HostedCoordinator:
 
     /// Starts a side effect, such as sending markers, whose records are now durable. Results must be
     /// delivered from another task, because the shard's lock is held during this call.
-    fn start_work(parts: &Self::Parts, shard: &Arc<Driver<Self>>, work: Self::Work);
+    fn start_work(parts: &Self::Dependencies, shard: &Arc<Driver<Self>>, work: Self::Work);
 }

@@ -12,11 +12,12 @@
 //!
 //! The leaders of partitions take part in transactions at two points:
 //!
-//! - Before the first batch of a transaction, a leader calls `join` of [`Coordinators`].
+//! - Before the first batch of a transaction, a leader calls `add_or_verify_partitions` of [`Coordinators`].
 //! - [`MarkerSender`] sends WriteTxnMarkers to the leaders at the end, until every partition has its marker.
 //!   Each leader writes its markers with a [`MarkerWriter`].
 //!
-//! Group coordinators and the leaders of partitions reach the share coordinators through a [`ShareStateClient`].
+//! Group coordinators and the leaders of partitions reach the share coordinators through a
+//! [`ShareStateClient`].
 //!
 //! The coordinators' logic (`groups`, `transactions`, `share-state`), the ordering of decisions and responses
 //! (`state-machine`), the API versions (`router`) and the logs (`replica-manager`) are in other crates.

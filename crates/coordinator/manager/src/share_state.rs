@@ -40,8 +40,8 @@ pub struct ShareStateMetrics {
 impl HostedCoordinator for ShareStates {
     const TOPIC: &'static str = SHARE_STATE_TOPIC;
     const KIND: StateKind = StateKind::Groups;
-    type Parts = ShareStateDependencies;
-    type Counts = ShareStateMetrics;
+    type Dependencies = ShareStateDependencies;
+    type Metrics = ShareStateMetrics;
 
     fn count(_: &ShareStateMetrics, _: &[Record], _: bool) {}
 

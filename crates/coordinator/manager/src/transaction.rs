@@ -45,8 +45,8 @@ fn version(image: &Image) -> i16 {
 impl HostedCoordinator for Transactions {
     const TOPIC: &'static str = TRANSACTIONS_TOPIC;
     const KIND: StateKind = StateKind::Transactions;
-    type Counts = ();
-    type Parts = TransactionDependencies;
+    type Metrics = ();
+    type Dependencies = TransactionDependencies;
 
     fn count(_: &(), _: &[Self::Record], _: bool) {}
 

@@ -68,7 +68,7 @@ pub struct ShareStates {
     loaded: usize,
     timers: Timers,
     work: Vec<Prune>,
-    notes: Vec<String>,
+    log_lines: Vec<String>,
 }
 
 impl ShareStates {
@@ -77,7 +77,16 @@ impl ShareStates {
     pub fn new(config: StateConfig, image: Arc<Image>) -> Self {
         let states = BTreeMap::new();
         let timers = Timers::default();
-        Self { config, image, states, next_offset: 0, loaded: 0, timers, work: Vec::new(), notes: Vec::new() }
+        Self {
+            config,
+            image,
+            states,
+            next_offset: 0,
+            loaded: 0,
+            timers,
+            work: Vec::new(),
+            log_lines: Vec::new(),
+        }
     }
 
     /// Sets the offset of the next record that is loaded. Without this call, records count from 0.
@@ -114,7 +123,7 @@ impl ShareStates {
 impl Core for ShareStates {
     type Command = Command;
     type Record = Record;
-    type Answer = Response;
+    type Response = Response;
 
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> DecisionOf<Self> {
         let mut records = Vec::new();
@@ -139,7 +148,7 @@ impl Core for ShareStates {
 
     fn accept(&mut self, records: &[Record]) {
         for record in records {
-            self.notes.extend(self.rewind_log_line(record));
+            self.log_lines.extend(self.rewind_log_line(record));
             self.apply(record);
         }
     }
@@ -233,8 +242,8 @@ impl Coordinator for ShareStates {
         std::mem::take(&mut self.work)
     }
 
-    fn take_notes(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.notes)
+    fn take_log_lines(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.log_lines)
     }
 }
 

@@ -70,7 +70,7 @@ pub struct StoredState {
     pub state_epoch: i32,
     /// All records before this offset are finished. May be [`UNKNOWN_START`].
     pub start: Offset,
-    /// Records from the start on, in order. Records between two batches are available.
+    /// Records from the start offset on, in order. Records between two batches are available.
     pub batches: Vec<StateBatch>,
 }
 
@@ -83,7 +83,7 @@ pub struct StateWrite {
     pub leader_epoch: LeaderEpoch,
     /// The start offset after this write. [`UNKNOWN_START`] keeps the stored one.
     pub start: Offset,
-    /// Number of finished records from the start on (KIP-1226); -1 if unknown.
+    /// Number of finished records from the start offset on (KIP-1226); -1 if unknown.
     pub finished: i32,
     /// The records that have changed.
     pub batches: Vec<StateBatch>,

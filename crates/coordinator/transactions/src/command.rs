@@ -122,7 +122,7 @@ pub struct ListTransactions {
     pub longer_than_ms: Option<i64>,
 }
 
-/// A response. [`Ask`](ottla_state_machine::Ask) maps each request type to its variant.
+/// A response. [`CoreRequest`](ottla_state_machine::CoreRequest) maps each request type to its variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// The producer to continue with.

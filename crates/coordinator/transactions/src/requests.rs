@@ -152,19 +152,19 @@ impl Transactions {
     /// Completes a transaction, and begins the next one if requests to add partitions were waiting for that.
     fn complete(&mut self, ctx: &Ctx<'_>, id: &Arc<str>, completed: Transaction) -> Decided {
         let mut next = None;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for waiting in self.waiting.remove(id).unwrap_or_default() {
             let WaitingPartitions { producer, partitions, client_version, .. } = waiting;
             let current = next.as_ref().unwrap_or(&completed);
             let added = current.add(&producer, &partitions, client_version, ctx.wall.0);
-            answers.push((waiting.token, answer_to_add(&added, partitions.len())));
+            responses.push((waiting.token, answer_to_add(&added, partitions.len())));
             next = added.ok().flatten().or(next);
         }
         let mut records = self.change(ctx, id, completed);
         if let Some(next) = next {
             records.extend(self.change(ctx, id, next));
         }
-        Decision { records, responses: answers }
+        Decision { records, responses }
     }
 
     /// Fails the requests that have waited too long for the previous transaction, so that their clients

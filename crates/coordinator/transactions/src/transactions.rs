@@ -153,7 +153,7 @@ impl Transactions {
 impl Core for Transactions {
     type Command = Command;
     type Record = Record;
-    type Answer = Response;
+    type Response = Response;
 
     fn decide(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, command: Command) -> TransactionDecision {
         match command {
@@ -305,7 +305,7 @@ impl Coordinator for Transactions {
         std::mem::take(&mut self.markers)
     }
 
-    fn take_notes(&mut self) -> Vec<String> {
+    fn take_log_lines(&mut self) -> Vec<String> {
         std::mem::take(&mut self.log_messages)
     }
 }

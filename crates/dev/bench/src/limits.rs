@@ -13,8 +13,8 @@ use anyhow::Result;
 use hdrhistogram::Histogram;
 
 use crate::{
-    bare::{self, Way},
-    bare_requests,
+    baseline::{self, WriteMode},
+    baseline_requests,
 };
 
 const MIB: usize = 1 << 20;
@@ -40,11 +40,11 @@ pub fn run() -> Result<()> {
     }
     let (p50, p99) = fdatasync(4096)?;
     println!("| fdatasync after 4 KiB appended: p50, p99 ms | {p50:.2}, {p99:.2} |");
-    let (p50, p99) = bare::round_trip()?;
+    let (p50, p99) = baseline::round_trip()?;
     println!("| round trip, 1 KiB request, 64 B response, every ms: p50, p99 ms | {p50:.2}, {p99:.2} |");
-    for (name, way) in Way::ALL {
+    for (name, mode) in WriteMode::ALL {
         let path = scratch()?.1;
-        let used = bare::produce(way, &path);
+        let used = baseline::produce(mode, &path);
         std::fs::remove_file(path)?;
         // Some file systems do not support every write mode.
         let used = used.map_or_else(|problem| problem.to_string(), |used| format!("{used:.2}"));
@@ -53,7 +53,7 @@ pub fn run() -> Result<()> {
     // Like the sizes of real record batches, these are not multiples of the page size.
     for (name, size) in [("10 KB", 10_007), ("40 KB", 40_009)] {
         for files in [1, 100] {
-            let used = bare_requests::produce(size, files, &scratch_dir())?;
+            let used = baseline_requests::produce(size, files, &scratch_dir())?;
             println!("| receive {name}, CRC, append to one of {files}, answer: CPU-s/GB | {used:.2} |");
         }
     }

@@ -6,8 +6,8 @@
 //! omission).
 
 mod args;
-mod bare;
-mod bare_requests;
+mod baseline;
+mod baseline_requests;
 mod connections;
 mod consume;
 mod first_ack;

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Timeout for getting an assignment and for receiving the last records, after which the command fails.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The id of this process. It distinguishes our records from those that earlier runs left in the topic.
 static PROCESS: LazyLock<[u8; 4]> = LazyLock::new(|| std::process::id().to_be_bytes());
@@ -95,7 +95,7 @@ fn join_groups(args: &Args) -> Result<[BaseConsumer; 3]> {
     let began = Instant::now();
     for consumer in &consumers {
         while consumer.assignment()?.count() == 0 {
-            ensure!(began.elapsed() < PATIENCE, "a group got no partitions within {PATIENCE:?}");
+            ensure!(began.elapsed() < TIMEOUT, "a group got no partitions within {TIMEOUT:?}");
             consumer.poll(Duration::from_millis(50));
         }
     }
@@ -145,7 +145,7 @@ impl Mix<'_> {
             self.count(self.batch);
         }
         self.is_sent.store(true, Ordering::Relaxed);
-        producer.flush(PATIENCE)?;
+        producer.flush(TIMEOUT)?;
         producer.context().all((self.batches - unmeasured) * self.batch)
     }
 
@@ -162,7 +162,7 @@ impl Mix<'_> {
                 }
             }
             ensure!(
-                self.start.elapsed() < self.scheduled(self.batches) + PATIENCE,
+                self.start.elapsed() < self.scheduled(self.batches) + TIMEOUT,
                 "a consumer group did not receive all records in time"
             );
             // An offset commit also makes `poll` return, without a record.

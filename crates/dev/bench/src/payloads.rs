@@ -1,6 +1,6 @@
 //! Generates record values.
 
-use crate::produce::mixed;
+use crate::produce::hash;
 
 /// Size in bytes of the buffer from which varied values are sliced. It is larger than any batch, so no batch
 /// contains a value twice.
@@ -22,7 +22,7 @@ impl Payloads {
 
     /// Returns values that LZ4 compresses to a little over half of their size.
     pub fn varied(size: usize) -> Self {
-        let byte = |i: usize| if (i / RUN) & 1 == 0 { mixed(mixed(i as u64)) as u8 } else { (i % RUN) as u8 };
+        let byte = |i: usize| if (i / RUN) & 1 == 0 { hash(hash(i as u64)) as u8 } else { (i % RUN) as u8 };
         Self { data: (0..VARIED + size).map(byte).collect(), size }
     }
 

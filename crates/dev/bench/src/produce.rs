@@ -16,14 +16,14 @@ use rdkafka::{
 use crate::{args::Args, payloads::Payloads};
 
 #[derive(Default)]
-struct Count {
+struct DeliveryCounts {
     acknowledged: AtomicU64,
     failed: AtomicU64,
 }
 
-impl ClientContext for Count {}
+impl ClientContext for DeliveryCounts {}
 
-impl ProducerContext for Count {
+impl ProducerContext for DeliveryCounts {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
@@ -65,7 +65,7 @@ fn run_producer(args: &Args, size: usize, count: u64) -> Result<u64> {
     for (key, value) in args.settings() {
         config.set(key, value);
     }
-    let producer: BaseProducer<Count> = config.create_with_context(Count::default())?;
+    let producer: BaseProducer<DeliveryCounts> = config.create_with_context(DeliveryCounts::default())?;
     let is_compressed = config.get("compression.type").is_some();
     let payloads = if is_compressed { Payloads::varied(size) } else { Payloads::equal(size) };
     let keys: u64 = args.number_or("keys", 0)?;
@@ -74,7 +74,7 @@ fn run_producer(args: &Args, size: usize, count: u64) -> Result<u64> {
         let mut record = BaseRecord::<[u8], [u8]>::to(topic).partition(partition).payload(payloads.get(i));
         let key;
         if keys > 0 {
-            key = (mixed(i) % keys).to_be_bytes();
+            key = (hash(i) % keys).to_be_bytes();
             record = record.key(&key);
         }
         while let Err((error, back)) = producer.send(record) {
@@ -93,7 +93,7 @@ fn run_producer(args: &Args, size: usize, count: u64) -> Result<u64> {
 }
 
 /// Hashes `i` to a pseudorandom number.
-pub fn mixed(i: u64) -> u64 {
-    let mixed = u128::from(i ^ 0x9E37_79B9_7F4A_7C15) * 0xD134_2543_DE82_EF95_9E37_79B9_7F4A_7C15;
-    (mixed >> 64) as u64 ^ mixed as u64
+pub fn hash(i: u64) -> u64 {
+    let hash = u128::from(i ^ 0x9E37_79B9_7F4A_7C15) * 0xD134_2543_DE82_EF95_9E37_79B9_7F4A_7C15;
+    (hash >> 64) as u64 ^ hash as u64
 }

@@ -11,19 +11,19 @@ use crate::{
 };
 
 /// Number of pipelined requests. The next ones are sent once all their responses have arrived.
-const TOGETHER: usize = 5;
+const PIPELINE_DEPTH: usize = 5;
 const VALUE: usize = 100;
 
 pub fn run(args: &Args) -> Result<()> {
     let topic: &str = args.text("topic")?;
     let count: usize = args.number("count")?;
     let request = request(topic)?;
-    let together = request.repeat(TOGETHER);
+    let together = request.repeat(PIPELINE_DEPTH);
     let mut connection = Connector::new(args)?.connect()?;
     let started = Instant::now();
-    for _ in 0..count / TOGETHER {
+    for _ in 0..count / PIPELINE_DEPTH {
         connection.write_all(&together)?;
-        for _ in 0..TOGETHER {
+        for _ in 0..PIPELINE_DEPTH {
             let response = connections::receive(&mut *connection)?;
             // The error code follows the correlation id, the topic count, the topic name, the partition count
             // and the partition index.
@@ -34,7 +34,7 @@ pub fn run(args: &Args) -> Result<()> {
     println!(
         "{{\"seconds\": {:.3}, \"requests\": {}}}",
         started.elapsed().as_secs_f64(),
-        count / TOGETHER * TOGETHER
+        count / PIPELINE_DEPTH * PIPELINE_DEPTH
     );
     Ok(())
 }

@@ -17,7 +17,7 @@ const NOW: i64 = 1_700_000_000_000;
 
 fuzz_target!(|data: &[u8]| {
     let [choice, batch @ ..] = data else { return };
-    let bytes = put_right(*choice, batch);
+    let bytes = fix_up(*choice, batch);
     walk(&bytes);
     let partition = TopicPartition::new("topic", 0);
     let mut rules = ProduceRules::new(&partition, 12, Millis(NOW));
@@ -34,7 +34,7 @@ fuzz_target!(|data: &[u8]| {
 /// Fixes up the input, because a random batch almost never has a valid checksum. Bits 0 to 2 of `choice`
 /// select a codec with which the payload is compressed first, so that the fuzzer also reaches the code that
 /// parses decompressed records.
-fn put_right(choice: u8, batch: &[u8]) -> Bytes {
+fn fix_up(choice: u8, batch: &[u8]) -> Bytes {
     let mut bytes = batch.to_vec();
     if bytes.len() < BatchHeader::LEN || choice & 0x80 != 0 {
         return Bytes::from(bytes);
@@ -80,5 +80,5 @@ fn check(bytes: &Bytes, rules: &ProduceRules<'_>) {
         count += 1;
     }
     assert_eq!(count, batch.header.records_count);
-    assert!((0..count).contains(&validated.offset_of_max_timestamp));
+    assert!((0..count).contains(&validated.index_of_max_timestamp));
 }

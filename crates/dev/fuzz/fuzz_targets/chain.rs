@@ -42,7 +42,9 @@ struct Prepared {
 }
 
 static PREPARED: LazyLock<Prepared> = LazyLock::new(|| {
-    let path = |name: &str| format!("{}/../../security/tls/tests/certificates/cases/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = |name: &str| {
+        format!("{}/../../security/tls/tests/certificates/cases/{name}", env!("CARGO_MANIFEST_DIR"))
+    };
     let read = |name: &str| fs::read_to_string(path(name)).expect("a file of the tests");
     let chains: Vec<Chain> = read("chains.pem").split("\ncase ").map(certificates).collect();
     let known = [chains.concat(), certificates(&read("trusted.pem"))].concat();

@@ -6,10 +6,10 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_mirror_core::{Cursor, Progress, SourceLog, Terms};
+use ottla_mirror_core::{Cursor, CursorParams, Progress, SourceLog};
 use ottla_mirror_state::Settings;
 use ottla_records::{Batch, batches_lenient};
-use ottla_replica_core::CopiedLog;
+use ottla_replica_core::MirroredLog;
 use ottla_storage_core::{BatchInfo, EpochEnd, ProducerTable, TransactionEnd};
 use ottla_types::Millis;
 
@@ -38,7 +38,7 @@ fn with_checksums(input: &[u8]) -> Bytes {
 }
 
 fn accepted(end: i64, records: &Bytes) -> Vec<Batch> {
-    let terms = Terms {
+    let terms = CursorParams {
         leader_epoch: 1000,
         start_epoch: None,
         tombstone_ms: None,
@@ -47,7 +47,7 @@ fn accepted(end: i64, records: &Bytes) -> Vec<Batch> {
         consent: None,
     };
     let source = SourceLog { start: 0, end, epoch_end: EpochEnd::UNKNOWN };
-    let log = CopiedLog::default();
+    let log = MirroredLog::default();
     let mut cursor = Cursor::align(terms, &log, &source, &|_| Ok(None)).expect("it is blank");
     cursor.accept(records, end, &mut Progress::default(), Millis(0)).batches
 }

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use ottla_tiered_core::{
-    FormatError, Record,
+    FormatError, SegmentRecord,
     indexes::Indexes,
     manifest::Manifest,
     names::{ObjectNames, parse_manifest_name},
@@ -33,9 +33,9 @@ fuzz_target!(|data: &[u8]| {
 
 fn record(value: &[u8]) -> Result<(), FormatError> {
     let _ = parse_manifest_name(&String::from_utf8_lossy(value));
-    let Some(record) = Record::decode(value)? else { return Ok(()) };
-    assert_eq!(Record::decode(&record.encode()), Ok(Some(record.clone())));
-    if let Record::Added(segment) = record {
+    let Some(record) = SegmentRecord::decode(value)? else { return Ok(()) };
+    assert_eq!(SegmentRecord::decode(&record.encode()), Ok(Some(record.clone())));
+    if let SegmentRecord::Added(segment) = record {
         assert!(!ObjectNames::of("prefix/", &segment)?.log.contains("/../"));
     }
     Ok(())

@@ -16,13 +16,13 @@ use ottla_codec::{Decodable, DecodeError, Encodable, api, for_each_api, messages
 fn round_trip<T: Decodable + Encodable + Debug>(key: i16, version: i16, body: &[u8]) {
     let message = ottla_codec::decode::<T>(key, version, &mut Bytes::copy_from_slice(body));
     let Some(message) = unless_guarded(message) else { return };
-    again(version, &message, |bytes| ottla_codec::decode::<T>(key, version, bytes).ok());
+    check_reencoding(version, &message, |bytes| ottla_codec::decode::<T>(key, version, bytes).ok());
 }
 
 fn round_trip_response<T: Decodable + Encodable + Debug>(key: i16, version: i16, body: &[u8]) {
     let message = ottla_codec::decode_response::<T>(key, version, &mut Bytes::copy_from_slice(body));
     let Some(message) = unless_guarded(message) else { return };
-    again(version, &message, |bytes| ottla_codec::decode_response::<T>(key, version, bytes).ok());
+    check_reencoding(version, &message, |bytes| ottla_codec::decode_response::<T>(key, version, bytes).ok());
 }
 
 /// Returns the message, or `None` if the guard refused the body. The decoder must accept all other bodies,
@@ -35,7 +35,11 @@ fn unless_guarded<T>(decoded: Result<T, DecodeError>) -> Option<T> {
 }
 
 /// Encodes and decodes a message again, and checks that the bytes stay the same.
-fn again<T: Encodable + Debug>(version: i16, message: &T, decode: impl Fn(&mut Bytes) -> Option<T>) {
+fn check_reencoding<T: Encodable + Debug>(
+    version: i16,
+    message: &T,
+    decode: impl Fn(&mut Bytes) -> Option<T>,
+) {
     // kafka-protocol stores unknown tags of 2^31 and above as negative numbers, and then counts them but does
     // not write them. No code forwards such messages, so they are skipped here.
     if format!("{message:?}").contains("tagged_fields: {-") {

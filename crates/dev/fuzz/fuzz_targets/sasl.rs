@@ -17,11 +17,11 @@ use base64::{
 };
 use libfuzzer_sys::fuzz_target;
 use ottla_codec::persisted::metadata::DelegationTokenRecord;
-use ottla_config::{FileText, Inputs, PasswordCredentials, SaslConfig, SaslMechanism, load};
-use ottla_metadata::{MetadataEntry, Image};
+use ottla_config::{ConfigSources, FileText, PasswordCredentials, SaslConfig, SaslMechanism, load};
+use ottla_metadata::{Image, MetadataEntry};
 use ottla_security_core::{
     sasl::{
-        Authentication, Client, KeySet, KeySets, Surroundings,
+        Authentication, Client, KeySet, KeySets, SaslContext,
         scram::{Credential, Hash, MIN_ITERATIONS, TokenCredentials},
     },
     token,
@@ -71,7 +71,8 @@ const MECHANISMS: [&str; 5] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "SCRAM
 /// The rules of the listeners, and the credentials of `ann`.
 static CONFIG: LazyLock<SaslConfig> = LazyLock::new(|| {
     let file = FileText { path: "server.properties", text: SETTINGS };
-    let loaded = load(&Inputs { file: Some(file), ..Inputs::default() }).expect("valid settings");
+    let loaded =
+        load(&ConfigSources { file: Some(file), ..ConfigSources::default() }).expect("valid settings");
     loaded.broker.sasl.clone()
 });
 
@@ -112,8 +113,8 @@ fn client(credentials: usize) -> (Client, Vec<u8>) {
     Client::with_password(&credentials, &[7; 32])
 }
 
-fn around(keys: &KeySets, now: i64, drawn: u8) -> Surroundings<'_> {
-    Surroundings {
+fn sasl_context(keys: &KeySets, now: i64, drawn: u8) -> SaslContext<'_> {
+    SaslContext {
         image: &IMAGE,
         token_secret: Some(TOKEN_SECRET),
         token_credentials: &TOKEN_CREDENTIALS,
@@ -127,7 +128,7 @@ fn around(keys: &KeySets, now: i64, drawn: u8) -> Surroundings<'_> {
 
 fuzz_target!(|data: &[u8]| {
     if let [0xff, messages @ ..] = data {
-        return deceive(messages);
+        return impersonate_server(messages);
     }
     if let [0xfe, parts @ ..] = data {
         return forge(parts);
@@ -157,7 +158,7 @@ fuzz_target!(|data: &[u8]| {
             2 => {
                 now += i64::from(*length) * 100;
                 let _ = server.is_expired(Millis(now));
-                server.restart(Millis(now));
+                server.begin_reauthentication(Millis(now));
                 continue;
             }
             3 => {
@@ -177,7 +178,7 @@ fuzz_target!(|data: &[u8]| {
         }
         drawn = drawn.wrapping_add(1);
         // After a refusal, the connection is closed.
-        let Ok(accepted) = server.token(rules, &token, &around(&KEY_SETS, now, drawn)) else { return };
+        let Ok(accepted) = server.token(rules, &token, &sasl_context(&KEY_SETS, now, drawn)) else { return };
         assert!(server.principal().is_none_or(|principal| principal.as_str() == "User:ann"));
         if is_own && let Some((mut client, _)) = own.take() {
             match client.answer(&accepted.token) {
@@ -191,7 +192,7 @@ fuzz_target!(|data: &[u8]| {
 
 /// Sends our own client the messages of a server that does not know the credential. The client must not
 /// complete the authentication.
-fn deceive(messages: &[u8]) {
+fn impersonate_server(messages: &[u8]) {
     let (first, last) = messages.split_at(messages.len() / 2);
     let (mut client, _) = client(1);
     if matches!(client.answer(first), Ok(Some(_))) {
@@ -209,7 +210,7 @@ fn forge(parts: &[u8]) {
         let mut server = Authentication::default();
         server.handshake(rules, "OAUTHBEARER", 1).expect("enabled");
         let (_, message) = Client::with_token(&format!("{header}.{claims}.{signature}"), &BTreeMap::new());
-        let _ = server.token(rules, &message, &around(keys, 0, 0));
+        let _ = server.token(rules, &message, &sasl_context(keys, 0, 0));
         server.principal().cloned()
     };
     let (_, copied) = SIGNED.rsplit_once('.').expect("three parts");

@@ -16,9 +16,9 @@ use ottla_config::{FieldValidation, SchemaValidation, SubjectStrategy};
 use ottla_json_schema::JsonSchema;
 use ottla_protobuf::Protobuf;
 use ottla_records::{Batch, BatchBuilder, Header, validate::Inspector as _};
-use ottla_schema_format::{Form, Policy, Referenced, Schema, envelope::VALUE_HEADER};
+use ottla_schema_format::{Form, Policy, Schema, SchemaReference, envelope::VALUE_HEADER};
 use ottla_schemas_core::{
-    AllRights, Decision, Freshness, Notes, Registry, Request, Settings, State, Validation,
+    AllowAll, Decision, Freshness, IdReservations, Registry, Request, Settings, State, Validation,
 };
 
 /// Maximum number of appends for one request. A request that needs more is assumed to loop forever.
@@ -39,7 +39,7 @@ fn format<S: Schema>(data: &[u8]) {
     let [text, other, payload] = std::array::from_fn(|_| parts.next().unwrap_or_default());
     let other = String::from_utf8_lossy(other);
     let references =
-        Vec::from_iter((!other.is_empty()).then_some(Referenced { name: "Other", text: &other }));
+        Vec::from_iter((!other.is_empty()).then_some(SchemaReference { name: "Other", text: &other }));
     let Ok(schema) = S::parse(&String::from_utf8_lossy(text), &references) else { return };
     if let Err(error) = S::parse(&schema.print(Form::Stored), &references) {
         panic!("the stored text does not parse: {error}");
@@ -48,8 +48,8 @@ fn format<S: Schema>(data: &[u8]) {
         schema.print(form);
     }
     if let Ok(other) = S::parse(&other, &[]) {
-        schema.reads(&other, Policy::Strict);
-        other.reads(&schema, Policy::Lenient);
+        schema.can_read(&other, Policy::Strict);
+        other.can_read(&schema, Policy::Lenient);
     }
     let fits = schema.check(&[0], payload).is_ok();
     if let Ok(json) = schema.decode(&[0], payload, 1 << 20) {
@@ -69,7 +69,7 @@ fn api(lines: &str) {
         max_cache_bytes: 1 << 20,
     };
     let registry = Registry::new(settings, State::default());
-    let mut notes = Notes::new();
+    let mut reservations = IdReservations::new();
     for line in lines.lines() {
         let mut words = line.splitn(3, ' ');
         let [method, target, body] = std::array::from_fn(|_| words.next().unwrap_or_default());
@@ -80,9 +80,9 @@ fn api(lines: &str) {
         } else if method == "PRODUCE" {
             produce(&registry, &bytes(target), &bytes(body));
         } else if let Ok(request) = Request::new(method, path, query, body.into()) {
-            registry.answer_quickly(&request, &AllRights);
+            registry.try_fast_path(&request, &AllowAll);
             assert!(
-                (0..MAX_APPENDS).any(|_| step(&registry, &request, &mut notes)),
+                (0..MAX_APPENDS).any(|_| step(&registry, &request, &mut reservations)),
                 "the request never ends"
             );
         }
@@ -122,10 +122,10 @@ fn produce(registry: &Registry, header: &[u8], value: &[u8]) {
 
 /// Runs one step of a request and applies the resulting records. Returns true once the request has a
 /// response.
-fn step(registry: &Registry, request: &Request, notes: &mut Notes) -> bool {
-    let Decision::Append(append) = registry.decide(request, &AllRights, notes) else { return true };
+fn step(registry: &Registry, request: &Request, reservations: &mut IdReservations) -> bool {
+    let Decision::Append(append) = registry.decide(request, &AllowAll, reservations) else { return true };
     assert!(request.may_write());
-    append.notes.iter().for_each(|write| write.apply(notes));
+    append.reservations.iter().for_each(|write| write.apply(reservations));
     let skipped = registry.stats().skipped_records;
     for record in &append.records {
         registry.apply(registry.end_offset(), 0, Some(&record.key), record.value.as_deref());

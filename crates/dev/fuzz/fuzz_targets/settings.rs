@@ -5,8 +5,8 @@
 
 use libfuzzer_sys::fuzz_target;
 use ottla_config::{SaslCredentials, parse_login_file};
+use ottla_security_core::{KerberosNameRules, PrincipalRules};
 use ottla_tls::{CertificateNames, is_ca};
-use ottla_security_core::{KerberosNames, PrincipalRules};
 
 /// Distinguished names of clients.
 const NAMES: [&str; 4] = ["", "CN=ann", "CN=ann\\,b,OU=Users+O=x,C=DE", "O=\u{e4}\u{1f600},CN="];
@@ -25,7 +25,7 @@ fuzz_target!(|data: &[u8]| {
         }
         1 => drop(parse_login_file(&text)),
         2 => {
-            if let Ok(rules) = KerberosNames::parse(&[text.clone().into_owned()]) {
+            if let Ok(rules) = KerberosNameRules::parse(&[text.clone().into_owned()]) {
                 ["ann@A", "ann/host@A", "@", "a/b/c@A"].iter().for_each(|name| drop(rules.user(name, "A")));
             }
             let Ok(rules) = PrincipalRules::parse(&text) else { return };

@@ -16,7 +16,10 @@ const DATA: &[u8] = &[b'x'; 300];
 fn tls(name: &str) -> Arc<Tls> {
     let store = |name| KeyStoreConfig {
         format: "PEM".into(),
-        location: Some(format!("{}/../../security/tls/tests/certificates/{name}", env!("CARGO_MANIFEST_DIR"))),
+        location: Some(format!(
+            "{}/../../security/tls/tests/certificates/{name}",
+            env!("CARGO_MANIFEST_DIR")
+        )),
         ..KeyStoreConfig::default()
     };
     let config = TlsConfig {

@@ -14,7 +14,7 @@ use ottla_controller_core::{Command, state_request};
 use ottla_types::Millis;
 
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::{Broker, REQUEST_TIMEOUT_MS},
     env::{Addr, Env, Observation},
     message::Message,
@@ -128,13 +128,13 @@ impl Balancer {
 
     fn step(&mut self, env: &mut Env<'_>, host: &Broker, snapshot: &BalancerSnapshot) {
         let mut cluster = snapshot.cluster();
-        if env.has_bug(PlantedFault::MissCordon) {
+        if env.has_bug(InjectedBug::MissCordon) {
             cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.cordoned = false);
         }
-        if env.has_bug(PlantedFault::MissRacks) {
+        if env.has_bug(InjectedBug::MissRacks) {
             cluster.brokers.iter_mut().for_each(|it| it.rack = None);
         }
-        if env.has_bug(PlantedFault::MissFailedDir) {
+        if env.has_bug(InjectedBug::MissFailedDir) {
             cluster.brokers.iter_mut().flat_map(|it| &mut it.dirs).for_each(|dir| dir.offline = false);
         }
         let defaults = host.image.configs.broker_default();
@@ -150,7 +150,7 @@ impl Balancer {
             let id = env.id();
             env.send(host.controller_hint, Message::Command { id, command });
         }
-        if env.has_bug(PlantedFault::KeepThrottles) {
+        if env.has_bug(InjectedBug::KeepThrottles) {
             actions.settings.retain(|setting| setting.value.is_some());
         }
         if progress.pause.is_some() || !problems.is_empty() {
@@ -160,7 +160,7 @@ impl Balancer {
             let dir = path.parse().expect("the path of a log dir is its number");
             env.send(*broker, Message::MoveToDir { name: name.clone(), dir });
         }
-        let commands = requests::of(&actions, env.has_bug(PlantedFault::MoveToOneReplica));
+        let commands = requests::of(&actions, env.has_bug(InjectedBug::MoveToOneReplica));
         if !commands.is_empty() || !actions.dirs.is_empty() {
             env.note(Observation::Balances(actions));
         }

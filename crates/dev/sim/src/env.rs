@@ -8,7 +8,7 @@ use ottla_storage_core::{BatchInfo, RepairResult};
 use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicId, TopicPartitionId};
 
 use crate::{
-    PlantedFault,
+    InjectedBug,
     log::{Batch, Log, RecordId},
     member_state::{Confirmation, MemberState},
     message::Message,
@@ -16,7 +16,7 @@ use crate::{
     rng::Rng,
     sharing::ShareEvent,
     tiering::{RemoteStorage, TierEvent},
-    variant::Variant,
+    variant::RunFeatures,
 };
 
 /// The address of a node or a client.
@@ -131,8 +131,8 @@ pub(crate) struct Env<'a> {
     pub(crate) remote: &'a mut RemoteStorage,
     pub(crate) out: &'a mut Vec<(Addr, Message)>,
     pub(crate) notes: &'a mut Vec<Observation>,
-    pub(crate) fault: Option<PlantedFault>,
-    pub(crate) variant: &'a Variant,
+    pub(crate) bug: Option<InjectedBug>,
+    pub(crate) variant: &'a RunFeatures,
     pub(crate) next_id: &'a mut u64,
 }
 
@@ -157,8 +157,8 @@ impl Env<'_> {
         }
     }
 
-    pub(crate) fn has_bug(&self, fault: PlantedFault) -> bool {
-        self.fault == Some(fault)
+    pub(crate) fn has_bug(&self, bug: InjectedBug) -> bool {
+        self.bug == Some(bug)
     }
 
     /// Calls a core with this node's time and random numbers.

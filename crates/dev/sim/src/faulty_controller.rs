@@ -11,12 +11,12 @@ use ottla_metadata::MetadataEntry;
 use ottla_state_machine::{Ctx, Decision, RequestToken, StateMachine};
 use ottla_types::{ErrorCode, Millis, NO_LEADER, NodeId, TopicId, TopicPartitionId};
 
-use crate::{PlantedFault, quorum::reported};
+use crate::{InjectedBug, quorum::reported};
 
 thread_local! {
-    /// The injected bug. It is thread-local because the functions of [`StateMachine`] have no `self`, and each
-    /// simulation runs on one thread.
-    static PLANTED: Cell<Option<PlantedFault>> = const { Cell::new(None) };
+    /// The injected bug. It is thread-local because the functions of [`StateMachine`] have no `self`, and
+    /// each simulation runs on one thread.
+    static INJECTED_BUG: Cell<Option<InjectedBug>> = const { Cell::new(None) };
     static RECORDS: RefCell<Vec<MetadataEntry>> = const { RefCell::new(Vec::new()) };
     static LATE_REPORTS: RefCell<Vec<TopicPartitionId>> = const { RefCell::new(Vec::new()) };
 }
@@ -33,8 +33,8 @@ pub(crate) fn take_records() -> Vec<MetadataEntry> {
 }
 
 /// Injects a bug into all controllers on this thread.
-pub(crate) fn inject_bug(fault: Option<PlantedFault>) {
-    PLANTED.set(fault);
+pub(crate) fn inject_bug(bug: Option<InjectedBug>) {
+    INJECTED_BUG.set(bug);
 }
 
 /// A [`Controller`] whose decisions are altered if a bug is injected.
@@ -46,7 +46,7 @@ impl StateMachine for FaultyController {
     type SoftState = SoftState;
     type Command = Command;
     type Record = MetadataEntry;
-    type Answer = CommandResponse;
+    type Response = CommandResponse;
 
     fn lead(state: &State, now: Millis) -> SoftState {
         Controller::lead(state, now)
@@ -59,8 +59,8 @@ impl StateMachine for FaultyController {
         from: RequestToken,
         command: Command,
     ) -> Decision<MetadataEntry, CommandResponse> {
-        let wanted = match (&command, PLANTED.get()) {
-            (Command::AlterPartition(request), Some(PlantedFault::FencedIntoIsr)) => Some(request.clone()),
+        let wanted = match (&command, INJECTED_BUG.get()) {
+            (Command::AlterPartition(request), Some(InjectedBug::FencedIntoIsr)) => Some(request.clone()),
             _ => None,
         };
         if let Command::BrokerHeartbeat(request) = &command {
@@ -70,15 +70,15 @@ impl StateMachine for FaultyController {
             LATE_REPORTS.set(reported(request).into_iter().map(|(tp, _)| tp).filter(has_leader).collect());
         }
         let decision = Controller::decide(state, soft, ctx, from, command);
-        if PLANTED.get() == Some(PlantedFault::ApplyUncommitted) {
+        if INJECTED_BUG.get() == Some(InjectedBug::ApplyUncommitted) {
             RECORDS.set(decision.records.clone());
         }
         match wanted {
             Some(request) => accept_any_proposal(state, &request, decision),
-            None if PLANTED.get() == Some(PlantedFault::UncleanWhereForbidden) => {
+            None if INJECTED_BUG.get() == Some(InjectedBug::UncleanWhereForbidden) => {
                 elect_any_replica(state, decision)
             }
-            None if PLANTED.get() == Some(PlantedFault::ForgetEligible) => clear_eligible(decision),
+            None if INJECTED_BUG.get() == Some(InjectedBug::ForgetEligible) => clear_eligible(decision),
             None => decision,
         }
     }

@@ -4,10 +4,10 @@
 //! production code contains none of them.
 //!
 //! Each bug names the check that must detect it, and the options that its runs need. No seed is stored for
-//! it, because any change to a core changes which seeds expose the bug. Instead, `tests/planted.rs` searches
-//! for one.
+//! it, because any change to a core changes which seeds expose the bug. Instead, `tests/injected_bugs.rs`
+//! searches for one.
 
-use crate::variant::Variant;
+use crate::variant::RunFeatures;
 
 macro_rules! faults {
     ($(
@@ -16,11 +16,11 @@ macro_rules! faults {
     )*) => {
         /// A deliberately injected bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum PlantedFault {
+        pub enum InjectedBug {
             $($(#[doc = $doc])* $name,)*
         }
 
-        impl PlantedFault {
+        impl InjectedBug {
             /// All injectable bugs.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
@@ -40,8 +40,8 @@ macro_rules! faults {
 
             /// Returns a variant with only the options that the bug needs, because other options would make
             /// it trigger less often.
-            pub(crate) fn variant(self) -> Variant {
-                [$(Variant { $($option: true,)* ..Variant::default() }),*][self as usize]
+            pub(crate) fn variant(self) -> RunFeatures {
+                [$(RunFeatures { $($option: true,)* ..RunFeatures::default() }),*][self as usize]
             }
         }
     };
@@ -65,13 +65,13 @@ faults! {
     /// Controllers publish their decisions before these are committed.
     ApplyUncommitted = "apply-uncommitted", by "metadata-equal", with [];
     /// The controller accepts any broker into the ISR.
-    FencedIntoIsr = "fenced-into-isr", by "in-sync-are-active", with [stormy, reports_gone_brokers];
+    FencedIntoIsr = "fenced-into-isr", by "in-sync-are-active", with [frequent_faults, reports_gone_brokers];
     /// The preferred replica leads in every epoch in which it is in sync.
     TwoLeaders = "two-leaders", by "one-leader-per-epoch", with [];
     /// Leaders do not check the sequence numbers of idempotent producers.
     SkipSequenceCheck = "skip-sequence-check", by "producer-batches-in-order", with [];
     /// Leaders accept any batch from an unknown producer, even if they have rejected the preceding batch.
-    ForgetRefusals = "forget-refusals", by "producer-batches-in-order", with [stormy, deletes];
+    ForgetRefusals = "forget-refusals", by "producer-batches-in-order", with [frequent_faults, deletes];
     /// A new leader starts with an empty producer table.
     ForgetProducers = "forget-producers", by "producer-batches-in-order", with [];
     /// A follower truncates its log to its own high watermark, as before KIP-101.
@@ -82,13 +82,16 @@ faults! {
     NoSyncWhenAlone = "no-sync-when-alone", by "acknowledged-unsynced", with [];
     /// The leader reverts to the old ISR after any error or timeout of its proposal, although the controller
     /// may have applied the change.
-    ForgetProposal = "forget-proposal", by "in-sync-have-all", with [stormy, hides_decisions];
+    ForgetProposal = "forget-proposal", by "in-sync-have-all",
+        with [frequent_faults, drops_alter_partition_responses];
     /// A new coordinator loads its partition only up to the high watermark, which may be old.
     LoadToHighWatermark = "load-to-high-watermark", by "offsets-do-not-go-back", with [];
     /// A new coordinator loads its partition up to the log end, without waiting for replication.
-    LoadUnsettled = "load-unsettled", by "offsets-do-not-go-back", with [stormy, reports_gone_brokers];
+    LoadUnsettled = "load-unsettled", by "offsets-do-not-go-back",
+        with [frequent_faults, reports_gone_brokers];
     /// A coordinator treats records as replicated after they timed out.
-    CommitAfterTimeout = "tell-past-timeouts", by "offsets-do-not-go-back", with [stormy, reports_gone_brokers];
+    CommitAfterTimeout = "tell-past-timeouts", by "offsets-do-not-go-back",
+        with [frequent_faults, reports_gone_brokers];
     /// A coordinator responds before its records are replicated.
     AnswerBeforeDurable = "answer-before-durable", by "offsets-do-not-go-back", with [];
     /// Every restart claims that the last shutdown was clean.
@@ -99,9 +102,10 @@ faults! {
     ServeDeletedTopics = "serve-deleted-topics", by "deleted-topics-are-not-served", with [deletes];
     /// The controller elects any active replica where an unclean election is forbidden.
     UncleanWhereForbidden = "unclean-where-forbidden", by "most-complete-leads",
-        with [stormy, reports_gone_brokers];
+        with [frequent_faults, reports_gone_brokers];
     /// The controller forgets the last in-sync replicas when it removes them from the ISR.
-    ForgetEligible = "forget-eligible", by "has-eligible-replica", with [stormy, reports_gone_brokers];
+    ForgetEligible = "forget-eligible", by "has-eligible-replica",
+        with [frequent_faults, reports_gone_brokers];
     /// A controller that should join the quorum bootstraps a quorum of its own.
     JoinerBootstraps = "joiner-founds", by "metadata-equal", with [joiners];
     /// A restarted controller believes that it is the only voter.
@@ -157,7 +161,8 @@ faults! {
     /// A leader's producer table still contains the batches that were in its lost files.
     RememberLostBatches = "remember-lost-batches", by "duplicate-is-stored", with [single, loses_files];
     /// A salvage writes no synthetic markers in place of the markers that were lost in a gap.
-    SkipSubstitutes = "skip-substitutes", by "salvage-keeps-outcomes", with [single, transactions, loses_files];
+    SkipSubstitutes = "skip-substitutes", by "salvage-keeps-outcomes",
+        with [single, transactions, loses_files];
     /// Compaction removes tombstones and markers that a replica outside the ISR has not received.
     ForgetDeletions = "forget-deletions", by "compaction-keeps-last-values", with [compacts, modern_groups];
     /// Brokers report every log of a leaderless partition as incomplete, so that no automatic election is
@@ -166,11 +171,11 @@ faults! {
     /// A voter with a new disk votes before it has caught up.
     WipedVoterVotes = "wiped-voter-votes", by "one-controller-per-term", with [replaces_disks];
     /// Reads do not verify the stored batches.
-    ServeDamage = "serve-damage", by "consumed-is-committed", with [rots];
+    ServeDamage = "serve-damage", by "consumed-is-committed", with [bit_rot];
     /// A corrupt replica discards its log to resync, without first leaving the ISR.
-    ResyncWhileInSync = "start-over-in-sync", by "in-sync-have-all", with [rots, compacts];
+    ResyncWhileInSync = "start-over-in-sync", by "in-sync-have-all", with [bit_rot, compacts];
     /// A coordinator tells a member its assignment before the records are replicated.
-    AssignBeforeDurable = "assign-before-durable", by "one-owner", with [modern_groups, stormy];
+    AssignBeforeDurable = "assign-before-durable", by "one-owner", with [modern_groups, frequent_faults];
     /// Every consumer heartbeat claims that the member has released its partitions.
     ConfirmRevocation = "confirm-revocation", by "one-owner", with [modern_groups];
     /// A coordinator confirms the commit of a member that it has removed.
@@ -182,15 +187,16 @@ faults! {
     LoseMetadataChange = "lose-metadata-change", by "groups-settle", with [modern_groups];
     /// A leader confirms an acknowledgement before the share coordinator has stored it.
     ConfirmBeforeStored = "confirm-before-stored", by "share-confirmed-stays",
-        with [share_groups, stormy, always_syncs];
+        with [share_groups, frequent_faults, always_syncs];
     /// A leader treats the gaps in the stored share state as accepted records (KAFKA-18494).
-    SkipHoles = "skip-holes", by "share-start-passes-finished", with [share_groups, stormy, always_syncs];
+    SkipHoles = "skip-holes", by "share-start-passes-finished",
+        with [share_groups, frequent_faults, always_syncs];
     /// A leader tells the share coordinator nothing about its log, as in Kafka.
     HideLogHistory = "hide-log-history", by "share-start-passes-finished",
-        with [share_groups, stormy, unclean, blackouts];
+        with [share_groups, frequent_faults, unclean, blackouts];
     /// A leader treats a failed write of share state as successful.
     IgnoreFailedWrite = "ignore-failed-write", by "share-confirmed-stays",
-        with [share_groups, stormy, always_syncs];
+        with [share_groups, frequent_faults, always_syncs];
     /// A leader archives a record before its dead letter is written.
     FinishBeforeDeadLetter = "finish-before-dead-letter", by "share-start-passes-finished",
         with [share_groups];
@@ -207,7 +213,7 @@ faults! {
     /// Brokers treat a started upload as finished, and delete their local segments.
     TrustStartedCopy = "trust-started-copy", by "offloaded-are-copied", with [tiers];
     /// Brokers choose remote segments by their offsets alone, also those of a replaced leader.
-    IgnoreLineage = "ignore-lineage", by "offloaded-are-copied", with [tiers, unclean, stormy];
+    IgnoreLineage = "ignore-lineage", by "offloaded-are-copied", with [tiers, unclean, frequent_faults];
     /// A leader deletes an old unfinished upload, although no other segment contains its records.
     SweepUncovered = "sweep-uncovered", by "offloaded-are-copied", with [tiers];
     /// A follower uses its leader's local log start offset as the log start offset.
@@ -229,9 +235,9 @@ faults! {
     /// Each node trusts the wall clock of its own machine.
     TrustLocalClock = "believe-machine", by "clock", with [steps_clock];
     /// Heartbeats do not name the leaders that a broker cannot reach.
-    HideUnreachable = "hide-unreachable", by "leader-is-reachable", with [cuts];
+    HideUnreachable = "hide-unreachable", by "leader-is-reachable", with [blocks_ports];
     /// An isolated broker assumes that it is the last survivor.
-    TakeSilentForDead = "take-silent-for-dead", by "steps-aside", with [cuts];
+    TakeSilentForDead = "take-silent-for-dead", by "steps-aside", with [blocks_ports];
     /// A mirror continues at its log end, and does not compare its log with the source's.
     SkipComparison = "skip-comparison", by "copy-is-prefix", with [mirrors, single];
     /// A mirror removes the records that the source lacks, and does not wait for the operator.
@@ -251,10 +257,10 @@ faults! {
     KeepHighOffsets = "keep-high-offsets", by "groups-skip-nothing", with [mirrors, single];
 }
 
-impl PlantedFault {
+impl InjectedBug {
     /// Returns the bug with this command line name.
     #[must_use]
     pub fn by_name(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|fault| fault.name() == name)
+        Self::ALL.iter().copied().find(|bug| bug.name() == name)
     }
 }

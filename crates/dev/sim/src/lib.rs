@@ -36,7 +36,7 @@
 //!
 //! With [`Options::mirrors`], two clusters mirror each other, and cut over back and forth (`pair.rs`).
 //!
-//! A [`PlantedFault`] injects a bug into the drivers, to show that the checks detect it.
+//! An [`InjectedBug`] injects a bug into the drivers, to show that the checks detect it.
 
 mod balancer;
 mod broker;
@@ -68,7 +68,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub use injected_bug::PlantedFault;
+pub use injected_bug::InjectedBug;
 pub use mirroring::MirrorCounts;
 pub use oracle::{BalanceCounts, Violation};
 pub use sharing::ShareCounts;
@@ -77,7 +77,7 @@ pub use tiering::TierCounts;
 use client::Client;
 use oracle::Oracle;
 use pair::Pair;
-use variant::Variant;
+use variant::RunFeatures;
 use world::World;
 
 /// Options for one run.
@@ -88,27 +88,27 @@ pub struct Options {
     /// Number of last events to keep for the report of a failure.
     pub trace: usize,
     /// A bug to inject.
-    pub fault: Option<PlantedFault>,
+    pub bug: Option<InjectedBug>,
     /// True for the control run of an injected bug, which has the same options but not the bug.
     pub is_control: bool,
-    /// True to simulate two clusters that mirror each other. Ignored if `fault` is set, because the bug then
+    /// True to simulate two clusters that mirror each other. Ignored if `bug` is set, because the bug then
     /// determines the options.
     pub mirrors: bool,
 }
 
 impl Options {
-    fn variant(&self, seed: u64) -> Variant {
-        match self.fault {
-            Some(fault) => fault.variant(),
-            None if self.mirrors => Variant::of(seed).with_mirrors(),
-            None => Variant::of(seed),
+    fn variant(&self, seed: u64) -> RunFeatures {
+        match self.bug {
+            Some(bug) => bug.variant(),
+            None if self.mirrors => RunFeatures::of(seed).with_mirrors(),
+            None => RunFeatures::of(seed),
         }
     }
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { steps: 6_000, trace: 0, fault: None, is_control: false, mirrors: false }
+        Self { steps: 6_000, trace: 0, bug: None, is_control: false, mirrors: false }
     }
 }
 
@@ -183,11 +183,11 @@ impl std::fmt::Display for Failure {
         )?;
         writeln!(f, "the run has: {}", variant.join(" "))?;
         let option = if options.is_control { "control" } else { "fault" };
-        let fault = options.fault.map(|fault| format!(" --{option} {}", fault.name())).unwrap_or_default();
+        let bug = options.bug.map(|bug| format!(" --{option} {}", bug.name())).unwrap_or_default();
         let mirrors = if options.mirrors { " --mirrors" } else { "" };
         write!(
             f,
-            "replay: cargo run --profile sim -p ottla-sim -- --seed {seed} --steps {}{fault}{mirrors} \
+            "replay: cargo run --profile sim -p ottla-sim -- --seed {seed} --steps {}{bug}{mirrors} \
              --trace 200",
             options.steps
         )
@@ -206,7 +206,7 @@ const GROUP: &str = "group";
 /// Returns the names of the features and faults that a seed selects.
 #[must_use]
 pub fn options_of_seed(seed: u64) -> Vec<&'static str> {
-    Variant::of(seed).names()
+    RunFeatures::of(seed).names()
 }
 
 /// Runs one seed.
@@ -214,16 +214,16 @@ pub fn options_of_seed(seed: u64) -> Vec<&'static str> {
 /// # Errors
 /// Returns the first check that failed. A panic in a core counts as a failed check.
 pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
-    let fault = if options.is_control { None } else { options.fault };
-    faulty_controller::inject_bug(fault);
-    let new = |seed| World::new(seed, options.variant(seed), fault, options.trace);
+    let bug = if options.is_control { None } else { options.bug };
+    faulty_controller::inject_bug(bug);
+    let new = |seed| World::new(seed, options.variant(seed), bug, options.trace);
     let mut worlds = vec![new(seed)];
     if worlds[0].variant.mirrors {
         worlds.push(new(!seed));
     }
     let result = catch_unwind(AssertUnwindSafe(|| match &mut worlds[..] {
         [world] => run_world(world, options).map(|()| MirrorCounts::default()),
-        both => Pair::run(both, options.steps.div_ceil(STEPS_PER_CUTOVER), fault),
+        both => Pair::run(both, options.steps.div_ceil(STEPS_PER_CUTOVER), bug),
     }));
     let violation = match result {
         Ok(Ok(mirrors)) => return Ok(report(&worlds, mirrors)),

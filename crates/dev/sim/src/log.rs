@@ -257,14 +257,14 @@ impl Log {
         let recovery_point = offset;
         let checkpoint = Some(offset);
         let loss = self.loss;
-        let Self { stray_batches: kept, old_end, .. } = std::mem::take(self);
+        let Self { stray_batches, old_end, .. } = std::mem::take(self);
         *self = Self {
             start: offset,
             end: offset,
             recovery_point,
             checkpoint,
             loss,
-            stray_batches: kept,
+            stray_batches,
             old_end,
             ..Self::default()
         };

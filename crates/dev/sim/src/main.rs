@@ -10,7 +10,7 @@ use std::{
 };
 
 use lexopt::prelude::*;
-use ottla_sim::{Failure, Options, PlantedFault, Report, options_of_seed, run};
+use ottla_sim::{Failure, InjectedBug, Options, Report, options_of_seed, run};
 
 const USAGE: &str = "\
 Runs simulated clusters, one per seed. Checks at every step that no record is lost, duplicated or out of order.
@@ -49,7 +49,7 @@ struct Arguments {
 impl Arguments {
     fn options(&self, seed: u64) -> Options {
         let mixes =
-            self.duration < Duration::MAX && self.required_options.is_empty() && self.options.fault.is_none();
+            self.duration < Duration::MAX && self.required_options.is_empty() && self.options.bug.is_none();
         let mirrors = self.options.mirrors || (mixes && seed.is_multiple_of(MIRRORS_EVERY));
         Options { mirrors, ..self.options }
     }
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Ok(CliCommand::ListFaults) => {
-            PlantedFault::ALL.iter().for_each(|fault| println!("{}", fault.name()));
+            InjectedBug::ALL.iter().for_each(|bug| println!("{}", bug.name()));
             ExitCode::SUCCESS
         }
         Ok(CliCommand::Run(arguments)) => run_seeds(&arguments),
@@ -128,9 +128,9 @@ fn parse() -> Result<CliCommand, lexopt::Error> {
                 if name == "list" {
                     return Ok(CliCommand::ListFaults);
                 }
-                let fault = PlantedFault::by_name(&name)
+                let bug = InjectedBug::by_name(&name)
                     .ok_or(format!("unknown bug {name}; --fault list prints all names"))?;
-                arguments.options.fault = Some(fault);
+                arguments.options.bug = Some(bug);
             }
             Long("mirrors") => arguments.options.mirrors = true,
             Long("keep-going") => arguments.keep_going = true,

@@ -26,7 +26,7 @@ pub(crate) const OUTSIDE: Addr = 10_000;
 /// A request that only mirrors and their tool send.
 #[derive(Clone, Debug)]
 pub(crate) enum MirrorRequest {
-    /// OttlaMirror, with the JSON of an [`ShareAction`].
+    /// OttlaMirror, with the JSON of an [`Action`].
     Query(Bytes),
     /// OffsetForLeaderEpoch.
     EpochEnd { tp: TopicPartitionId, current: LeaderEpoch, epoch: LeaderEpoch },

@@ -92,7 +92,7 @@ pub(crate) fn run_opening_scenario(world: &mut World) -> Result<(), Violation> {
         brokers::replace_host(world)?;
     } else if variant.watches_stable && variant.has_classic_group() {
         gray_failures::replace_coordinator(world, GROUP, MEMBERS)?;
-    } else if variant.cuts {
+    } else if variant.blocks_ports {
         gray_failures::check_persistent_partition(world)?;
     }
     world.known.has_random_faults = true;
@@ -104,7 +104,7 @@ pub(crate) fn cause_fault(world: &mut World) {
     if world.nemesis.is_over {
         return;
     }
-    let every = world.nemesis.every_ms / if world.variant.stormy { 3 } else { 1 };
+    let every = world.nemesis.every_ms / if world.variant.frequent_faults { 3 } else { 1 };
     let pause = world.rng.between(every / 4, every * 2).unsigned_abs() * 1000;
     world.nemesis_after(pause);
     if !world.known.has_random_faults {
@@ -137,13 +137,13 @@ pub(crate) fn cause_fault(world: &mut World) {
     });
     let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
     let node = nodes[world.rng.index(nodes.len())];
-    if world.variant.cuts && world.rng.permille(250) {
+    if world.variant.blocks_ports && world.rng.permille(250) {
         gray_failures::close_port(world, node);
     }
     if world.variant.compacts {
         cleaners::run(world);
     }
-    if world.variant.rots {
+    if world.variant.bit_rot {
         bit_rot::bit_rot(world, node);
     }
     match kind {

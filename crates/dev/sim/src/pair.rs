@@ -9,7 +9,7 @@ mod operator;
 mod tool;
 
 use crate::{
-    INTERVENTION_DELAY_US, PlantedFault, RECOVERY_TIMEOUT_US,
+    INTERVENTION_DELAY_US, InjectedBug, RECOVERY_TIMEOUT_US,
     mirroring::{MirrorCounts, OUTSIDE, PendingRequests},
     oracle::{Violation, violation},
     remedies,
@@ -32,7 +32,7 @@ pub(crate) struct Pair<'a> {
     /// The index of the cluster that mirrors the other one, or is about to. The tool talks to this cluster.
     standby: usize,
     rng: Rng,
-    fault: Option<PlantedFault>,
+    bug: Option<InjectedBug>,
     /// Delay of the link in microseconds.
     link_delay_us: u64,
     /// The link loses all messages before this time.
@@ -48,24 +48,15 @@ impl<'a> Pair<'a> {
     pub(crate) fn run(
         worlds: &'a mut [World],
         cutovers: u64,
-        fault: Option<PlantedFault>,
+        bug: Option<InjectedBug>,
     ) -> Result<MirrorCounts, Violation> {
         worlds[1].separate_ids();
         let mut rng = Rng::new(worlds[0].rng.next());
-        let distance = rng.below(40_000);
+        let link_delay_us = rng.below(40_000);
         let awaited = PendingRequests::default();
         let checks = checks::Checks::default();
-        let mut pair = Self {
-            worlds,
-            standby: 1,
-            rng,
-            fault,
-            link_delay_us: distance,
-            cut_until: 0,
-            next_cut: 0,
-            awaited,
-            checks,
-        };
+        let mut pair =
+            Self { worlds, standby: 1, rng, bug, link_delay_us, cut_until: 0, next_cut: 0, awaited, checks };
         pair.operate(cutovers)?;
         Ok(pair.checks.counts)
     }

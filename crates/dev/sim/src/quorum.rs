@@ -20,7 +20,7 @@ use ottla_types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartitionId};
 use uuid::Uuid;
 
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::CLUSTER,
     disk::Disk,
     env::{Addr, Env, Observation},
@@ -52,8 +52,8 @@ pub(crate) struct QuorumDisk {
     disk: MemoryDisk,
     /// The committed batches of the log, decoded.
     pub(crate) metadata: Vec<Arc<MetadataBatch>>,
-    /// The number of uncommitted batches at the end of `metadata`. Always 0 unless the bug `apply-uncommitted`
-    /// is injected.
+    /// The number of uncommitted batches at the end of `metadata`. Always 0 unless the bug
+    /// `apply-uncommitted` is injected.
     premature: usize,
     /// Number of disks that this node has lost.
     pub(crate) replacements: i32,
@@ -174,7 +174,7 @@ fn settings(env: &Env<'_>) -> Arc<Settings> {
     let mut config = ottla_config::Settings::default();
     if env.variant.ends_recovery_wait {
         let timeout_ms =
-            if env.has_bug(PlantedFault::EndWaitEarly) { 1 } else { RECOVERY_TIMEOUT_MS }.to_string();
+            if env.has_bug(InjectedBug::EndWaitEarly) { 1 } else { RECOVERY_TIMEOUT_MS }.to_string();
         config.set("ottla.unclean.recovery.timeout.ms", &timeout_ms, ottla_config::Origin::Argument);
     }
     Arc::new(Settings {
@@ -239,7 +239,7 @@ fn options(env: &Env<'_>, controllers: &[NodeId], disk: &QuorumDisk) -> Options 
     let initial_voters = match (dynamic, founders.contains(&node) && !is_new) {
         (false, _) => InitialVoters::Static(controllers.iter().map(fixed).collect()),
         (true, true) => InitialVoters::Dynamic(founders.iter().map(|id| voter(*id)).collect()),
-        (true, false) if env.has_bug(PlantedFault::JoinerBootstraps) => {
+        (true, false) if env.has_bug(InjectedBug::JoinerBootstraps) => {
             InitialVoters::Dynamic(vec![voter(node)])
         }
         (true, false) => InitialVoters::Join,
@@ -269,12 +269,12 @@ impl Controller {
         let dynamic = env.variant.is_dynamic();
         let mut raft_disk = disk.quorum.disk.open();
         let keys = &mut raft_disk.keys;
-        if env.has_bug(PlantedFault::ForgetHardState) {
+        if env.has_bug(InjectedBug::ForgetHardState) {
             // Raft's hard state has the key `h`.
             keys.write(vec![KeyChange::DeleteRange(b"h".to_vec(), b"i".to_vec())], true)
                 .expect("writes to memory cannot fail");
         }
-        if env.has_bug(PlantedFault::VoteAlone)
+        if env.has_bug(InjectedBug::VoteAlone)
             && keys.get(b"c").expect("reads from memory cannot fail").is_some()
         {
             // Raft's members have the key `c`. Voters are field 1 of the value.
@@ -283,12 +283,12 @@ impl Controller {
             keys.write(vec![KeyChange::Put(b"c".to_vec(), alone)], true)
                 .expect("writes to memory cannot fail");
         }
-        if env.has_bug(PlantedFault::RaftForgetsToSync) {
+        if env.has_bug(InjectedBug::RaftForgetsToSync) {
             raft_disk.keys = Box::new(Unsynced(raft_disk.keys));
         }
         let options = options(env, controllers, &disk.quorum);
         let directory = options.directory_id;
-        if env.has_bug(PlantedFault::WipedVoterVotes) && disk.quorum.replacements > 0 {
+        if env.has_bug(InjectedBug::WipedVoterVotes) && disk.quorum.replacements > 0 {
             // The first startup creates Raft's state, in which the key `r` marks a member that is rejoining.
             drop(open(env, options.clone(), disk.quorum.disk.open()));
             let forget = vec![KeyChange::DeleteRange(b"r".to_vec(), b"s".to_vec())];
@@ -387,7 +387,7 @@ impl Controller {
             }
             Message::Command { id, command } => {
                 self.command(env, (from, id), *command);
-                if env.has_bug(PlantedFault::ApplyUncommitted) {
+                if env.has_bug(InjectedBug::ApplyUncommitted) {
                     self.publish_early(env, disk);
                 }
             }
@@ -480,7 +480,7 @@ impl Controller {
                     let from = disk.quorum.follow(&log);
                     first_new = Some(first_new.map_or(from, |first| first.min(from)));
                 }
-                Output::Answer(token, answer) => answers.push((token, answer)),
+                Output::Response(token, answer) => answers.push((token, answer)),
                 Output::VoterChangeResult(token, result) => changed.push((token, result)),
                 Output::Addresses(_) | Output::Audited(_) => {}
             })

@@ -16,7 +16,7 @@ use ottla_storage_core::{EpochEnd, Origin, ProducerTable, RemotePrefix};
 use ottla_types::{ErrorCode, LeaderEpoch, Millis, NO_LEADER, NodeId, Offset, TopicPartitionId};
 
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::{ReplyTo, ShardId, no_records},
     env::{Env, Observation},
     log::{Batch, Log, Payload, new_batch_info},
@@ -102,11 +102,11 @@ impl Replica {
         if let Some(epoch) = self.partition.leads()
             && before != Some(epoch)
         {
-            if env.has_bug(PlantedFault::ForgetProducers) {
+            if env.has_bug(InjectedBug::ForgetProducers) {
                 let event = Event::Truncated { end: log.end(), producers: Box::default() };
                 self.partition.on(env.now, event, &mut effects);
             }
-            if env.has_bug(PlantedFault::RememberLostBatches)
+            if env.has_bug(InjectedBug::RememberLostBatches)
                 && let Some(producers) = log.producers_before_loss.take()
             {
                 self.partition.on(env.now, Event::Truncated { end: log.end(), producers }, &mut effects);
@@ -140,8 +140,8 @@ impl Replica {
         }
     }
 
-    /// Replaces the log of a pending leader that is behind remote storage, like `Held::continue_after` of
-    /// `ottla-replica-manager`.
+    /// Replaces the log of a pending leader that is behind remote storage, like
+    /// `PendingLeader::continue_after` of `ottla-replica-manager`.
     pub(crate) fn continue_after(&mut self, env: &mut Env<'_>, log: &mut Log, head: RemotePrefix) {
         let mut effects = Effects::default();
         self.partition.on(env.now, Event::BehindRemote(Box::new(head)), &mut effects);
@@ -155,8 +155,8 @@ impl Replica {
         self.advance_start(env, log, to);
     }
 
-    /// Advances the log start offset, like `Held::advance_start` of `ottla-replica-manager`. This is not
-    /// reported to the oracle as a deletion, so the election must excuse the missing records.
+    /// Advances the log start offset, like `PendingLeader::advance_start` of `ottla-replica-manager`. This is
+    /// not reported to the oracle as a deletion, so the election must excuse the missing records.
     pub(crate) fn advance_start(&mut self, env: &mut Env<'_>, log: &mut Log, to: Offset) {
         let mut effects = Effects { advance_log_start: Some(to), ..Effects::default() };
         self.perform(env, log, &mut effects);
@@ -195,8 +195,8 @@ impl Replica {
 
     /// Acknowledges the replicated records before `end`, after a sync if they need one.
     fn sync_or_acknowledge(&mut self, env: &mut Env<'_>, log: &Log, end: Offset, pending_ack: PendingAck) {
-        let skips = env.has_bug(PlantedFault::NoSyncWhenAlone)
-            || (env.has_bug(PlantedFault::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
+        let skips = env.has_bug(InjectedBug::NoSyncWhenAlone)
+            || (env.has_bug(InjectedBug::NoSyncWhileProposing) && self.partition.pending_isr().is_some());
         let needs_sync = env.variant.always_syncs || (self.partition.needs_local_sync() && !skips);
         if needs_sync && log.recovery_point() < end {
             let due = env.now.plus(env.rng.between(1, SYNC_MS));
@@ -235,7 +235,7 @@ impl Replica {
         if env.hangs || env.is_full {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let skips = env.has_bug(PlantedFault::SkipSequenceCheck) && origin.is_client();
+        let skips = env.has_bug(InjectedBug::SkipSequenceCheck) && origin.is_client();
         let origin = if skips { Origin::Coordinator } else { origin };
         let admitted = self.partition.admit(&batch.info, origin, true).map_err(|refusal| refusal.code())?;
         let (pending_ack, end) = match admitted {
@@ -257,7 +257,7 @@ impl Replica {
                 (pending_ack(offset), last_offset + 1)
             }
         };
-        if env.has_bug(PlantedFault::AckBeforeReplication) {
+        if env.has_bug(InjectedBug::AckBeforeReplication) {
             self.done.push_back((self.tp, pending_ack, ErrorCode::NONE));
         } else if self.partition.high_watermark() < end {
             self.waiting.add(end, pending_ack);
@@ -318,12 +318,12 @@ impl Replica {
             return found;
         }
         if let Reader::Follower { broker, broker_epoch } = reader {
-            let broker_epoch = if env.has_bug(PlantedFault::IgnoreBrokerEpochs) { -1 } else { broker_epoch };
+            let broker_epoch = if env.has_bug(InjectedBug::IgnoreBrokerEpochs) { -1 } else { broker_epoch };
             let names_epoch = asked.position.current_leader_epoch >= 0;
             if let Err(error) = self.partition.check_follower(broker, broker_epoch, names_epoch) {
                 return FetchedPartition { error, ..found };
             }
-            let early = env.has_bug(PlantedFault::HighWatermarkEarly);
+            let early = env.has_bug(InjectedBug::HighWatermarkEarly);
             let offset = if early { self.partition.log_end() } else { asked.position.from };
             let fetch = FollowerFetch { broker, broker_epoch, offset, log_start: asked.log_start };
             self.on(env, log, Event::FollowerFetched(fetch));
@@ -341,7 +341,7 @@ impl Replica {
             Ok(batches) => found.batches = batches,
             Err(error) => found.error = error,
         }
-        if reader == Reader::Committed && !env.has_bug(PlantedFault::HideAborted) {
+        if reader == Reader::Committed && !env.has_bug(InjectedBug::HideAborted) {
             found.aborted = self.partition.producers().aborted(asked.position.from, bound).collect();
         }
         found
@@ -350,7 +350,7 @@ impl Replica {
     /// Returns the first offset that a reader may not see.
     pub(crate) fn bound(&self, env: &Env<'_>, reader: Reader) -> Offset {
         match reader {
-            Reader::Committed if !env.has_bug(PlantedFault::ReadUnstable) => {
+            Reader::Committed if !env.has_bug(InjectedBug::ReadUnstable) => {
                 self.partition.last_stable_offset()
             }
             Reader::Committed | Reader::Consumer => self.partition.high_watermark(),
@@ -362,7 +362,7 @@ impl Replica {
         if env.hangs {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        if env.has_bug(PlantedFault::IgnoreLeaderEpochs) {
+        if env.has_bug(InjectedBug::IgnoreLeaderEpochs) {
             position.current_leader_epoch = -1;
             position.last_fetched_epoch = -1;
         }
@@ -438,7 +438,7 @@ impl ReplicaLog for Log {
     }
 
     fn move_to_stray(&mut self, _: &Partition) -> Option<()> {
-        self.set_aside();
+        self.quarantine();
         Some(())
     }
 

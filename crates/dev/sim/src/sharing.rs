@@ -8,7 +8,7 @@ use ottla_storage_core::AbortedBatches;
 use ottla_types::{Millis, Offset, TopicPartitionId};
 
 use crate::{
-    PlantedFault,
+    InjectedBug,
     client::OUTPUT,
     env::Env,
     log::{Batch, Payload},
@@ -106,11 +106,11 @@ pub(crate) fn offered(
     let offsets = metadata.base_offset..metadata.last_offset + 1;
     let is_aborted = metadata.transactional
         && !metadata.control
-        && (aborted.contains(metadata.producer_id, &offsets) || env.has_bug(PlantedFault::SkipCommitted));
+        && (aborted.contains(metadata.producer_id, &offsets) || env.has_bug(InjectedBug::SkipCommitted));
     let is_hidden = batch.is_empty() || is_aborted || (metadata.control && wanted.hides_marker);
     let keys = wanted.keys_of(&offsets).map(|offsets| {
         let mut found = keys(batch);
-        found.retain(|(at, _)| offsets.contains(at) && !env.has_bug(PlantedFault::DropKeys));
+        found.retain(|(at, _)| offsets.contains(at) && !env.has_bug(InjectedBug::DropKeys));
         BatchKeys { hashes: found.into_iter().filter_map(|(at, key)| Some((at, key?))).collect(), offsets }
     });
     OfferedBatch { offsets, is_hidden, keys }

@@ -10,11 +10,11 @@ macro_rules! options {
     ($($(#[doc = $doc:literal])* $name:ident: $permille:literal,)*) => {
         /// The optional behaviour of one run.
         #[derive(Clone, Copy, Debug, Default)]
-        pub(crate) struct Variant {
+        pub(crate) struct RunFeatures {
             $($(#[doc = $doc])* pub(crate) $name: bool,)*
         }
 
-        impl Variant {
+        impl RunFeatures {
             fn draw(rng: &mut Rng) -> Self {
                 Self { $($name: rng.permille($permille),)* }
             }
@@ -43,9 +43,9 @@ options! {
     /// Clients copy records with transactions.
     transactions: 400,
     /// Faults are injected three times as often.
-    stormy: 250,
+    frequent_faults: 250,
     /// Some AlterPartition responses are lost, and the leader then receives no metadata for a while.
-    hides_decisions: 150,
+    drops_alter_partition_responses: 150,
     /// The cluster is one node.
     single: 100,
     /// `ottla.acks.all.fsync` is `always` instead of `alone`.
@@ -65,7 +65,7 @@ options! {
     /// `ottla.unclean.recovery.timeout.ms` is shorter than many restarts.
     ends_recovery_wait: 200,
     /// Stored batches suffer bit rot.
-    rots: 400,
+    bit_rot: 400,
     /// Disks hang for a while.
     hangs: 250,
     /// Disks are full for a while.
@@ -92,7 +92,7 @@ options! {
     /// The ports of brokers become unreachable. Isolated brokers fence themselves, and followers report
     /// unreachable leaders (ADR 0048). Other runs leave these mechanisms off, as in Kafka, because no
     /// guarantee may depend on them.
-    cuts: 300,
+    blocks_ports: 300,
     /// A classic group consumes records. Runs without any other consumers have that group regardless of this
     /// option.
     classic_group: 300,
@@ -107,14 +107,14 @@ options! {
     /// The share group has `share.isolation.level=read_committed`.
     shares_committed: 700,
     /// Bit rot also affects batches whose intact copies are all on stopped or out-of-sync replicas.
-    rots_beside_absent: 250,
+    bit_rot_with_absent_copies: 250,
     /// Replicas compact the topics of groups and transactions.
     compacts: 500,
-    /// Two clusters mirror each other. No seed draws this: see [`Variant::with_mirrors`].
+    /// Two clusters mirror each other. No seed draws this: see [`RunFeatures::with_mirrors`].
     mirrors: 0,
 }
 
-impl Variant {
+impl RunFeatures {
     /// Returns the options of the run with this seed.
     pub(crate) fn of(seed: u64) -> Self {
         let drawn = Self::draw(&mut Rng::new(seed ^ 0x7465_6D70_6572));
@@ -126,7 +126,7 @@ impl Variant {
             joiners: false,
             replaces_disks: false,
             balances: false,
-            cuts: false,
+            blocks_ports: false,
             steps_clock: false,
             ..drawn
         }
@@ -146,7 +146,7 @@ impl Variant {
             deletes: false,
             deletes_records: false,
             loses_files: false,
-            rots: false,
+            bit_rot: false,
             steps_clock: false,
             unclean_internal: false,
             ..self
@@ -169,7 +169,7 @@ impl Variant {
             self.transactions,
             self.modern_groups,
             self.share_groups,
-            self.tiers || self.balances || self.cuts,
+            self.tiers || self.balances || self.blocks_ports,
         ];
         1 + slow.into_iter().map(u64::from).sum::<u64>()
     }
@@ -191,11 +191,12 @@ mod tests {
 
     #[test]
     fn combines_any_three_options_when_nodes_are_several() {
-        let runs: Vec<_> = (0..2_000).map(Variant::of).filter(|it| !it.single).map(|it| it.names()).collect();
+        let runs: Vec<_> =
+            (0..2_000).map(RunFeatures::of).filter(|it| !it.single).map(|it| it.names()).collect();
         let mut all = runs.concat();
         all.sort_unstable();
         all.dedup();
-        assert_eq!(all.len(), size_of::<Variant>() - 2, "each option but `single` and `mirrors` occurs");
+        assert_eq!(all.len(), size_of::<RunFeatures>() - 2, "each option but `single` and `mirrors` occurs");
         for (at, first) in all.iter().enumerate() {
             for (next, second) in all[..at].iter().enumerate() {
                 for third in &all[..next] {

@@ -16,7 +16,7 @@ use std::{
 use ottla_types::NodeId;
 
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::Broker,
     client::{Client, SimulationState},
     env::{Addr, Env, Observation},
@@ -30,7 +30,7 @@ use crate::{
     skew::Skew,
     tiering::RemoteStorage,
     trace::Trace,
-    variant::Variant,
+    variant::RunFeatures,
 };
 
 struct ClientEntry {
@@ -113,12 +113,12 @@ pub(crate) struct World {
     pub(crate) known: SimulationState,
     pub(crate) trace: Trace,
     pub(crate) steps: u64,
-    pub(crate) variant: Variant,
-    fault: Option<PlantedFault>,
+    pub(crate) variant: RunFeatures,
+    bug: Option<InjectedBug>,
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, variant: Variant, fault: Option<PlantedFault>, trace: usize) -> Self {
+    pub(crate) fn new(seed: u64, variant: RunFeatures, bug: Option<InjectedBug>, trace: usize) -> Self {
         let mut rng = Rng::new(seed);
         let network = Network::default();
         let nemesis = Nemesis::draw(&mut rng);
@@ -142,7 +142,7 @@ impl World {
             trace: Trace::new(trace),
             steps: 0,
             variant,
-            fault,
+            bug,
         }
     }
 
@@ -197,8 +197,8 @@ impl World {
     }
 
     /// True if this bug is injected in this run.
-    pub(crate) fn has(&self, fault: PlantedFault) -> bool {
-        self.fault == Some(fault)
+    pub(crate) fn has(&self, bug: InjectedBug) -> bool {
+        self.bug == Some(bug)
     }
 
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
@@ -304,7 +304,7 @@ impl World {
             remote: &mut self.remote,
             out: &mut out,
             notes: &mut notes,
-            fault: self.fault,
+            bug: self.bug,
             variant: &self.variant,
             next_id: &mut self.next_id,
         };
@@ -356,7 +356,7 @@ impl World {
             ExitKind::Killed => {}
             ExitKind::Stopped => node.disk.close(epoch),
             ExitKind::PowerCut => {
-                if self.fault == Some(PlantedFault::LoseSyncedBatch) {
+                if self.bug == Some(InjectedBug::LoseSyncedBatch) {
                     node.disk.logs.values_mut().for_each(crate::log::Log::unsync_last);
                 }
                 let hit = node.disk.power_cut(&mut self.rng);

@@ -4,7 +4,7 @@ mod parallel;
 #[path = "../../xtask/tests/size/mod.rs"]
 mod size;
 
-use ottla_sim::{Options, PlantedFault, Report, run};
+use ottla_sim::{InjectedBug, Options, Report, run};
 
 /// Number of seeds that always run. `scripts/test explore` runs fresh ones.
 const FEWEST_SEEDS: u64 = 40;
@@ -97,8 +97,8 @@ fn keeps_all_promises_when_mirrors_cut_over_and_fail_back() {
 #[test]
 fn repeats_a_run_when_two_clusters_mirror() {
     // The control run of this injected bug has single-node clusters, which are the fastest to simulate.
-    let fault = Some(PlantedFault::SkipDrain);
-    let options = Options { steps: 2_000, fault, is_control: true, ..Options::default() };
+    let bug = Some(InjectedBug::SkipDrain);
+    let options = Options { steps: 2_000, bug, is_control: true, ..Options::default() };
     let result = || run(0, &options).unwrap_or_else(|failure| panic!("{failure}"));
     assert_eq!(result(), result());
 }

@@ -27,44 +27,50 @@ const HEAD: &str = "\
 
 <!-- Generated from crates/config by `cargo run -p ottla-xtask -- config-docs`; do not edit. -->
 
-Ottla has the keys, types, defaults and valid values of Apache Kafka 4.4. A few keys of its own begin with `ottla.`.
-The keys for `release.backoff` come from KIP-1395. DescribeConfigs lists them and `ottla.share.*` only if they are set.
-A key can be set in several places. Later places in this list take precedence:
+Ottla has the same settings, types, defaults and valid values as Apache Kafka 4.4, and adds a few of its own,
+which begin with `ottla.`. The `release.backoff` settings come from KIP-1395. DescribeConfigs lists them and
+`ottla.share.*` only if they are set.
+
+A value can come from several sources. Later sources in this list take precedence:
 
 1. the default
 2. `server.properties`, the file named on the command line
-3. environment variables: `KAFKA_LOG_DIRS` sets `log.dirs` (`_` becomes `.`, `__` becomes `_`, `___` becomes `-`)
+3. environment variables: `KAFKA_LOG_DIRS` sets `log.dirs` (`_` becomes `.`, `__` becomes `_`, `___` becomes
+   `-`)
 4. `--override key=value`
-5. dynamic values, set with `kafka-configs.sh` on all brokers, one broker or a topic
+5. dynamic configs, set with `kafka-configs.sh` on all brokers, one broker or a topic
 
-Without a file, Ottla starts a cluster of one node. Clients connect to port 9092, the controller listens on loopback,
-and the data is in `./data`. `ottla --check-config server.properties` checks a file and explains its errors.
+Without a file, Ottla starts a single-node cluster: clients connect to port 9092, the controller listens on
+loopback, and the data is in `./data`. `ottla --check-config server.properties` checks a file and explains its
+errors.
 
-The column **Effect** says if a key works:
+The **Effect** column says whether Ottla implements a setting:
 
-- *yes*: the key works as in Kafka.
-- *needless*: the key tunes a part of Kafka that Ottla does not have. Its meaning says why.
-- *refused*: ignoring the key is unsafe. Ottla accepts only the default, or Kafka's own Java class.
+- *yes*: the setting works as in Kafka.
+- *needless*: the setting tunes a part of Kafka that Ottla does not have. The **Meaning** column explains why.
+- *refused*: ignoring the setting would be unsafe, so Ottla accepts only the default, or Kafka's own Java
+  class.
 
-Keys without an effect are checked, stored and shown. A warning at the start names them. Needless keys with
-their default cause no warning.
+Settings without an effect are still validated, stored and shown. A warning at startup lists them, except for
+*needless* ones that have their default value.
 
-The column **Change** says if a key can be changed in a running cluster:
+The **Change** column says whether a setting can be changed in a running cluster:
 
 - *at start*: only with a restart.
 - *broker*: on one broker.
 - *cluster*: on one broker, or on all at once.
 - *any time*: on a topic, group or other resource.
 
-Dynamic values take effect at once. These rules apply to brokers, as in Kafka:
+Dynamic configs take effect immediately. As in Kafka, these rules apply to brokers:
 
-- A listener keeps its address until the next start. New ones in `listeners` open at once, and removed ones close with
-  their connections.
-- TLS keys and certificates can be changed for single listeners only: `listener.name.internal.ssl.keystore.location`.
-- One change of a thread pool may at most double or halve its size.
+- A listener keeps its address until the next restart. Listeners that are added to `listeners` open
+  immediately, and removed ones are closed together with their connections.
+- TLS keys and certificates can only be changed per listener, for example with
+  `listener.name.internal.ssl.keystore.location`.
+- A single change may at most double or halve the size of a thread pool.
 
-A broker knows its dynamic values when it starts. If one of them is unusable then, the log says why, and the value of
-`server.properties` is used.
+A broker applies its dynamic configs during startup. If one of them is unusable at that time, the broker logs
+the reason and uses the value from `server.properties`.
 ";
 
 /// Returns the whole page.
@@ -82,7 +88,7 @@ pub fn render() -> String {
         (Scope::Quota, "Quotas"),
     ] {
         let (done, all) = counts(scope);
-        write!(page, "\n## {title}\n\n{done} of {all} keys have an effect.\n\n")
+        write!(page, "\n## {title}\n\n{done} of {all} settings have an effect.\n\n")
             .expect("strings take everything");
         page.push_str("| Key | Type | Default | Valid values | Change | Effect | Meaning |\n");
         page.push_str("|---|---|---|---|---|---|---|\n");

@@ -1,13 +1,13 @@
 //! Checks the structure of the workspace: the order of the subjects, the limits of pure crates, and rules
 //! for all source files. Every failure names the file and the remedy.
 
-mod house;
+mod conventions;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use house::{Crate, Dependency, Source, code, crates, lines_without_tests, sources};
+use conventions::{Crate, Dependency, Source, code, crates, lines_without_tests, sources};
 
 /// The directories of `crates/`, from the lowest to the highest (ADR 0035). A crate may use only crates of
 /// its own subject and of earlier ones. Cargo itself rejects cycles within a subject.
@@ -274,7 +274,7 @@ fn no_file_is_too_long() {
             wrong.push(format!("{} is short enough now: remove it from LONG_FILES", source.path.display()));
         }
     }
-    for gone in LONG_FILES.iter().filter(|path| !house::root().join(path).exists()) {
+    for gone in LONG_FILES.iter().filter(|path| !conventions::root().join(path).exists()) {
         wrong.push(format!("{gone} does not exist: remove it from LONG_FILES"));
     }
     assert_no_violations(&format!("A source file has at most {MAX_LINES} lines before its tests:"), &wrong);
@@ -306,7 +306,7 @@ fn sources_have_no_unfinished_marks() {
 /// Each handler below `router/src/api` needs a line in a table. The compiler checks the reverse.
 #[test]
 fn every_handler_is_in_the_table() {
-    let router = house::root().join("crates/router/src");
+    let router = conventions::root().join("crates/router/src");
     let read = |name: &str| std::fs::read_to_string(router.join(name)).expect("a table of crates/router/src");
     let table = read("table.rs") + &read("controller_table.rs");
     let table: String = table.lines().map(|line| format!("{}\n", code(line))).collect();

@@ -347,7 +347,7 @@ fn may_reset_log(
     if is_blank || source.start <= local.end {
         Ok(is_blank)
     } else if local.has_open_transactions && !terms.follows_deletions {
-        Err(MirrorProblem::LostOutcome(local.end))
+        Err(MirrorProblem::TransactionMarkerLost(local.end))
     } else if terms.may_skip(local.end + 1) {
         Ok(terms.follows_deletions)
     } else {

@@ -17,7 +17,7 @@ pub struct DrainCheck {
     /// The topics that have lost records since their drain, each with its first local leader epoch, for
     /// `Cancel`.
     pub shortened: Vec<(String, LeaderEpoch)>,
-    /// The topics for `EndCopy`.
+    /// The topics for `WriteCutoverMarkers`.
     pub intact: BTreeSet<String>,
 }
 
@@ -39,7 +39,7 @@ impl DrainCheck {
     }
 }
 
-/// The topics whose leaders have all completed `EndCopy`.
+/// The topics whose leaders have all completed `WriteCutoverMarkers`.
 #[derive(Debug, Default)]
 pub struct SealedTopics {
     /// The ends of their partitions, for `LowerOffsets`.
@@ -50,7 +50,7 @@ pub struct SealedTopics {
 }
 
 impl SealedTopics {
-    /// Evaluates the merged responses to `EndCopy`.
+    /// Evaluates the merged responses to `WriteCutoverMarkers`.
     pub fn of(topics: &[MirroredTopic], answers: &Status) -> Self {
         let mut ended = Self::default();
         for copy in topics.iter().filter(|copy| copy.state == MirrorState::Stopping) {

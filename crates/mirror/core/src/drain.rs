@@ -45,7 +45,7 @@ pub struct DrainRound {
     pub topics: Status,
     /// The merged responses to `CopyOffsets`.
     pub offsets: Status,
-    /// The merged responses to `Measure`.
+    /// The merged responses to `CompareEndOffsets`.
     pub logs: Status,
 }
 

@@ -55,12 +55,12 @@ pub enum MirrorProblem {
          files. Keep them with --stop. Or delete them with --recover --skip, and continue at {start}",
         end - fork
     )]
-    SettledUncompared { fork: Offset, end: Offset, start: Offset },
+    UncomparedUntruncatable { fork: Offset, end: Offset, start: Offset },
     #[error(
         "the records from offset {0} on differ from the source's. They cannot be removed here, because they \
          may be compacted or in the bucket. {COPY_ANEW}"
     )]
-    Settled(Offset),
+    DivergedUntruncatable(Offset),
     #[error(
         "the source has deleted the offsets {end} to {}, which were not mirrored yet. Keep the local records \
          with --stop. Or continue with --recover --skip. If retention follows the source, that also deletes \
@@ -77,7 +77,7 @@ pub enum MirrorProblem {
         "the source has removed records from offset {0} on, and may have removed the outcome of an open \
          transaction. {COPY_ANEW}"
     )]
-    LostOutcome(Offset),
+    TransactionMarkerLost(Offset),
     #[error("the source's batch at offset {0} is corrupt: {1}. Let another replica lead it at the source")]
     Corrupt(Offset, String),
     #[error(
@@ -115,7 +115,7 @@ impl MirrorProblem {
     pub fn fork(&self) -> Option<Offset> {
         match *self {
             Self::Recreated | Self::Differs(_) => Some(0),
-            Self::Settled(fork) | Self::SettledUncompared { fork, .. } => Some(fork),
+            Self::DivergedUntruncatable(fork) | Self::UncomparedUntruncatable { fork, .. } => Some(fork),
             _ => Some(self.truncatable_range()?.start),
         }
     }
@@ -137,19 +137,20 @@ impl MirrorProblem {
             Self::Uncompared { start, end, .. } if start < end => None,
             Self::Expired { start: to, .. }
             | Self::Uncompared { start: to, .. }
-            | Self::SettledUncompared { start: to, .. }
+            | Self::UncomparedUntruncatable { start: to, .. }
             | Self::Compacted { source_end: to, .. } => Some(Consent::Skip(to)),
             _ => None,
         }
     }
 
-    /// Returns the problem that remains if the records of [`truncatable_range`](Self::truncatable_range) cannot be removed.
+    /// Returns the problem that remains if the records of [`truncatable_range`](Self::truncatable_range)
+    /// cannot be removed.
     #[must_use]
     pub fn into_untruncatable(self) -> Self {
         match self {
-            Self::Diverged { fork, .. } => Self::Settled(fork),
-            Self::Uncompared { fork, end, start, .. } if start < end => Self::Settled(fork),
-            Self::Uncompared { fork, end, start, .. } => Self::SettledUncompared { fork, end, start },
+            Self::Diverged { fork, .. } => Self::DivergedUntruncatable(fork),
+            Self::Uncompared { fork, end, start, .. } if start < end => Self::DivergedUntruncatable(fork),
+            Self::Uncompared { fork, end, start, .. } => Self::UncomparedUntruncatable { fork, end, start },
             other => other,
         }
     }

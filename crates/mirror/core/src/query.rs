@@ -28,9 +28,9 @@ pub enum Action {
     CopyOffsets,
     /// Requests the source's end offsets, and waits until the partitions that have reached them are
     /// replicated and synced.
-    Measure,
+    CompareEndOffsets,
     /// Writes the cutover markers of these stopping topics, and waits until they are replicated and synced.
-    EndCopy(BTreeSet<String>),
+    WriteCutoverMarkers(BTreeSet<String>),
     /// Lowers the committed offsets of this broker's groups to at most these partition end offsets.
     LowerOffsets(Vec<(String, i32, Offset)>),
 }

@@ -57,8 +57,8 @@ impl TopicStatus {
         self.partitions.iter().map(|partition| partition.as_ref().map_or(0, |it| it.offset)).collect()
     }
 
-    /// Returns [`MirrorTopicSpec::complete_at`](ottla_mirror_state::MirrorTopicSpec::complete_at), if all leaders want it
-    /// stored.
+    /// Returns [`MirrorTopicSpec::complete_at`](ottla_mirror_state::MirrorTopicSpec::complete_at), if all
+    /// leaders want it stored.
     pub fn complete_at(&self) -> Option<Vec<(Offset, i64)>> {
         self.partitions.iter().map(|partition| partition.as_ref()?.complete_at).collect()
     }
@@ -89,8 +89,8 @@ pub struct PartitionStatus {
     pub lag_ms: Option<i64>,
     /// The reason why the partition is not being mirrored, if it should be.
     pub problem: Option<MirrorProblem>,
-    /// The last [`MirrorProblem::fork`], unless the logs have been found equal since. It is kept during an outage
-    /// of the source.
+    /// The last [`MirrorProblem::fork`], unless the logs have been found equal since. It is kept during an
+    /// outage of the source.
     pub fork: Option<Offset>,
     /// True if a transaction has no marker yet.
     pub has_open_transactions: bool,

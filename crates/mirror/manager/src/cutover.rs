@@ -85,7 +85,8 @@ impl MirrorLink {
                 self.name
             );
         }
-        let others = self.merge_other_brokers(self.empty_report(), Action::EndCopy(intact.clone()));
+        let others =
+            self.merge_other_brokers(self.empty_report(), Action::WriteCutoverMarkers(intact.clone()));
         let (own, mut answers) = tokio::join!(self.end_copies(&intact), others);
         answers.merge(own);
         let mut ended = SealedTopics::of(topics, &answers);

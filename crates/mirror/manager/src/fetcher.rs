@@ -53,7 +53,7 @@ const LONG_RESPONSE: usize = 1 << 20;
 
 /// A partition to copy.
 #[derive(Clone)]
-pub(crate) struct Job {
+pub(crate) struct PartitionToMirror {
     pub(crate) led: Arc<LedPartition>,
     pub(crate) terms: CursorParams,
     pub(crate) source_id: TopicId,
@@ -62,9 +62,9 @@ pub(crate) struct Job {
     pub(crate) source_epoch: LeaderEpoch,
 }
 
-impl Job {}
+impl PartitionToMirror {}
 
-impl PartialEq for Job {
+impl PartialEq for PartitionToMirror {
     fn eq(&self, other: &Self) -> bool {
         // `complete_at` is ignored, because this leader has itself reported the later time, which needs no
         // new cursor.
@@ -77,7 +77,7 @@ impl PartialEq for Job {
 /// The work of one fetcher.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Jobs {
-    pub(crate) partitions: Vec<Job>,
+    pub(crate) partitions: Vec<PartitionToMirror>,
     /// Number of the link's fetchers, which share its memory.
     pub(crate) fetchers: usize,
     /// Number of those with the same leader, which share `fetch.response.max.bytes`.
@@ -85,7 +85,7 @@ pub(crate) struct Jobs {
 }
 
 struct PartitionState {
-    job: Job,
+    job: PartitionToMirror,
     cursor: Option<Cursor>,
     source_start: Offset,
     backoff: Backoff,

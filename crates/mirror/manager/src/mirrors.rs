@@ -83,8 +83,8 @@ impl Mirrors {
                 }
                 (Action::CopyTopics, Some(link)) => link.copy_topics().boxed().await,
                 (Action::CopyOffsets, Some(link)) => link.copy_offsets(true).boxed().await,
-                (Action::Measure, Some(link)) => link.measure().boxed().await?,
-                (Action::EndCopy(topics), Some(link)) => link.end_copies(&topics).await,
+                (Action::CompareEndOffsets, Some(link)) => link.measure().boxed().await?,
+                (Action::WriteCutoverMarkers(topics), Some(link)) => link.end_copies(&topics).await,
                 (Action::LowerOffsets(ends), Some(link)) => link.lower_offsets(&ends).await,
             };
             Ok(vec![status])

@@ -17,7 +17,7 @@ use ottla_types::{MirrorState, NodeId};
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
-    fetcher::{Fetcher, Job, Jobs},
+    fetcher::{Fetcher, Jobs, PartitionToMirror},
     link::{LedPartition, MirrorLink},
     source::SourceMetadata,
 };
@@ -79,7 +79,7 @@ impl MirrorLink {
         &self,
         view: &Result<Arc<SourceMetadata>, String>,
         is_fresh: bool,
-    ) -> HashMap<Route, (Arc<SourceMetadata>, Vec<Job>)> {
+    ) -> HashMap<Route, (Arc<SourceMetadata>, Vec<PartitionToMirror>)> {
         self.led.lock().retain(|_, led| led.replica.view().is_leader);
         let mut planned = HashMap::<_, (_, Vec<_>)>::new();
         for topic in self.topics().iter().filter(|topic| topic.state == MirrorState::Mirroring) {
@@ -106,7 +106,7 @@ fn job(
     view: &SourceMetadata,
     topic: &MirroredTopic,
     led: &Arc<LedPartition>,
-) -> Result<(Route, Job), MirrorProblem> {
+) -> Result<(Route, PartitionToMirror), MirrorProblem> {
     let index = led.replica.name().partition;
     let theirs = view.topics.get(&*topic.topic.name).ok_or(MirrorProblem::Missing)?;
     if topic.is_different_source_topic(theirs.id) {
@@ -128,6 +128,6 @@ fn job(
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(led.replica.name());
     Ok((
         Route { leader, address: broker.address.clone(), number: hash % view.source.settings.fetchers },
-        Job { led: led.clone(), terms, source_id: theirs.id, source_epoch },
+        PartitionToMirror { led: led.clone(), terms, source_id: theirs.id, source_epoch },
     ))
 }

@@ -55,7 +55,8 @@ pub(crate) struct Source {
     turn: Mutex<MetadataBroker>,
 }
 
-/// The source broker that currently receives the Metadata requests. See [`SourceMetadata::rotate_metadata_broker`].
+/// The source broker that currently receives the Metadata requests. See
+/// [`SourceMetadata::rotate_metadata_broker`].
 #[derive(Clone, Copy, Default)]
 struct MetadataBroker {
     broker: Option<NodeId>,

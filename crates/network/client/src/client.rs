@@ -67,7 +67,8 @@ pub struct Client {
     /// True once a slow request has been reported. Only the first is reported, because many can be waiting at
     /// once.
     was_slow: AtomicBool,
-    /// Round-robin counter that selects the node for [`Destination::Any`]. It advances when that node is unreachable.
+    /// Round-robin counter that selects the node for [`Destination::Any`]. It advances when that node is
+    /// unreachable.
     round_robin: AtomicUsize,
     /// Nodes of the cluster, as far as they are known.
     pub(crate) nodes: Mutex<Vec<Node>>,

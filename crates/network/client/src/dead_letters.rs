@@ -117,7 +117,7 @@ pub struct DeadLetters<'a> {
 impl<'a> DeadLetters<'a> {
     /// Looks up the topic, its offsets and the progress. Changes nothing.
     pub async fn open(access: ReadContext<'a>, choice: DeadLetterFilter) -> Result<Self, ResendError> {
-        let DeadLetterFilter { group, topic, only, include_handled: again, trusts_offsets, ends } = choice;
+        let DeadLetterFilter { group, topic, only, include_handled, trusts_offsets, ends } = choice;
         let client = access.client;
         let topic = match topic {
             Some(topic) => topic,
@@ -138,7 +138,7 @@ impl<'a> DeadLetters<'a> {
             ends.unwrap_or_else(|| progress.partitions.values().map(|part| part.offsets.end).collect());
         for ((at, part), end) in progress.partitions.iter().zip(&ends) {
             for wanted in only.within(at.partition, part.offsets.start..part.offsets.end.min(*end)) {
-                let parts = if again { vec![wanted] } else { part.handled.gaps(wanted) };
+                let parts = if include_handled { vec![wanted] } else { part.handled.gaps(wanted) };
                 chosen.extend(parts.into_iter().map(|part| (at.clone(), part)));
             }
         }

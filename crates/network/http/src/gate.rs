@@ -139,8 +139,8 @@ impl SiteAuthenticator {
         self.password_listeners(remote).contains(&auth.listener) && (auth.has_credential)()
     }
 
-    /// Checks a name and a password. With an empty name, the password is an OAuth token. `priority_token` is the
-    /// browser's [mark](Self::priority_token), or empty.
+    /// Checks a name and a password. With an empty name, the password is an OAuth token. `mark` is the
+    /// browser's [priority token](Self::priority_token), or empty.
     ///
     /// # Errors
     /// The reason for the refusal.
@@ -254,7 +254,7 @@ mod tests {
         RemoteClient { forwarded_for: Some([192, 0, 2, number].into()), ..visitor() }
     }
 
-    /// Starts 200 guesses for different names. Each presents a valid mark, but for the attacker's own name.
+    /// Starts 200 guesses for different names. Each presents a valid token, but for the attacker's own name.
     fn flood(gate: &Arc<SiteAuthenticator>, from: fn(u8) -> RemoteClient) -> JoinSet<bool> {
         let guess = |gate: Arc<SiteAuthenticator>, number: u8| async move {
             let mark = gate.priority_token("mallory").to_string();
@@ -263,7 +263,7 @@ mod tests {
         (0..200).map(|number| guess(gate.clone(), number)).collect()
     }
 
-    /// Returns the number of guesses that are checked while ann logs in with the mark of `marked`.
+    /// Returns the number of guesses that are checked while ann logs in with the token of `marked`.
     async fn overtakers(from: fn(u8) -> RemoteClient, ann: RemoteClient, marked: &str) -> usize {
         let (gate, _) = gate();
         let mut flood = flood(&gate, from);

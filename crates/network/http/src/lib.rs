@@ -2,8 +2,8 @@
 //!
 //! Each listener has its own limits, so that browsers cannot starve health checks.
 //!
-//! A listener that serves users is a [`Site`]. Its [`SiteAuthenticator`] checks host names and authenticates clients (ADR
-//! 0065).
+//! A listener that serves users is a [`Site`]. Its [`SiteAuthenticator`] checks host names and authenticates
+//! clients (ADR 0065).
 
 mod authorization;
 mod gate;
@@ -125,8 +125,8 @@ pub fn start(name: &'static str, listener: TcpListener, tls: Option<Arc<Tls>>, r
     Task::start(name, serve(listener, tls, routes, STRICT))
 }
 
-/// Starts a service for many API clients with persistent connections. Its routes call [`SiteAuthenticator::user_of`] to
-/// authenticate them.
+/// Starts a service for many API clients with persistent connections. Its routes call
+/// [`SiteAuthenticator::user_of`] to authenticate them.
 pub fn start_api(
     name: &'static str,
     listener: TcpListener,

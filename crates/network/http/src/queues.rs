@@ -1,9 +1,9 @@
 //! Fair queuing for password checks (ADR 0071).
 //!
 //! Passwords are checked one at a time, so a flood of guesses could delay everybody else. Attempts therefore
-//! first wait in a queue ([`QueueKey`]) for their source, and only the head of each queue competes for the check,
-//! so that a flood delays only its own queue. The rate limits apply regardless of the queue, so a client that
-//! lies about its source gains no extra guesses.
+//! first wait in a queue ([`QueueKey`]) for their source, and only the head of each queue competes for the
+//! check, so that a flood delays only its own queue. The rate limits apply regardless of the queue, so a
+//! client that lies about its source gains no extra guesses.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use crate::{RemoteClient, password_limiter::source_prefix};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum QueueKey {
-    /// The browsers that have logged in before and present this mark.
+    /// The browsers that have logged in before and present this priority token.
     Known(u64),
     /// A source address and the client that it names in `X-Forwarded-For`. This queue feeds into that of the
     /// source address.

@@ -46,9 +46,9 @@ pub struct ConnectionLimits {
 /// Counts the connections of all listeners. Changed limits apply only to new connections.
 #[derive(Debug)]
 pub struct Admission {
-    counts: Mutex<Counts>,
+    counts: Mutex<ConnectionCounts>,
     /// Notified when a connection ends or the limits change.
-    room_freed: Notify,
+    slot_freed: Notify,
     ids: AtomicU64,
     pub(crate) arrivals: AcceptRateLimiter,
     /// Start of the clock for `arrivals`.
@@ -68,7 +68,7 @@ pub struct ConnectionCount {
 }
 
 #[derive(Debug)]
-struct Counts {
+struct ConnectionCounts {
     limits: ConnectionLimits,
     connections: HashMap<Arc<str>, ConnectionCount>,
     total: usize,
@@ -99,14 +99,14 @@ impl Admission {
         let arrivals = AcceptRateLimiter::default();
         arrivals.limit(Millis(0), limits.rates.clone(), limits.exempt.clone());
         Arc::new(Self {
-            counts: Mutex::new(Counts {
+            counts: Mutex::new(ConnectionCounts {
                 limits,
                 connections: HashMap::new(),
                 total: 0,
                 by_listener: HashMap::new(),
                 by_ip: HashMap::new(),
             }),
-            room_freed: Notify::new(),
+            slot_freed: Notify::new(),
             ids: AtomicU64::new(1),
             arrivals,
             since: Instant::now(),
@@ -118,7 +118,7 @@ impl Admission {
     pub fn limit(&self, limits: ConnectionLimits) {
         self.arrivals.limit(self.now(), limits.rates.clone(), limits.exempt.clone());
         self.counts.lock().limits = limits;
-        self.room_freed.notify_waiters();
+        self.slot_freed.notify_waiters();
     }
 
     /// Returns the current time on the clock that measures connection rates.
@@ -140,17 +140,17 @@ impl Admission {
     /// Waits until the listener may accept one more connection.
     pub(crate) async fn reserve_slot(self: &Arc<Self>, listener: &Arc<str>) -> ConnectionSlot {
         loop {
-            let mut room_freed = pin!(self.room_freed.notified());
+            let mut slot_freed = pin!(self.slot_freed.notified());
             // Register before the check, so that no notification in between is lost.
-            room_freed.as_mut().enable();
-            if let Some(room) = self.take_room(listener) {
+            slot_freed.as_mut().enable();
+            if let Some(room) = self.take_slot(listener) {
                 return room;
             }
-            room_freed.await;
+            slot_freed.await;
         }
     }
 
-    fn take_room(self: &Arc<Self>, listener: &Arc<str>) -> Option<ConnectionSlot> {
+    fn take_slot(self: &Arc<Self>, listener: &Arc<str>) -> Option<ConnectionSlot> {
         let mut counts = self.counts.lock();
         let exempt = counts.limits.exempt.as_ref() == Some(listener);
         let is_full = |limit: Option<usize>| limit.is_some_and(|most| counts.total >= most);
@@ -220,7 +220,7 @@ impl Drop for ConnectionSlot {
             *count -= 1;
         }
         drop(counts);
-        self.admission.room_freed.notify_waiters();
+        self.admission.slot_freed.notify_waiters();
     }
 }
 

@@ -341,9 +341,10 @@ impl<'a> ActiveConnection<'a> {
                 self.queue_later(answer, true, permit);
                 return None;
             }
-            CallOutcome::Later { answer, retained_bytes: holds, next } => {
+            CallOutcome::Later { answer, retained_bytes, next } => {
                 self.held = next == NextRequest::WhenAnswered;
-                let spare = holds.map_or(0, |bytes| permit.num_permits().saturating_sub(bytes.max(HELD_MIN)));
+                let spare = retained_bytes
+                    .map_or(0, |bytes| permit.num_permits().saturating_sub(bytes.max(HELD_MIN)));
                 drop(permit.split(spare));
                 self.queue_later(answer, false, permit);
                 return None;
@@ -457,7 +458,7 @@ impl<'a> ActiveConnection<'a> {
             // Check the speed even if bytes have just arrived, because an occasional single byte is not
             // progress.
             if self.shared.memory.has_waiters() && self.reader.is_stalled(self.transport.unread()) {
-                self.shared.memory.note_stalled();
+                self.shared.memory.record_stall();
                 return Err(CloseReason::Stalled);
             }
         }

@@ -2,8 +2,8 @@
 //!
 //! The server side knows nothing about individual APIs. It checks a frame's length before it reserves memory,
 //! and passes each frame to a [`FrameService`]. A connection can have many requests in flight, and their
-//! responses are sent in request order. A request can make the next one wait for its response ([`NextRequest`]). An
-//! idle connection owns no buffer.
+//! responses are sent in request order. A request can make the next one wait for its response
+//! ([`NextRequest`]). An idle connection owns no buffer.
 //!
 //! [`peer`] sends requests to other nodes. [`Tls`] holds the current keys and certificates of a listener.
 

@@ -215,7 +215,7 @@ impl RequestMemory {
     }
 
     /// Reverses the queue of waiting frames. Call this before a stalled sender's memory is released.
-    pub(crate) fn note_stalled(&self) {
+    pub(crate) fn record_stall(&self) {
         self.waiters.send_replace(());
     }
 

@@ -93,7 +93,7 @@ async fn serves_the_newest_frame_after_a_stalled_one_ends() {
     let mut new = Box::pin(memory.extend(&mut new, 1 << 20, 1 << 20, &[], false));
     assert!(timeout(Duration::from_secs(1), &mut new).await.is_err());
     assert!(memory.has_waiters());
-    memory.note_stalled();
+    memory.record_stall();
     drop(stalled);
     tokio::select! {
         () = &mut old => panic!("served the line in order of arrival"),

@@ -1,7 +1,7 @@
 //! Turns off packet pacing for connections within this machine.
 //!
 //! BBR congestion control paces the packets of each connection with timers. Local connections cannot be
-//! congested, and for them these timers are most of the cost of a response (docs/benchmarks.md). Other
+//! congested, and for them these timers are most of the cost of a response. Other
 //! connections keep the congestion control of the system or of their route.
 //!
 //! A socket that has used BBR stays paced even if its congestion control is changed later. The change is

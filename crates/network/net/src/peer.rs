@@ -130,8 +130,8 @@ impl Default for PeerOptions {
 }
 
 /// Reason why a request has no response. The peer may have executed the request, except after
-/// [`Connect`](Self::Connect), [`AuthenticationFailed`](Self::AuthenticationFailed), [`WrongNode`](Self::WrongNode),
-/// [`Unsupported`](Self::Unsupported) and [`Encode`](Self::Encode).
+/// [`Connect`](Self::Connect), [`AuthenticationFailed`](Self::AuthenticationFailed),
+/// [`WrongNode`](Self::WrongNode), [`Unsupported`](Self::Unsupported) and [`Encode`](Self::Encode).
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     /// The connection could not be established.
@@ -311,10 +311,10 @@ impl Peer {
         let Inner { target, options, .. } = &*self.0;
         let is_deposed = || options.network.has_lost_role(target.id, link.and_then(|link| link.epoch));
         let mut transferred = link.map(|link| link.meter.read()).unwrap_or_default();
-        let mut patience = ProgressTimeout::new(limit);
+        let mut timeout = ProgressTimeout::new(limit);
         loop {
-            patience.wait(|| link.map_or(0, |link| link.meter.progress(&mut transferred))).await;
-            if patience.is_over() || (patience.used() >= DEPOSED_TIMEOUT && is_deposed()) {
+            timeout.wait(|| link.map_or(0, |link| link.meter.progress(&mut transferred))).await;
+            if timeout.is_over() || (timeout.used() >= DEPOSED_TIMEOUT && is_deposed()) {
                 return;
             }
         }

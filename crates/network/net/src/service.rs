@@ -62,14 +62,14 @@ pub enum CallOutcome {
 }
 
 impl CallOutcome {
-    /// Replaces the future of an [`CallOutcome::Later`]. Other outcomes are returned unchanged.
+    /// Replaces the future of a [`CallOutcome::Later`]. Other outcomes are returned unchanged.
     pub(crate) fn map_later(
         self,
         change: impl FnOnce(BoxFuture<'static, Option<Frame>>) -> BoxFuture<'static, Option<Frame>>,
     ) -> Self {
         match self {
-            Self::Later { answer, retained_bytes: holds, next } => {
-                Self::Later { answer: change(answer), retained_bytes: holds, next }
+            Self::Later { answer, retained_bytes, next } => {
+                Self::Later { answer: change(answer), retained_bytes, next }
             }
             other => other,
         }
@@ -111,8 +111,8 @@ pub trait FrameService: Send + Sync + 'static {
     /// Called when a connection is ready for requests. With TLS, that is after the handshake.
     fn open(&self, connection: ConnectionInfo) -> Self::Session;
 
-    /// True once the client has authenticated. Until then, [`Limits::auth_timeout`] limits the lifetime of the
-    /// connection.
+    /// True once the client has authenticated. Until then, [`Limits::auth_timeout`] limits the lifetime of
+    /// the connection.
     fn is_authenticated(&self, session: &Self::Session) -> bool {
         let _ = session;
         true
@@ -158,9 +158,9 @@ pub trait FrameService: Send + Sync + 'static {
     fn work(&self, session: &Self::Session, frame: &Bytes) -> WorkClass;
 
     /// Handles a complete frame, given without its length prefix. The calls for one session are made in order
-    /// of arrival, and never concurrently. After [`NextRequest::WhenAnswered`], the next call is made once the
-    /// response has been sent. If its [`WorkClass`] is quick, the call must not block, except to write to local
-    /// files.
+    /// of arrival, and never concurrently. After [`NextRequest::WhenAnswered`], the next call is made once
+    /// the response has been sent. If its [`WorkClass`] is quick, the call must not block, except to write to
+    /// local files.
     fn call(&self, session: &mut Self::Session, frame: Bytes) -> CallOutcome;
 }
 

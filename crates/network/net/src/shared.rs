@@ -23,8 +23,8 @@ use crate::{
 };
 
 /// Maximum number of concurrent calls of one kind on a listener. Further calls wait without occupying a
-/// thread. For TLS handshakes, `WorkClass::Large` and `WorkClass::Cluster`, the limit is the number of workers if that
-/// is higher.
+/// thread. For TLS handshakes, `WorkClass::Large` and `WorkClass::Cluster`, the limit is the number of
+/// workers if that is higher.
 pub(crate) const BLOCKING_MAX: usize = 4;
 /// Time after which a large or long call releases its permit even if it is still running. Otherwise a few
 /// calls that wait for a hung disk would block all others.

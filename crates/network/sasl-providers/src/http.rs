@@ -16,7 +16,7 @@ const MAX_BYTES: usize = 1 << 20;
 const SHOWN: usize = 200;
 
 /// Content of a POST request.
-pub(crate) struct Form<'a> {
+pub(crate) struct PostBody<'a> {
     /// Value of the header `Authorization`.
     pub(crate) authorization: &'a str,
     /// The URL-encoded form fields.
@@ -31,13 +31,13 @@ pub(crate) async fn request(
     address: &HttpUrl,
     tls: &TlsConfig,
     timeouts: HttpTimeouts,
-    form: Option<Form<'_>>,
+    form: Option<PostBody<'_>>,
 ) -> Result<Vec<u8>, String> {
     let url = url(address);
     let client = client(address.is_encrypted.then(|| tls.clone()), timeouts).await?;
     let request = match form {
         None => client.get(url),
-        Some(Form { authorization, body }) => client
+        Some(PostBody { authorization, body }) => client
             .post(url)
             .header(header::AUTHORIZATION, authorization)
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")

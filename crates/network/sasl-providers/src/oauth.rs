@@ -8,7 +8,7 @@ use ottla_security_core::sasl::{KeySet, token_expiry, token_in_response, unsigne
 use ottla_types::{Clock, Millis};
 use tokio::{sync::Mutex, time::Instant};
 
-use crate::http::{self, Form};
+use crate::http::{self, PostBody};
 
 /// Loads the keys (JWKS) with which the signatures of client tokens are verified.
 ///
@@ -120,7 +120,7 @@ async fn fetch(provider: &TokenProvider) -> Result<String, String> {
     let authorization = format!("Basic {}", BASE64_STANDARD.encode(format!("{id}:{secret}")));
     let scope = provider.scope.as_ref().map_or(String::new(), |scope| format!("&scope={}", encode(scope)));
     let body = format!("grant_type=client_credentials{scope}");
-    let form = Form { authorization: &authorization, body: &body };
+    let form = PostBody { authorization: &authorization, body: &body };
     let response = http::request(&provider.address, &provider.tls, provider.timeouts, Some(form)).await?;
     token_in_response(&response)
 }

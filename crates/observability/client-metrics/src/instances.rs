@@ -7,7 +7,7 @@ use ottla_types::{ErrorCode, Millis};
 use uuid::Uuid;
 
 use crate::{
-    Counts, Push, codec,
+    Push, TelemetryCounts, codec,
     lru::LruMap,
     subscriptions::{Client, ClientSubscription, Subscriptions},
 };
@@ -108,9 +108,9 @@ impl Instances {
         self.clients.remove(id);
     }
 
-    pub(crate) fn counts(&self, now: Millis) -> Counts {
+    pub(crate) fn counts(&self, now: Millis) -> TelemetryCounts {
         let instances = self.clients.values().filter(|instance| now <= instance.expires).count();
-        Counts { instances, unknown_subscriptions: self.unknown_subscriptions }
+        TelemetryCounts { instances, unknown_subscriptions: self.unknown_subscriptions }
     }
 
     /// Returns the state of a client. Creates it for a new client, and after a change of the subscriptions.

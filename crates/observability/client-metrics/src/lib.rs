@@ -56,7 +56,7 @@ pub struct Push<'a> {
 
 /// Counters of telemetry requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct TelemetryCounts {
     /// Clients that have sent a request recently.
     pub instances: usize,
     /// Pushes with an outdated subscription id.
@@ -152,7 +152,7 @@ impl Telemetry {
 
     /// Returns the counters.
     #[must_use]
-    pub fn counts(&self, now: Millis) -> Counts {
+    pub fn counts(&self, now: Millis) -> TelemetryCounts {
         self.instances.lock().counts(now)
     }
 }

@@ -128,7 +128,10 @@ fn lets_client_ask_at_once_when_subscription_is_unknown() {
     let setting = Setting::new(10);
     let (id, wanted) = setting.subscribe(Uuid::nil(), 0).expect("accepted");
     assert_eq!(setting.push(id, empty(wanted.id ^ 1), 1), Err(ErrorCode::UNKNOWN_SUBSCRIPTION_ID));
-    assert_eq!(setting.telemetry.counts(Millis(1)), Counts { instances: 1, unknown_subscriptions: 1 });
+    assert_eq!(
+        setting.telemetry.counts(Millis(1)),
+        TelemetryCounts { instances: 1, unknown_subscriptions: 1 }
+    );
     assert!(setting.subscribe(id, 2).is_ok());
     assert!(setting.subscribe(id, 3).is_err());
     let later = 300_001;

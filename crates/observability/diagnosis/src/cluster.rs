@@ -1,11 +1,11 @@
 //! Findings on controllers, brokers, disks and the network.
 
-use ottla_report::{LogDirReport, network, part};
+use ottla_report::{LogDirReport, network, section};
 use ottla_types::NodeId;
 
 use crate::{
     ClusterSnapshot, Finding, QuorumState,
-    Severity::{self, Fault, Good, Note, Unknown, Warning},
+    Severity::{self, Critical, Good, Note, Unknown, Warning},
     SuggestedAction,
     text::count,
 };
@@ -56,7 +56,7 @@ impl BrokerState {
         match self {
             Self::Running => Good,
             Self::Cordoned => Note,
-            Self::Silent | Self::Fenced | Self::Down => Fault,
+            Self::Silent | Self::Fenced | Self::Down => Critical,
         }
     }
 }
@@ -65,7 +65,7 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let mut found = of_quorum(&snapshot.controllers);
     let mut ids: Vec<_> = snapshot.brokers.iter().map(|broker| broker.id).collect();
     // A broker that is not registered can still have replicas.
-    ids.extend(snapshot.layout.iter().flat_map(|layout| &layout.shares).map(|share| share.0));
+    ids.extend(snapshot.layout.iter().flat_map(|layout| &layout.replica_counts).map(|share| share.0));
     ids.sort_unstable();
     ids.dedup();
     found.extend(ids.into_iter().filter_map(|id| of_broker(snapshot, id)));
@@ -79,7 +79,7 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     found.extend(
         problems.map(|problem| Finding::new(Warning, "network", problem.evidence).remedy(problem.remedy)),
     );
-    let lacks_disks = snapshot.reports.values().any(|report| report.denied & part::DISKS != 0);
+    let lacks_disks = snapshot.reports.values().any(|report| report.denied & section::DISKS != 0);
     if lacks_disks || matches!(snapshot.controllers, QuorumState::Denied) {
         found.push(hidden("the disks and the quorum", "the cluster"));
     }
@@ -132,7 +132,7 @@ fn of_quorum(controllers: &QuorumState) -> Vec<Finding> {
         }
         QuorumState::Denied => Vec::new(),
         QuorumState::Silent => vec![
-            Finding::new(Fault, "no controller", "No active controller answers, so no leader can change.")
+            Finding::new(Critical, "no controller", "No active controller answers, so no leader can change.")
                 .remedy("Start a majority of the quorum's voters. If they run, check the network."),
         ],
     }
@@ -183,12 +183,13 @@ pub fn disk_finding(broker: NodeId, disk: &LogDirReport) -> Option<Finding> {
         Finding::new(severity, kind, format!("Log directory {} of broker {broker}: {kind}.", disk.path))
     };
     Some(if disk.hangs {
-        found(Fault, "not answering").remedy("Check the disk. Its replicas recover when it responds.")
+        found(Critical, "not answering").remedy("Check the disk. Its replicas recover when it responds.")
     } else if disk.is_offline {
-        found(Fault, "failed").remedy("Replace the disk, and restart the broker.")
+        found(Critical, "failed").remedy("Replace the disk, and restart the broker.")
     } else if disk.is_full {
-        found(Fault, "full").remedy("Writes are refused. Lower the retention of large topics, or purge them.")
-    } else if disk.damaged_replicas > 0 {
+        found(Critical, "full")
+            .remedy("Writes are refused. Lower the retention of large topics, or purge them.")
+    } else if disk.corrupt_replicas > 0 {
         found(Warning, "corrupt").remedy("The repair needs other replicas: start them. Check the disk.")
     } else if disk.used().is_some_and(|used| used >= NEARLY_FULL) {
         found(Warning, "nearly full")

@@ -6,7 +6,7 @@ use ottla_types::{NodeId, TopicPartition};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// Something is out of service.
-    Fault,
+    Critical,
     /// Something is lagging or at risk.
     Warning,
     /// Information is missing, so anything may be wrong.

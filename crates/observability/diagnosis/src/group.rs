@@ -14,7 +14,7 @@ pub use position::{Age, Position};
 
 use crate::{
     ClusterSnapshot, Finding,
-    Severity::{Fault, Good, Note, Unknown, Warning},
+    Severity::{Critical, Good, Note, Unknown, Warning},
     SuggestedAction, cluster,
     text::{count, duration, number},
 };
@@ -99,7 +99,7 @@ impl<'a> GroupIndex<'a> {
     #[must_use]
     pub fn positions(&self, group: &'a GroupLag) -> Vec<Position<'a>> {
         let mut positions = Vec::new();
-        for (topic, places) in &group.places {
+        for (topic, places) in &group.positions {
             let logs = self.snapshot.logs.get(topic);
             let is_topic_read = places.iter().any(|place| place.is_assigned);
             for mut place in places.iter().copied() {
@@ -143,7 +143,7 @@ impl<'a> GroupIndex<'a> {
             id: group.id.clone(),
             kind: group.kind.clone(),
             members: group.members,
-            topics: group.places.iter().map(|(topic, _)| topic.clone()).collect(),
+            topics: group.positions.iter().map(|(topic, _)| topic.clone()).collect(),
             is_lag_complete: is_all && positions.iter().all(|position| position.lag().is_some()),
             lag,
             age,
@@ -183,7 +183,8 @@ impl<'a> GroupIndex<'a> {
 
     /// True if several share groups write their dead letters to this topic.
     fn is_shared(&self, topic: &str) -> bool {
-        let mut of_others = self.snapshot.reports.values().flat_map(|report| &report.other_letter_topics);
+        let mut of_others =
+            self.snapshot.reports.values().flat_map(|report| &report.other_dead_letter_topics);
         self.writers.get(topic).is_some_and(|writers| writers.len() > 1) || of_others.any(|it| it == topic)
     }
 
@@ -264,7 +265,7 @@ fn of_coordinator(group: &GroupLag, positions: &[Position<'_>]) -> Vec<Finding> 
     };
     let commits = (group.cannot_commit && group.members > 0).then(|| {
         let evidence = "The group's partition of __consumer_offsets is below min.insync.replicas.";
-        Finding::new(Fault, "cannot commit", evidence)
+        Finding::new(Critical, "cannot commit", evidence)
             .remedy("Commits and joins fail. Start the brokers of the missing replicas.")
     });
     let assignment = group.lacks_assignment.then(|| {
@@ -284,7 +285,7 @@ fn growth(group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
         return None;
     }
     let evidence = format!("The lag has kept growing for minutes, with {}.", count(group.members, "member"));
-    let partitions = group.places.iter().map(|(_, places)| places.len()).max().unwrap_or(0);
+    let partitions = group.positions.iter().map(|(_, places)| places.len()).max().unwrap_or(0);
     Some(Finding::new(Warning, "falling behind", evidence).remedy(
         if group.is_queue() || group.members < partitions {
             "Check the members and their quotas. If they work, more members can share the load."

@@ -8,7 +8,7 @@ use ottla_types::{FirstFew, UNCLEAN_ELECTION_COMMAND, is_protected_topic};
 
 use crate::{
     ClusterSnapshot, Finding, Severity,
-    Severity::{Fault, Note, Unknown, Warning},
+    Severity::{Critical, Note, Unknown, Warning},
     SuggestedAction,
     text::{count, number},
 };
@@ -57,11 +57,11 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
         let unknown = Finding::new(Unknown, "partitions unknown", "No broker describes the partitions.");
         return vec![unknown.remedy("Check the load and the logs of the brokers.")];
     };
-    let offline = all_with(snapshot, PartitionCondition::Offline, Fault, "offline", "without a leader");
+    let offline = all_with(snapshot, PartitionCondition::Offline, Critical, "offline", "without a leader");
     let blocked = all_with(
         snapshot,
         PartitionCondition::BelowMinimum,
-        Fault,
+        Critical,
         "below minimum",
         "below min.insync.replicas",
     );
@@ -80,7 +80,7 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     });
     let found = [
         offline.map(|mut it| {
-            it.evidence.extend(waits(snapshot));
+            it.evidence.extend(leaderless(snapshot));
             it.remedy(&format!(
                 "Reads and writes fail. Start the brokers of their replicas, and restore any files that their logs \
                  report as lost. If a broker or its data is lost for good, `{UNCLEAN_ELECTION_COMMAND}` elects the \
@@ -97,11 +97,11 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
 
 /// Describes the available logs of the first few partitions without a leader, to show which records an
 /// unclean election would discard. Each sentence begins with a space.
-fn waits(snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
+fn leaderless(snapshot: &ClusterSnapshot) -> impl Iterator<Item = String> {
     let mut by_partition = BTreeMap::<_, Vec<_>>::new();
     for (broker, report) in &snapshot.reports {
         report
-            .waits
+            .leaderless
             .iter()
             .for_each(|wait| by_partition.entry(wait.rank()).or_default().push((broker, wait)));
     }

@@ -69,7 +69,7 @@ impl ClusterSnapshot {
     /// Returns the number of replicas on a broker.
     #[must_use]
     pub fn replicas_on(&self, id: NodeId) -> Option<usize> {
-        let layout = self.layout.as_ref().filter(|layout| !layout.hides_shares)?;
-        Some(layout.shares.iter().find(|share| share.0 == id).map_or(0, |share| share.1))
+        let layout = self.layout.as_ref().filter(|layout| !layout.hides_replica_counts)?;
+        Some(layout.replica_counts.iter().find(|share| share.0 == id).map_or(0, |share| share.1))
     }
 }

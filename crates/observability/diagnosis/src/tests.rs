@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use ottla_balancer_core::Quorum;
 use ottla_report::{
-    GroupLag, QueueLimit, Report, SharePartitionReport, TopicState, part,
+    GroupLag, QueueLimit, Report, SharePartitionReport, TopicState,
     progress::{GroupPosition, NextRecord, OffsetMovement, ProbeResult},
+    section,
 };
 
 use super::*;
@@ -14,9 +15,9 @@ use super::*;
 /// Returns a healthy broker with one group. The group is at offset 5 of 9.
 fn snapshot(next: NextRecord, motion: OffsetMovement) -> ClusterSnapshot {
     let place = GroupPosition { partition: 0, leader: 1, offset: 5, is_assigned: true, motion };
-    let places = vec![("t".into(), vec![place])];
+    let positions = vec![("t".into(), vec![place])];
     let group =
-        GroupLag { id: "g".into(), state: "Stable".into(), members: 1, places, ..GroupLag::default() };
+        GroupLag { id: "g".into(), state: "Stable".into(), members: 1, positions, ..GroupLag::default() };
     let log = ProbeResult { stable: 9, end: 9, next, ..ProbeResult::default() };
     ClusterSnapshot {
         brokers: vec![Broker { id: 1, ..Broker::default() }],
@@ -50,7 +51,7 @@ fn is_not_healthy_when_any_part_is_unknown() {
         |it| it.controllers = QuorumState::Silent,
         |it| it.controllers = QuorumState::Denied,
         |it| it.brokers[0].is_kafka_only = true,
-        |it| report(it).denied = part::DISKS,
+        |it| report(it).denied = section::DISKS,
         |it| report(it).lacks_groups = true,
         |it| report(it).lacks_coordinator = true,
         |it| report(it).hides_groups = true,
@@ -165,7 +166,7 @@ fn offers_no_removal_when_replicas_are_hidden() {
     let mut snapshot = snapshot(NextRecord::Nothing, OffsetMovement::Moves);
     snapshot.brokers.push(Broker { id: 2, is_fenced: true, ..Broker::default() });
     assert_eq!(Diagnosis::of(&snapshot).cluster[0].step, Some(SuggestedAction::Unregister(2)));
-    snapshot.layout = Some(Report { hides_shares: true, ..Report::default() });
+    snapshot.layout = Some(Report { hides_replica_counts: true, ..Report::default() });
     assert_eq!(Diagnosis::of(&snapshot).cluster[0].step, Some(SuggestedAction::Drain(2)));
 }
 
@@ -198,7 +199,7 @@ fn offers_a_drain_only_when_enough_brokers_remain() {
         let mut snapshot = snapshot(NextRecord::Nothing, OffsetMovement::Moves);
         snapshot.brokers.push(Broker { id: 2, is_fenced: true, ..Broker::default() });
         let states = vec![TopicState { replicas, ..TopicState::default() }];
-        snapshot.layout = Some(Report { states, shares: vec![(2, 1, 0)], ..Report::default() });
+        snapshot.layout = Some(Report { states, replica_counts: vec![(2, 1, 0)], ..Report::default() });
         let finding = Diagnosis::of(&snapshot).cluster.remove(0);
         assert_eq!((finding.remedy.contains("drain"), finding.step), (step.is_some(), step));
     }

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_client_metrics::{ClientMetrics, Counts, Metric};
+use ottla_client_metrics::{ClientMetrics, Metric, TelemetryCounts};
 use ottla_metrics::{Labels, MetricsWriter};
 
 /// Writes the page.
@@ -35,7 +35,7 @@ pub(crate) fn write(mut text: MetricsWriter, clients: &[Arc<ClientMetrics>]) {
 }
 
 /// Writes the broker's own metrics about telemetry.
-pub(crate) fn write_counts(text: &mut MetricsWriter, counts: Counts) {
+pub(crate) fn write_counts(text: &mut MetricsWriter, counts: TelemetryCounts) {
     text.gauge(
         "kafka_server_client_metrics_instance_count",
         "Clients that ask for subscriptions or push metrics",

@@ -9,7 +9,7 @@ use std::{
 
 use ottla_diagnosis::OffsetTracker;
 use ottla_metadata::Image;
-use ottla_metrics::{Flow, Histogram, QUANTILES, RequestLatencies};
+use ottla_metrics::{Histogram, QUANTILES, RequestLatencies, TopicCounter};
 use ottla_report::{HISTORY_SECONDS, LoadSample, Report, SAMPLE_SECONDS};
 use ottla_service::Task;
 
@@ -36,7 +36,7 @@ pub(crate) struct History {
 
 /// Counters at one time.
 #[derive(Clone, Copy, Default)]
-struct Counts {
+struct CounterSnapshot {
     at: Duration,
     bytes: [u64; 2],
     /// Answered requests of Produce and Fetch.
@@ -118,17 +118,17 @@ impl Exporter {
         }
     }
 
-    fn counts(&self, broker: &Broker) -> Counts {
+    fn counts(&self, broker: &Broker) -> CounterSnapshot {
         let (_, traffic) = broker.replicas.traffic();
         let answered = |name| self.node.metrics.requests.api(name).versions().map(|(_, count)| count).sum();
-        Counts {
+        CounterSnapshot {
             at: self.node.clock.monotonic(),
-            bytes: [Flow::BytesIn, Flow::BytesOut].map(|flow| traffic.get(flow)),
+            bytes: [TopicCounter::BytesIn, TopicCounter::BytesOut].map(|counter| traffic.get(counter)),
             requests: ["Produce", "Fetch"].map(answered),
         }
     }
 
-    fn sample(&self, time: u32, before: &Counts, now: &Counts) -> LoadSample {
+    fn sample(&self, time: u32, before: &CounterSnapshot, now: &CounterSnapshot) -> LoadSample {
         let seconds = now.at.saturating_sub(before.at).as_secs_f32().max(0.001);
         let [bytes_in, bytes_out] =
             [0, 1].map(|at| now.bytes[at].saturating_sub(before.bytes[at]) as f32 / seconds);
@@ -142,11 +142,11 @@ impl Exporter {
         LoadSample { time, bytes_in, bytes_out, produce_ms, fetch_ms, ..LoadSample::default() }
     }
 
-    fn note_motions(&self, groups: &Groups, report: &Report) {
+    fn record_offsets(&self, groups: &Groups, report: &Report) {
         let now = self.node.clock.monotonic();
         let motions = &mut self.history.lock().motions;
         motions.expire(now);
-        groups.note_motions(motions, now);
+        groups.record_offsets(motions, now);
         for queue in report.queues.iter().filter(|queue| queue.load_error.is_none()) {
             motions.note((&queue.group, &queue.topic, queue.partition), queue.start, queue.lag > 0, now);
         }
@@ -159,7 +159,7 @@ impl Exporter {
         let lacks_queues = broker.deliveries.may_lack_queues();
         let mut described = self.add_groups(&mut report, broker, None).await;
         described.skip_markers(broker).await;
-        self.note_motions(&described, &report);
+        self.record_offsets(&described, &report);
         sample.lacks_groups = report.lacks_groups || has_offline_partition(&broker.replicas.image());
         let partial = described.with_unknown_lag();
         sample.lacks_groups |= !partial.is_empty();

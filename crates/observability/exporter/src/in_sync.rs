@@ -14,7 +14,7 @@ use crate::Exporter;
 const SHOWN_PARTITIONS: usize = 5;
 
 /// A partition with the name of its topic and its index.
-type Named<'a> = (&'a str, i32, &'a Partition);
+type NamedPartition<'a> = (&'a str, i32, &'a Partition);
 
 impl Exporter {
     /// Returns one sentence for each thing that `/health/in-sync` waits for.
@@ -72,7 +72,7 @@ fn of_controller(has_caught_up: bool, awaits_vote: bool) -> Option<&'static str>
 fn of_broker(
     own: Option<&BrokerRegistration>,
     epoch: i64,
-    partitions: &mut dyn Iterator<Item = Named<'_>>,
+    partitions: &mut dyn Iterator<Item = NamedPartition<'_>>,
 ) -> Vec<String> {
     // Older metadata still shows the ISRs from before the restart. The broker must also be unfenced, because
     // until then even the partitions that it could lead have no leader, and would be skipped below.

@@ -10,7 +10,7 @@
 //! | `tls` | revocation lists |
 //! | `topics` | traffic by topic |
 //! | `partitions` | logs, replicas, ISRs |
-//! | `running` | running brokers, even without an active controller |
+//! | `liveness` | running brokers, even without an active controller |
 //! | `groups` | groups of all types, and their lag |
 //! | `shares` | deliveries to share groups |
 //! | `coordinators` | partitions of group and transaction coordinators |

@@ -19,9 +19,9 @@ const OF_DIRS: [DirMetric; 10] = [
     ("background_throttle_seconds_total", "Time that background I/O was throttled", |dir| {
         Some(dir.throttled_seconds)
     }),
-    ("corruption_found_total", "Corrupt ranges that were found", |dir| Some(dir.damage_found as f64)),
+    ("corruption_found_total", "Corrupt ranges that were found", |dir| Some(dir.corruption_found as f64)),
     ("corruption_repaired_total", "Corrupt ranges that were repaired", |dir| {
-        Some(dir.damage_repaired as f64)
+        Some(dir.corruption_repaired as f64)
     }),
 ];
 
@@ -54,7 +54,7 @@ pub(crate) fn write_dirs(text: &mut MetricsWriter, replicas: &ReplicaManager) {
     }
     write_slow_calls(text, &dirs);
     text.gauge("ottla_replicas_corrupt", "Replicas with corrupt batches that are not repaired yet")
-        .value(dirs.iter().map(|dir| dir.damaged_replicas).sum::<usize>());
+        .value(dirs.iter().map(|dir| dir.corrupt_replicas).sum::<usize>());
 }
 
 fn write_slow_calls(text: &mut MetricsWriter, dirs: &[DirStatus]) {

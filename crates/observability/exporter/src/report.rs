@@ -8,7 +8,7 @@ use std::{collections::HashSet, sync::Arc};
 use futures::future::BoxFuture;
 use ottla_replica_manager::{HostedTopic, ReplicaManager, WaitingReplica};
 use ottla_report::{
-    LeaderlessReplica, LogDirReport, MAX_LEADERLESS_REPLICAS, Report, TopicUsage, part, progress::Probe,
+    LeaderlessReplica, LogDirReport, MAX_LEADERLESS_REPLICAS, Report, TopicUsage, progress::Probe, section,
 };
 pub(crate) use states::is_below_minimum;
 
@@ -30,26 +30,26 @@ impl Exporter {
         Box::pin(async move {
             let mut report = Report::default();
             let wants = move |part| parts & part != 0;
-            if wants(part::DECISIONS) {
+            if wants(section::DECISIONS) {
                 report.decisions = self.node.metrics.decisions.all();
             }
             let Some(broker) = self.broker.get() else { return report };
             let _place = self.reporting.acquire().await;
-            if wants(part::GROUPS) {
+            if wants(section::GROUPS) {
                 let groups = self.add_groups(&mut report, broker, name.as_deref()).await;
-                if wants(part::POSITIONS) {
+                if wants(section::POSITIONS) {
                     // A node without a console only starts sampling when the first diagnosis is requested.
                     self.start_history();
                     groups.add_positions(&mut report, broker).await;
                 }
             }
-            if wants(part::SAMPLES) {
+            if wants(section::SAMPLES) {
                 report.samples.extend(&self.history.lock().samples);
             }
-            if wants(part::DISKS) {
+            if wants(section::DISKS) {
                 report.disks = disks(&broker.replicas);
             }
-            let running = if wants(part::STATES) { Some(self.running(broker).await) } else { None };
+            let running = if wants(section::STATES) { Some(self.running(broker).await) } else { None };
             // Visiting every partition can take long enough to block a runtime worker.
             let exporter = self.clone();
             let completed = tokio::task::spawn_blocking(move || {
@@ -57,16 +57,16 @@ impl Exporter {
                 if let Some(running) = running {
                     states::add(&mut report, &broker.replicas, &running);
                 }
-                if wants(part::DISKS) {
-                    report.waits = waits(&broker.replicas);
+                if wants(section::DISKS) {
+                    report.leaderless = leaderless(&broker.replicas);
                 }
-                if wants(part::TOPICS) {
+                if wants(section::TOPICS) {
                     report.topics = exporter.topics(broker, name.as_deref());
                 }
-                if wants(part::OPEN_TRANSACTIONS) {
-                    report.undecided = partitions_with_open_transactions(&broker.replicas);
+                if wants(section::OPEN_TRANSACTIONS) {
+                    report.open_transactions = partitions_with_open_transactions(&broker.replicas);
                 }
-                if wants(part::GROUPS) {
+                if wants(section::GROUPS) {
                     exporter.add_history(&mut report, name.as_deref());
                 }
                 report.logs = probes::answer(&broker.replicas, &probes, &*exporter.node.clock);
@@ -91,7 +91,7 @@ impl Exporter {
                 false => of_others.extend(queue.dead_letter_topic),
             }
         }
-        report.other_letter_topics.extend(of_others);
+        report.other_dead_letter_topics.extend(of_others);
         groups
     }
 
@@ -104,8 +104,8 @@ impl Exporter {
         for group in report.groups.iter_mut().filter(|group| !group.is_queue()) {
             group.grows =
                 history.grows(&group.id) || (group.members == 0 && history.is_left_unread(&group.id));
-            for (topic, places) in &mut group.places {
-                for place in places {
+            for (topic, positions) in &mut group.positions {
+                for place in positions {
                     place.motion = history.motions.of((&group.id, topic, place.partition), place.offset, now);
                 }
             }
@@ -136,17 +136,17 @@ impl Exporter {
     }
 }
 
-fn waits(replicas: &ReplicaManager) -> Vec<LeaderlessReplica> {
+fn leaderless(replicas: &ReplicaManager) -> Vec<LeaderlessReplica> {
     let reported = |WaitingReplica { name, absent, log }| LeaderlessReplica {
         topic: name.topic.to_string(),
         partition: name.partition,
         absent,
         log,
     };
-    let mut waits: Vec<_> = replicas.leaderless_replicas().into_iter().map(reported).collect();
-    waits.sort_by_cached_key(LeaderlessReplica::rank);
-    waits.truncate(MAX_LEADERLESS_REPLICAS);
-    waits
+    let mut leaderless: Vec<_> = replicas.leaderless_replicas().into_iter().map(reported).collect();
+    leaderless.sort_by_cached_key(LeaderlessReplica::rank);
+    leaderless.truncate(MAX_LEADERLESS_REPLICAS);
+    leaderless
 }
 
 fn disks(replicas: &ReplicaManager) -> Vec<LogDirReport> {
@@ -163,9 +163,9 @@ fn disks(replicas: &ReplicaManager) -> Vec<LogDirReport> {
             hangs: dir.hangs,
             is_cordoned: replicas.is_dir_cordoned(&path),
             scrub_progress: dir.scrub_progress,
-            damage_found: dir.damage_found,
-            damage_repaired: dir.damage_repaired,
-            damaged_replicas: dir.damaged_replicas,
+            corruption_found: dir.corruption_found,
+            corruption_repaired: dir.corruption_repaired,
+            corrupt_replicas: dir.corrupt_replicas,
             ..disk
         }
     };

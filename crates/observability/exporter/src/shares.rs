@@ -39,7 +39,7 @@ fn order(queue: &QueueStatus) -> (&str, &str, i32) {
 
 /// Converts the status of a share partition to its form in a report.
 pub(crate) fn reported(queue: QueueStatus) -> SharePartitionReport {
-    let Backlog { progress, start, lag, oldest_ms, open_transaction_offset: undecided_from } = queue.backlog;
+    let Backlog { progress, start, lag, oldest_ms, open_transaction_offset } = queue.backlog;
     let QueueProgress { settings, numbers, obstacles, dead_letter_error, write_error, .. } = progress;
     SharePartitionReport {
         group: queue.key.group.to_string(),
@@ -65,7 +65,7 @@ pub(crate) fn reported(queue: QueueStatus) -> SharePartitionReport {
             WindowLimit::Waiting => QueueLimit::Waiting,
             WindowLimit::Memory => QueueLimit::Memory,
         }),
-        undecided_from,
+        open_transaction_offset,
         dead_letter_topic: settings.dead_letters.as_ref().map(|letters| letters.topic.to_string()),
         dead_letters: queue.dead_letters,
         dead_letter_error,

@@ -20,9 +20,9 @@ const COUNTERS: [(&str, &str); 10] = [
 ];
 
 /// Name, help text and value of a gauge.
-type Measure = (&'static str, &'static str, fn(&Progress) -> u64);
+type GaugeSpec = (&'static str, &'static str, fn(&Progress) -> u64);
 
-const MEASURES: [Measure; 8] = [
+const GAUGES: [GaugeSpec; 8] = [
     (
         "kafka_server_brokertopicmetrics_remotecopylagbytes",
         "Bytes of sealed segments that await upload",
@@ -68,7 +68,7 @@ pub(crate) fn write(text: &mut MetricsWriter, tiering: &Tiering, detail: Detail)
     let topics = tiering.progress();
     let total = topics.values().copied().fold(Progress::default(), Progress::and);
     let topics = if has_topics { topics } else { Default::default() };
-    for (name, help, value) in MEASURES {
+    for (name, help, value) in GAUGES {
         let mut family = text.gauge(name, help);
         family.value(value(&total));
         for (topic, progress) in &topics {

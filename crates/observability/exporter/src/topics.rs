@@ -2,22 +2,22 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use ottla_metrics::{Flow, Labels, MetricsWriter, Rates, Traffic};
+use ottla_metrics::{Labels, MetricsWriter, Rates, TopicCounter, Traffic};
 use ottla_replica_manager::ReplicaManager;
 
 use crate::Detail;
 
 /// Kinds of traffic that are also exported as rates, because kafka-ui shows them.
-const RATED: [Flow; 3] = [Flow::BytesIn, Flow::BytesOut, Flow::MessagesIn];
+const RATED: [TopicCounter; 3] = [TopicCounter::BytesIn, TopicCounter::BytesOut, TopicCounter::MessagesIn];
 
 /// Kinds of traffic that Kafka shows only for the whole broker.
-const BROKER_ONLY: [Flow; 6] = [
-    Flow::ReplicationBytesIn,
-    Flow::ReplicationBytesOut,
-    Flow::InvalidMessageCrcRecords,
-    Flow::InvalidOffsetOrSequenceRecords,
-    Flow::NoKeyCompactedTopicRecords,
-    Flow::InvalidMagicNumberRecords,
+const BROKER_ONLY: [TopicCounter; 6] = [
+    TopicCounter::ReplicationBytesIn,
+    TopicCounter::ReplicationBytesOut,
+    TopicCounter::InvalidMessageCrcRecords,
+    TopicCounter::InvalidOffsetOrSequenceRecords,
+    TopicCounter::NoKeyCompactedTopicRecords,
+    TopicCounter::InvalidMagicNumberRecords,
 ];
 
 /// Names of the averages in [`Rates`].
@@ -52,27 +52,27 @@ impl TopicRates {
         let (mut topics, all) = replicas.traffic();
         topics.retain(|_| detail >= Detail::Topic);
         topics.sort_by(|a, b| a.name.cmp(&b.name));
-        for (flow, help) in Flow::ALL {
-            let name = format!("kafka_server_brokertopicmetrics_{flow:?}_total").to_lowercase();
+        for (counter, help) in TopicCounter::ALL {
+            let name = format!("kafka_server_brokertopicmetrics_{counter:?}_total").to_lowercase();
             let mut family = text.counter(&name, help);
-            family.value(all.get(*flow));
-            if BROKER_ONLY.contains(flow) {
+            family.value(all.get(*counter));
+            if BROKER_ONLY.contains(counter) {
                 continue;
             }
             for topic in topics.iter() {
-                family.sample(&Labels::new(&[("topic", &topic.name)]), topic.traffic.get(*flow));
+                family.sample(&Labels::new(&[("topic", &topic.name)]), topic.traffic.get(*counter));
             }
         }
         for (at, average) in AVERAGES.into_iter().enumerate() {
             let name = format!("kafka_server_BrokerTopicMetrics_{average}");
             let mut family = text.gauge(&name, "Records or bytes per second, as a moving average");
-            for (flow, rates) in RATED.iter().zip(&self.all) {
-                family.sample(&Labels::new(&[("name", &rate_name(*flow))]), rates.averages()[at]);
+            for (counter, rates) in RATED.iter().zip(&self.all) {
+                family.sample(&Labels::new(&[("name", &rate_name(*counter))]), rates.averages()[at]);
             }
             for topic in &topics {
                 let rates = self.topics.get(&topic.name).copied().unwrap_or_default();
-                for (flow, rates) in RATED.iter().zip(&rates) {
-                    let labels = Labels::new(&[("name", &rate_name(*flow)), ("topic", &topic.name)]);
+                for (counter, rates) in RATED.iter().zip(&rates) {
+                    let labels = Labels::new(&[("name", &rate_name(*counter)), ("topic", &topic.name)]);
                     family.sample(&labels, rates.averages()[at]);
                 }
             }
@@ -81,11 +81,11 @@ impl TopicRates {
 }
 
 fn update(rates: &mut [Rates; RATED.len()], traffic: &Traffic) {
-    for (rates, flow) in rates.iter_mut().zip(RATED) {
-        rates.update(traffic.get(flow));
+    for (rates, counter) in rates.iter_mut().zip(RATED) {
+        rates.update(traffic.get(counter));
     }
 }
 
-fn rate_name(flow: Flow) -> String {
-    format!("{flow:?}PerSec")
+fn rate_name(counter: TopicCounter) -> String {
+    format!("{counter:?}PerSec")
 }

@@ -8,7 +8,7 @@ use ottla_report::{LogDirReport, Report, TopicState};
 /// running.
 pub(crate) fn mark(snapshot: &mut ClusterSnapshot) {
     let Some(layout) = &snapshot.layout else { return };
-    for broker in snapshot.brokers.iter_mut().filter(|broker| layout.foreign.contains(&broker.id)) {
+    for broker in snapshot.brokers.iter_mut().filter(|broker| layout.kafka_brokers.contains(&broker.id)) {
         broker.is_kafka_only = true;
         snapshot.reports.entry(broker.id).or_default();
     }
@@ -32,7 +32,11 @@ pub fn add_kafka_brokers(snapshot: &mut ClusterSnapshot, cluster: &Cluster) {
     let brokers = &snapshot.brokers;
     snapshot.layout.get_or_insert_with(|| Report {
         states: cluster.topics.iter().map(|topic| state(cluster, brokers, topic)).collect(),
-        shares: cluster.loads().iter().map(|load| (load.broker, load.replicas, load.leaders)).collect(),
+        replica_counts: cluster
+            .loads()
+            .iter()
+            .map(|load| (load.broker, load.replicas, load.leaders))
+            .collect(),
         has_throttle: cluster.has_own_throttle(),
         ..Report::default()
     });

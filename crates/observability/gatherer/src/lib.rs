@@ -15,14 +15,14 @@ use ottla_balancer_manager::{CALL_TIMEOUT, watch_voters};
 use ottla_client::{Client, Destination, Error, Node, text};
 use ottla_codec::messages::OttlaReportRequest;
 use ottla_diagnosis::{Broker, ClusterSnapshot, QuorumState};
-use ottla_report::{Report, part};
+use ottla_report::{Report, section};
 use ottla_types::{CollectTree as _, ErrorCode, NodeId, SharedSort as _};
 use tokio::time::timeout;
 
 /// The report sections needed for findings about nodes, disks and partitions.
-pub const CLUSTER: i32 = part::STATES | part::DISKS;
+pub const CLUSTER: i32 = section::STATES | section::DISKS;
 /// The report sections needed for findings about groups.
-pub const GROUPS: i32 = part::GROUPS | part::POSITIONS;
+pub const GROUPS: i32 = section::GROUPS | section::POSITIONS;
 
 /// Timeout for a step that needs a controller or a coordinator. If it expires, the step's data stays unknown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -40,9 +40,9 @@ pub fn gather<'a>(
     Box::pin(async move {
         let mut nodes = client.cluster_with_fenced().await?.nodes;
         nodes.shared_sort_by_key(|node| node.id);
-        let wants_layout = parts & part::STATES != 0;
+        let wants_layout = parts & section::STATES != 0;
         let (reports, network) = futures::join!(
-            reports(client, &nodes, parts & !part::STATES, name),
+            reports(client, &nodes, parts & !section::STATES, name),
             client.network(if wants_layout { &nodes[..] } else { &[] }),
         );
         let broker = |it: &Node| Broker {
@@ -60,7 +60,7 @@ pub fn gather<'a>(
         if wants_layout {
             snapshot.layout = layout(client, &snapshot).await;
         }
-        if parts & part::POSITIONS != 0 {
+        if parts & section::POSITIONS != 0 {
             queues::add_stored(client, &mut snapshot, name.is_some()).await;
             logs::add(client, &mut snapshot).await;
             if name.is_some() && queues::drop_outdated(&mut snapshot) {
@@ -105,7 +105,7 @@ async fn reports(
 /// Requests the states of all topics. It prefers the broker that listed the nodes, so that both responses are
 /// based on the same metadata.
 async fn layout(client: &Client, snapshot: &ClusterSnapshot) -> Option<Report> {
-    let request = OttlaReportRequest { parts: part::STATES, ..Default::default() };
+    let request = OttlaReportRequest { parts: section::STATES, ..Default::default() };
     let ask = |to| client.report(to, request.clone(), CALL_TIMEOUT);
     match ask(Destination::Any).await {
         None => ask(Destination::Node(*snapshot.reports.keys().next()?)).await,

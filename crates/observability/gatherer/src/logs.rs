@@ -30,7 +30,7 @@ pub(crate) async fn add(client: &Client, snapshot: &mut ClusterSnapshot) {
 /// the memory.
 fn tables_for(groups: &GroupIndex<'_>) -> Logs {
     let mut counts: HashMap<&str, usize> = HashMap::new();
-    for (topic, places) in groups.listed().flat_map(|group| &group.places) {
+    for (topic, places) in groups.listed().flat_map(|group| &group.positions) {
         *counts.entry(topic).or_default() += places.len();
     }
     counts.into_iter().map(|(topic, count)| (topic.to_owned(), HashMap::with_capacity(count))).collect()

@@ -4,8 +4,8 @@ use crate::compression::{Codec, DecompressError};
 
 /// An error in the bytes of a batch of format 2.
 ///
-/// In a producer's batch, the error becomes a [`crate::BatchRejection`]. In a log file, it is a storage error of the
-/// log directory.
+/// In a producer's batch, the error becomes a [`crate::BatchRejection`]. In a log file, it is a storage error
+/// of the log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end before the batch does.

@@ -60,7 +60,7 @@ impl Batch {
         Ok(if had_room { max } else { self.header.max_timestamp })
     }
 
-    /// Passes entries to `should_continue` until it returns false. A retry with more memory passes the same entries
+    /// Passes entries to `goes_on` until it returns false. A retry with more memory passes the same entries
     /// again. Returns false if `room` refused the memory.
     fn search(
         &self,

@@ -20,8 +20,8 @@ pub struct StampedBatch {
 
 impl StampedBatch {
     /// Combines a header and a payload. Does not compute the checksum.
-    pub fn new(header: BatchHeader, rest: Bytes) -> Self {
-        Self { header, head: header.to_bytes(), payload: rest }
+    pub fn new(header: BatchHeader, payload: Bytes) -> Self {
+        Self { header, head: header.to_bytes(), payload }
     }
 
     /// Returns the size of the whole batch in bytes.

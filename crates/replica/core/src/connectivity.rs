@@ -266,10 +266,10 @@ impl Connectivity {
         let known = self.watched.get(&broker.id);
         // A dead broker would have been fenced by now, so the link to this one is broken. A restart does not
         // fix that, so its state is kept across broker epochs.
-        let is_cut =
+        let is_isolated =
             !self.has_lapsed() && known.is_some_and(|it| it.silent_ms >= 2 * self.settings.session_ms);
         let known = known.filter(|known| {
-            is_cut || (known.broker.epoch == broker.epoch && known.broker.is_fenced == broker.is_fenced)
+            is_isolated || (known.broker.epoch == broker.epoch && known.broker.is_fenced == broker.is_fenced)
         });
         let silent_ms = match known {
             Some(known) => known.silent_ms + passed,
@@ -288,7 +288,7 @@ impl Connectivity {
         };
         let is_watched = if broker.is_fenced {
             // That broker may have been unfenced since this image.
-            self.has_lapsed() || is_cut
+            self.has_lapsed() || is_isolated
         } else {
             // A silent broker is still monitored after it has lost its leaderships, so that it is not elected
             // again.

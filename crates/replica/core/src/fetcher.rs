@@ -111,7 +111,8 @@ pub enum Step {
     Wait(Option<Millis>),
     /// Request the start and end of the leader's logs of these partitions.
     ListOffsets(Vec<(TopicPartitionId, LeaderEpoch)>),
-    /// Sync the logs of these partitions, and wait for it. Report each failure with [`FetcherCore::sync_failed`].
+    /// Sync the logs of these partitions, and wait for it. Report each failure with
+    /// [`FetcherCore::sync_failed`].
     Sync(Vec<TopicPartitionId>),
     /// Fetch.
     Fetch(SessionRequest),

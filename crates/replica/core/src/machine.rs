@@ -257,9 +257,9 @@ impl Partition {
                 }
             }
             Event::FollowerFetched(fetch) => self.follower_fetched(now, &fetch, out),
-            Event::IsrAnswered { proposal: asked, answer } => {
+            Event::IsrAnswered { proposal, answer } => {
                 if let State::Leader(leader) = &mut self.state {
-                    leader.answered(&asked, answer);
+                    leader.answered(&proposal, answer);
                     self.publish_if_advanced(now, out);
                 }
             }

@@ -5,8 +5,8 @@
 //! log is intact, and only after that resyncs from it. A failed attempt is retried with a backoff.
 //!
 //! To hand over leadership, and during a resync, the replica makes itself *ineligible*
-//! ([`Repair::must_leave_isr`]): it tells the controller that its log is offline, which removes it from the ISR
-//! and prevents its election.
+//! ([`Repair::must_leave_isr`]): it tells the controller that its log is offline, which removes it from the
+//! ISR and prevents its election.
 
 mod source;
 
@@ -46,7 +46,7 @@ pub struct ReplicaStatus<'a> {
     pub min_isr: usize,
     /// True if the metadata shows that the replica has made itself ineligible.
     pub is_ineligible: bool,
-    /// True if the replica has a [`Loss`](ottla_storage_core::recovery::Loss).
+    /// True if the replica has a [`LogLoss`](ottla_storage_core::recovery::LogLoss).
     pub has_loss: bool,
     /// True if the log still has known corruption. Deleting records can remove it.
     pub has_corruption: bool,
@@ -102,7 +102,8 @@ pub enum Step {
     Wait(Millis),
     /// Copy the corrupt batches from other replicas. Then call [`Repair::copied`].
     Copy,
-    /// Verify the whole log of the given broker, using a [`SourceVerification`]. Then call [`Repair::source_read`].
+    /// Verify the whole log of the given broker, using a [`SourceVerification`]. Then call
+    /// [`Repair::source_read`].
     VerifySource(NodeId),
     /// Apply [`Event::Resync`](crate::Event::Resync).
     Resync,

@@ -48,9 +48,9 @@ struct PendingChanges {
     /// Leaders that commit nothing, because the store has refused to persist the state of their election.
     unstored: Vec<Arc<Replica>>,
     /// Pending leaders: elected replicas that may be behind remote storage.
-    pending_leader: Vec<PendingLeader>,
+    pending_leaders: Vec<PendingLeader>,
     /// New replicas that have lost records.
-    broken: Vec<Arc<Replica>>,
+    incomplete: Vec<Arc<Replica>>,
     /// New partitions of existing topics.
     added: HashSet<TopicPartitionId>,
 }
@@ -162,7 +162,7 @@ impl Hosting {
     }
 
     fn report_changes(&mut self) {
-        let PendingChanges { following, proposing, leaderless, unclean, unstored, pending_leader, .. } =
+        let PendingChanges { following, proposing, leaderless, unclean, unstored, pending_leaders, .. } =
             std::mem::take(&mut self.changes);
         if let Some(first) = unclean.first() {
             tracing::warn!(
@@ -183,7 +183,7 @@ impl Hosting {
         unstored.iter().for_each(|replica| replica.location().dir.unstored.retry_unless(false));
         proposing.into_iter().for_each(|id| self.parts.in_sync.propose(id));
         self.parts.leaderless.add(leaderless);
-        pending_leader.into_iter().for_each(|pending_leader| self.new_pending_leaders.add(pending_leader));
+        pending_leaders.into_iter().for_each(|leader| self.new_pending_leaders.add(leader));
         self.parts.replication.follow(following);
     }
 
@@ -259,7 +259,7 @@ impl Hosting {
         loaded.iter().for_each(|replica| replica.report_corruption());
         // A replica that was elected at once has cleared its loss before it was in the registry, so that
         // change is reported again.
-        for replica in self.changes.broken.drain(..) {
+        for replica in self.changes.incomplete.drain(..) {
             replica.location().dir.loss_changed(replica.id());
         }
     }
@@ -290,11 +290,11 @@ impl Hosting {
         self.create_many(topic, hosted.as_deref(), &settings);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (number, assigned) in topic.iter() {
-            let pending_leader = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
-            let pending_leader = pending_leader.filter(|replica| !self.salvage_if_elected(replica, assigned));
-            let is_new = pending_leader.is_none();
+            let existing = hosted.as_ref().and_then(|topic| topic.partition(number)).cloned();
+            let existing = existing.filter(|replica| !self.salvage_if_elected(replica, assigned));
+            let is_new = existing.is_none();
             let replica = if assigned.is_replica(registry.node) {
-                pending_leader.or_else(|| self.create(topic, &traffic, number, assigned, &settings))
+                existing.or_else(|| self.create(topic, &traffic, number, assigned, &settings))
             } else {
                 None
             };

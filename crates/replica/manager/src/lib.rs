@@ -2,9 +2,9 @@
 //!
 //! [`ReplicaManager`] is the interface. A [`Replica`] applies the pure rules of `ottla-replica-core` to a log
 //! of `ottla-storage`. An append locks the partition, validates the batches, writes once and publishes a
-//! [`PartitionView`]. A read uses the view and needs no lock that writers hold while they write. Requests with
-//! acks=all and long polls wait on shared objects, so no partition needs a task, a timer or a thread of its
-//! own.
+//! [`PartitionView`]. A read uses the view and needs no lock that writers hold while they write. Requests
+//! with acks=all and long polls wait on shared objects, so no partition needs a task, a timer or a thread of
+//! its own.
 //!
 //! The modules form layers, and each one uses only those in later rows of this table:
 //!

@@ -238,7 +238,8 @@ impl ReplicaManager {
         self.parts.connectivity.is_self_fenced()
     }
 
-    /// Returns the state behind [`has_session`](Self::has_session) and [`is_self_fenced`](Self::is_self_fenced).
+    /// Returns the state behind [`has_session`](Self::has_session) and
+    /// [`is_self_fenced`](Self::is_self_fenced).
     #[must_use]
     pub fn connectivity(&self) -> &SharedConnectivity {
         &self.parts.connectivity

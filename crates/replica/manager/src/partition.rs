@@ -61,7 +61,7 @@ type WaitingDeletions = Vec<(Offset, Arc<AckState>)>;
 /// The mutable state of a replica, behind its state lock.
 pub(crate) struct ReplicaState {
     pub(crate) partition: Partition,
-    /// `None` once the replica was removed from this broker. Readers that do not hold the `writer_lock` lock also
+    /// `None` once the replica was removed from this broker. Readers that do not hold `writer_lock` also
     /// see `None` during an append.
     pub(crate) log: Option<Log>,
     /// The copy in another log directory that will replace the log (KIP-113).
@@ -167,8 +167,9 @@ impl Replica {
         remote: RemoteHandle,
     ) -> Arc<Self> {
         let view = PartitionView::of(&partition);
-        let lacks_producers = !log.reader().corruption().is_empty();
-        let may_lack_aborts = AtomicBool::new(lacks_producers && partition.producers().has_transactions());
+        let producer_state_incomplete = !log.reader().corruption().is_empty();
+        let may_lack_aborts =
+            AtomicBool::new(producer_state_incomplete && partition.producers().has_transactions());
         let mut producer_memory = dir.producer_memory.holding();
         producer_memory.set(partition.producers().memory());
         Arc::new(Self {
@@ -203,7 +204,7 @@ impl Replica {
                 bytes_since_snapshot: 0,
                 producer_memory,
                 lacks_resync_space: false,
-                producer_state_incomplete: lacks_producers,
+                producer_state_incomplete,
             }),
             view: Mutex::new(view),
         })
@@ -236,7 +237,7 @@ impl Replica {
             .for_each(|corruption| place.dir.report_failed_read(self.id(), corruption.segment));
     }
 
-    /// Runs an operation on the log's disk, and [handles](Self::fail) its error.
+    /// Runs an operation on the log's disk, and [handles](Self::handle_storage_error) its error.
     #[must_use]
     pub(crate) fn on_disk<T>(&self, work: impl FnOnce() -> Result<T, StorageError>) -> Option<T> {
         self.location()

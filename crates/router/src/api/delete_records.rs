@@ -22,7 +22,7 @@ use crate::{
     Authorization, Handler, Reply, RequestContext,
     api::ottla_schemas::is_owned_by_registry,
     topics::topic_key::TopicKey,
-    topics::topic_ref::{TopicRef, absent},
+    topics::topic_ref::{TopicRef, not_hosted_error},
 };
 
 /// Low watermark of a response with an error.
@@ -65,7 +65,7 @@ impl DeleteRecords {
         let known = TopicRef::Name(topic).find(&image)?;
         let Some(replica) = self.replicas.topic(topic).and_then(|topic| topic.partition(partition).cloned())
         else {
-            return Err(absent(known, partition));
+            return Err(not_hosted_error(known, partition));
         };
         if is_protected_topic(topic) || is_owned_by_registry(&self.replicas, topic) {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);

@@ -22,7 +22,7 @@ state_messages! {
 }
 
 impl StateApi for DeleteShareGroupState {
-    type Question = Delete;
+    type Command = Delete;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const FAILURE: &'static str = "Unable to delete share group state";
 

@@ -20,7 +20,7 @@ use ottla_types::{ApiError, ErrorCode};
 
 use crate::{
     Authorization, Handler, Reply, RequestContext, access::denied::denied, text::message,
-    topics::topic_ref::absent,
+    topics::topic_ref::not_hosted_error,
 };
 
 pub(crate) struct DescribeProducers {
@@ -38,7 +38,7 @@ impl DescribeProducers {
         };
         let hosted = self.replicas.topic(topic);
         let Some(replica) = hosted.as_ref().and_then(|hosted| hosted.partition(partition)) else {
-            return Err(absent(known, partition).into());
+            return Err(not_hosted_error(known, partition).into());
         };
         if replica.is_offline() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR.into());

@@ -163,8 +163,8 @@ impl Handler for Envelope {
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const HAS_QUOTAS: bool = false;
 
-    /// Not `WorkClass::Long` even if the inner request is, because the connection carries the requests of many
-    /// clients.
+    /// Not `WorkClass::Long` even if the inner request is, because the connection carries the requests of
+    /// many clients.
     fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
         ottla_net::WorkClass::Large
     }

@@ -29,8 +29,8 @@ impl Handler for GetTelemetrySubscriptions {
     type Response = GetTelemetrySubscriptionsResponse;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
 
-    /// Clients interleave this request with their other requests, so it must not queue behind `WorkClass::Long`
-    /// requests.
+    /// Clients interleave this request with their other requests, so it must not queue behind
+    /// `WorkClass::Long` requests.
     fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
         ottla_net::WorkClass::Large
     }

@@ -23,7 +23,7 @@ state_messages! {
 }
 
 impl StateApi for InitializeShareGroupState {
-    type Question = Initialize;
+    type Command = Initialize;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const FAILURE: &'static str = "Unable to initialize share group state";
     const REFUSES_EMPTY_TOPICS: bool = false;

@@ -147,22 +147,16 @@ impl ListOffsets {
                 } else if let Some(query) = query(partition.timestamp, version) {
                     match hosted.as_ref().and_then(|hosted| hosted.partition(index)) {
                         Some(replica) if is_search(query) => {
-                            let place = (at, partitions.len());
+                            let response_index = (at, partitions.len());
                             let leader_epoch = partition.current_leader_epoch;
                             let replica = Arc::clone(replica);
-                            searches.push(Search {
-                                response_index: place,
-                                replica,
-                                query,
-                                isolation,
-                                leader_epoch,
-                            });
+                            searches.push(Search { response_index, replica, query, isolation, leader_epoch });
                             Err(ErrorCode::REQUEST_TIMED_OUT)
                         }
                         Some(replica) => {
                             replica.list_offset(query, isolation, partition.current_leader_epoch)
                         }
-                        None => Err(TopicRef::Name(&topic.name).absent(&self.image.load(), index)),
+                        None => Err(TopicRef::Name(&topic.name).not_hosted_error(&self.image.load(), index)),
                     }
                 } else {
                     Err(ErrorCode::UNSUPPORTED_VERSION)

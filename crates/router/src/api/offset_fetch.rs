@@ -7,7 +7,8 @@
 //! consumer protocol need; 10 topic ids (KIP-516). In version 1, an error is set on every partition, because
 //! an empty response would mean that nothing is committed.
 //!
-//! Unlike in Kafka, a response that tells the client to retry also lists the partitions; see [`retriable_partitions`].
+//! Unlike in Kafka, a response that tells the client to retry also lists the partitions; see
+//! [`retriable_partitions`].
 
 mod restored;
 
@@ -129,7 +130,8 @@ impl Handler for OffsetFetch {
     type Response = OffsetFetchResponse;
     const VERSIONS: RangeInclusive<i16> = 1..=10;
 
-    /// A request for all offsets of a group is `WorkClass::Long`, because the group may have any number of them.
+    /// A request for all offsets of a group is `WorkClass::Long`, because the group may have any number of
+    /// them.
     fn work(&self, request: RawRequest<'_>) -> WorkClass {
         let names_topics = |(request, _): (OffsetFetchRequest, i16)| {
             request.topics.is_some() && request.groups.iter().all(|group| group.topics.is_some())

@@ -34,7 +34,7 @@ impl OffsetForLeaderEpoch {
         asked: &OffsetForLeaderPartition,
     ) -> Result<EpochEnd, ErrorCode> {
         let Some(replica) = hosted.and_then(|hosted| hosted.partition(asked.partition)) else {
-            return Err(TopicRef::Name(topic).absent(&self.image.load(), asked.partition));
+            return Err(TopicRef::Name(topic).not_hosted_error(&self.image.load(), asked.partition));
         };
         let view = replica.view();
         // Unlike in Fetch, only -1 stands for "no epoch" here.

@@ -14,8 +14,9 @@ use ottla_codec::{
 };
 use ottla_net::Frame;
 use ottla_report::{
-    PartitionCondition, Report, part,
+    PartitionCondition, Report,
     progress::{MAX_PROBE_BYTES, MAX_PROBES, NextRecord, Probe},
+    section,
 };
 use ottla_security_core::acl::{Operation, Resource};
 use ottla_service::TaskThread;
@@ -94,7 +95,7 @@ impl Handler for OttlaReport {
         let Some(probes) = probes(ctx, &request.probes) else {
             return Reply::Now(ReportReply::Refused(ErrorCode::INVALID_REQUEST));
         };
-        let has_all_groups = request.parts & part::GROUPS != 0 && name.is_none();
+        let has_all_groups = request.parts & section::GROUPS != 0 && name.is_none();
         let is_large = has_all_groups || probes.len() >= MANY_PROBES;
         let thread = self.thread.clone();
         let report = (self.reporter)(request, probes.clone());
@@ -155,8 +156,8 @@ fn denied_parts(ctx: &RequestContext) -> i32 {
     let unless = |operation, parts| if ctx.would_allow(operation, Resource::CLUSTER) { 0 } else { parts };
     // The controller's decisions can mention any topic, config and user. They require Alter, with which a
     // client could grant itself the ACLs to see all of these.
-    unless(Operation::Describe, part::SAMPLES | part::TOPICS | part::DISKS)
-        | unless(Operation::Alter, part::DECISIONS)
+    unless(Operation::Describe, section::SAMPLES | section::TOPICS | section::DISKS)
+        | unless(Operation::Alter, section::DECISIONS)
 }
 
 /// Removes the topics and groups that the client may not describe.
@@ -178,9 +179,9 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     }
     hide_states(ctx, report);
     report.topics.retain(|topic| sees_topic(&topic.name));
-    report.waits.retain(|wait| sees_topic(&wait.topic));
-    report.other_letter_topics.retain(|topic| sees_topic(topic));
-    report.undecided.retain(|(topic, _)| sees_topic(topic));
+    report.leaderless.retain(|wait| sees_topic(&wait.topic));
+    report.other_dead_letter_topics.retain(|topic| sees_topic(topic));
+    report.open_transactions.retain(|(topic, _)| sees_topic(topic));
     // `grows` is computed over all topics of a group, so clear it if any of them is hidden.
     let hidden = report.queues.extract_if(.., |queue| !sees_group(&queue.group) || !sees_topic(&queue.topic));
     let partial: HashSet<_> = hidden.map(|queue| queue.group).collect();
@@ -195,7 +196,7 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     report.hides_groups = remove_hidden(&mut report.groups, |group| !sees_group(&group.id));
     for group in &mut report.groups {
         group.hides_topics = remove_hidden(&mut group.topics, |(topic, _)| !sees_topic(topic));
-        group.hides_topics |= remove_hidden(&mut group.places, |(topic, _)| !sees_topic(topic));
+        group.hides_topics |= remove_hidden(&mut group.positions, |(topic, _)| !sees_topic(topic));
         group.grows &= !group.hides_topics;
     }
 }
@@ -203,8 +204,8 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
 fn hide_states(ctx: &RequestContext, report: &mut Report) {
     let denies = |operation, topic: &str| !ctx.would_allow(operation, Resource::topic(topic));
     if !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {
-        report.shares.clear();
-        report.hides_shares = true;
+        report.replica_counts.clear();
+        report.hides_replica_counts = true;
         report.has_throttle = false;
         report.states.iter_mut().for_each(|topic| _ = topic.conditions.remove(&PartitionCondition::Moving));
     }

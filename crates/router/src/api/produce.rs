@@ -11,8 +11,8 @@
 //! not appended again, and the response has the offsets of the original.
 //!
 //! If a batch was refused, by this leader or by an earlier one, the producer's next batch arrives with a gap
-//! in its sequence numbers. It then gets the same error as the first one ([`RecentRefusals`]), so that the producer
-//! resends both in order. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER for the second one.
+//! in its sequence numbers. It then gets the same error as the first one ([`RecentRefusals`]), so that the
+//! producer resends both in order. Kafka returns OUT_OF_ORDER_SEQUENCE_NUMBER for the second one.
 //!
 //! Versions: 0–2 are advertised but not served, because librdkafka before 2.11 probes for them (KAFKA-18659);
 //! 3 has record batches and transactional ids; 5 adds the log start; 7 zstd (KIP-110); 8 record errors
@@ -262,10 +262,10 @@ impl ProduceProgress {
 
     /// Returns the response after all in-sync replicas have the batches.
     async fn acknowledged(self, appender: Arc<Appender>) -> ProduceResponse {
-        let Self { mut response, pending_acks, response_indexes: places, .. } = self;
+        let Self { mut response, pending_acks, response_indexes, .. } = self;
         let results = PendingAck::wait_all(&pending_acks, self.timeout).await;
         let failed = results.iter().any(|code| *code != ErrorCode::NONE);
-        for ((topic, partition), code) in places.into_iter().zip(results) {
+        for ((topic, partition), code) in response_indexes.into_iter().zip(results) {
             response.responses[topic].partition_responses[partition].error_code = code.0;
         }
         if failed {

@@ -23,7 +23,7 @@ state_messages! {
 }
 
 impl StateApi for ReadShareGroupState {
-    type Question = Read;
+    type Command = Read;
     const VERSIONS: RangeInclusive<i16> = 0..=0;
     const FAILURE: &'static str = "Unable to read share group state";
     const RETURNS_BATCHES: bool = true;

@@ -25,7 +25,7 @@ state_messages! {
 }
 
 impl StateApi for ReadShareGroupStateSummary {
-    type Question = Summarize;
+    type Command = Summarize;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
     const FAILURE: &'static str = "Unable to read share group state summary";
 

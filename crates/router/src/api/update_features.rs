@@ -45,16 +45,16 @@ impl Handler for UpdateFeatures {
         let current = status.borrow().kraft_version;
         let is_active = status.borrow().is_active;
         let wanted = kraft_version(&request).filter(|wanted| *wanted > current && is_active);
-        let asker = asker(ctx);
+        let sender = asker(ctx);
         let answer = match wanted {
             Some(wanted) => {
                 let quorum = self.quorum.clone();
                 let request = request.clone();
-                PendingChange::new(async move { upgrade(&*quorum, asker, request, (current, wanted)).await })
+                PendingChange::new(async move { upgrade(&*quorum, sender, request, (current, wanted)).await })
             }
             None => {
                 let question = FeatureUpdate { request: request.clone(), kraft_version: current };
-                PendingChange::new(submit(&*self.quorum, WithSender { request: question, sender: asker }))
+                PendingChange::new(submit(&*self.quorum, WithSender { request: question, sender }))
             }
         };
         answer.reply_to(request, ctx.api_version)
@@ -77,7 +77,7 @@ fn kraft_version(request: &UpdateFeaturesRequest) -> Option<i16> {
 /// invalid.
 async fn upgrade(
     quorum: &dyn Quorum,
-    asker: Arc<RequestSender>,
+    sender: Arc<RequestSender>,
     request: UpdateFeaturesRequest,
     (current, wanted): (i16, i16),
 ) -> Result<UpdateFeaturesResponse, ApiError> {
@@ -92,8 +92,7 @@ async fn upgrade(
     if validate_only {
         return Ok(validated);
     }
-    submit(quorum, WithSender { request: FeatureUpdate { request, kraft_version: wanted }, sender: asker })
-        .await
+    submit(quorum, WithSender { request: FeatureUpdate { request, kraft_version: wanted }, sender }).await
 }
 
 /// Returns the top-level error of the response after raft has refused to upgrade `kraft.version`.

@@ -25,7 +25,7 @@ state_messages! {
 }
 
 impl StateApi for WriteShareGroupState {
-    type Question = Write;
+    type Command = Write;
     const VERSIONS: RangeInclusive<i16> = 0..=1;
     const FAILURE: &'static str = "Unable to write share group state";
 

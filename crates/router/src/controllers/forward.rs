@@ -43,13 +43,14 @@ pub(crate) struct Forwarded<H> {
 }
 
 impl<H> Forwarded<H> {
-    /// `here` creates the handler that serves requests while this node is the active controller.
+    /// `local_handler` creates the handler that serves requests while this node is the active controller.
     pub(crate) fn new(
         controllers: Arc<ControllerForwarder>,
-        here: impl FnOnce(Arc<dyn Quorum>) -> H,
+        local_handler: impl FnOnce(Arc<dyn Quorum>) -> H,
     ) -> Self {
-        let here = controllers.active.access().quorum.clone().map(|quorum| Arc::new(here(quorum)));
-        Self { controllers, local_handler: here }
+        let local_handler =
+            controllers.active.access().quorum.clone().map(|quorum| Arc::new(local_handler(quorum)));
+        Self { controllers, local_handler }
     }
 }
 
@@ -63,8 +64,8 @@ where
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
 
-    /// Not `WorkClass::Long`, because a step of a long request may have to wait for its turn. That could delay
-    /// opening the connection to the controller, which all forwarded requests share.
+    /// Not `WorkClass::Long`, because a step of a long request may have to wait for its turn. That could
+    /// delay opening the connection to the controller, which all forwarded requests share.
     fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
         ottla_net::WorkClass::Large
     }
@@ -190,7 +191,7 @@ struct ForwardedRequest {
 }
 
 impl ActiveControllerCall for ForwardedRequest {
-    type Answer = Box<dyn AnyResponse>;
+    type Response = Box<dyn AnyResponse>;
 
     fn channel(&self) -> Channel {
         Channel::Clients

@@ -15,7 +15,7 @@ pub(crate) fn ask<Q: CoreRequest<Groups>>(
     coordinators: &Coordinators,
     group_id: &str,
     question: Q,
-) -> Reply<Outcome<Q::Answer>> {
+) -> Reply<Outcome<Q::Output>> {
     Reply::from(coordinators.submit(group_id, question))
 }
 
@@ -25,7 +25,7 @@ pub(crate) fn ask_as_client<Q: CoreRequest<Groups>>(
     coordinators: &Coordinators,
     group_id: &str,
     question: Q,
-) -> Reply<Outcome<Q::Answer>> {
+) -> Reply<Outcome<Q::Output>> {
     Reply::from(coordinators.submit_for(Some(&ctx.creator()), group_id, question))
 }
 
@@ -59,6 +59,6 @@ pub(crate) async fn wait_for_commit(
 pub(crate) fn ask_all<Q: CoreRequest<Groups>>(
     coordinators: &Coordinators,
     questions: impl Iterator<Item = (Arc<str>, Q)>,
-) -> Reply<Vec<Outcome<Q::Answer>>> {
+) -> Reply<Vec<Outcome<Q::Output>>> {
     all(questions.map(|(group_id, question)| coordinators.submit(&group_id, question)).collect())
 }

@@ -93,7 +93,7 @@ impl ModernGroups {
         question: fn(Arc<str>) -> Q,
     ) -> Reply<Vec<GroupResult<T>>>
     where
-        Q: CoreRequest<Groups, Answer = Result<T, ApiError>> + 'static,
+        Q: CoreRequest<Groups, Output = Result<T, ApiError>> + 'static,
         T: Send + 'static,
     {
         let (mut found, asked) = partition_group_ids::<T>(ids, |id| self.check(ctx, Operation::Describe, id));

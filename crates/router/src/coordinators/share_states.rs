@@ -25,7 +25,7 @@ use crate::{
 
 /// The result of API `A` for one partition.
 pub(crate) type PartitionOutcome<A> =
-    Result<<<A as StateApi>::Question as ShareStateRequest>::Value, ApiError>;
+    Result<<<A as StateApi>::Command as ShareStateRequest>::Value, ApiError>;
 
 /// The partitions of a request, in their original order.
 pub(crate) struct RequestPartitions<E> {
@@ -98,7 +98,7 @@ pub(crate) use state_messages;
 
 /// The rules of an API.
 pub(crate) trait StateApi: StateMessages {
-    type Question: ShareStateRequest;
+    type Command: ShareStateRequest;
     const VERSIONS: RangeInclusive<i16>;
     /// Prefix of the message for an error of the log or the shard.
     const FAILURE: &'static str;
@@ -107,10 +107,10 @@ pub(crate) trait StateApi: StateMessages {
     /// True if the size of the response grows with the stored state.
     const RETURNS_BATCHES: bool = false;
 
-    fn question(key: ShareKey, entry: Self::Entry) -> Result<Self::Question, ApiError>;
+    fn question(key: ShareKey, entry: Self::Entry) -> Result<Self::Command, ApiError>;
 
     /// Converts a successful result into a partition of the response.
-    fn success(_value: <Self::Question as ShareStateRequest>::Value) -> Self::Result {
+    fn success(_value: <Self::Command as ShareStateRequest>::Value) -> Self::Result {
         Self::Result::default()
     }
 }
@@ -153,7 +153,7 @@ impl<A: StateApi> Handler for OnShareCoordinator<A> {
         }
         // Kafka's leaders may send several writes for one partition. In all other APIs, only the last entry
         // for a partition is used.
-        if !<A::Question as ShareStateRequest>::IS_WRITE {
+        if !<A::Command as ShareStateRequest>::IS_WRITE {
             let mut distinct: BTreeMap<TopicPartitionId, A::Entry> = BTreeMap::new();
             distinct.extend(partitions);
             partitions = distinct.into_iter().collect();

@@ -108,8 +108,8 @@ pub(crate) struct SessionRequest {
     pub(crate) conditions: ReadConditions,
 }
 
-/// Everything that the result of a read depends on, apart from the partition's [`PartitionRequest`] and its replica's
-/// view.
+/// Everything that the result of a read depends on, apart from the partition's [`PartitionRequest`] and its
+/// replica's view.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ReadConditions {
     /// See [`ReplicaManager::generation`](ottla_replica_manager::ReplicaManager::generation).

@@ -75,8 +75,8 @@ impl<'a> TopicRef<'a> {
     }
 
     /// Returns the error for a partition that this broker does not have.
-    pub(crate) fn absent(self, image: &Image, partition: i32) -> ErrorCode {
-        self.find(image).map_or_else(|code| code, |topic| absent(topic, partition))
+    pub(crate) fn not_hosted_error(self, image: &Image, partition: i32) -> ErrorCode {
+        self.find(image).map_or_else(|code| code, |topic| not_hosted_error(topic, partition))
     }
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn take_refused<T, E>(topics: &mut Vec<T>, check: impl Fn(&T) -> Resu
 
 /// Returns the error for a partition of `topic` that this broker does not host, depending on whether the
 /// partition exists.
-pub(crate) fn absent(topic: &Topic, partition: i32) -> ErrorCode {
+pub(crate) fn not_hosted_error(topic: &Topic, partition: i32) -> ErrorCode {
     match topic.partition(partition) {
         Some(_) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,

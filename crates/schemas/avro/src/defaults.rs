@@ -23,7 +23,7 @@ pub(crate) struct DefaultChecker<'a> {
 }
 
 impl DefaultChecker<'_> {
-    /// Checks and returns the default of a field of the type `type_index`. As in Java, it may match any branch of a
+    /// Checks and returns the default of a field of the type `of`. As in Java, it may match any branch of a
     /// union.
     pub(crate) fn default(&mut self, of: TypeIndex, value: &Json) -> Result<DefaultValue, AvroError> {
         let mut stored = text::reprinted(value);

@@ -14,7 +14,8 @@ struct Details {
     fields: Vec<String>,
 }
 
-/// Returns from the function with an [`AvroError`]. Give untrusted text a maximum width, such as `{name:.200}`.
+/// Returns from the function with an [`AvroError`]. Give untrusted text a maximum width, such as
+/// `{name:.200}`.
 macro_rules! refuse {
     ($($rule:tt)*) => { return Err($crate::error::AvroError::new(format_args!($($rule)*))) };
 }

@@ -19,7 +19,7 @@ pub(crate) struct Name {
 }
 
 impl Name {
-    /// Parses a name that appears within the namespace `namespace`. A name that contains a dot has its own
+    /// Parses a name that appears within the namespace `space`. A name that contains a dot has its own
     /// namespace.
     pub(crate) fn new(text: &str, space: &str) -> Result<Self, AvroError> {
         let (space, simple) = text.rsplit_once('.').unwrap_or((space, text));
@@ -43,7 +43,7 @@ impl Name {
         &self.full[..self.simple_at.saturating_sub(1)]
     }
 
-    /// Returns the text by which Java refers to this name within `namespace`.
+    /// Returns the text by which Java refers to this name within `space`.
     pub(crate) fn seen_from(&self, space: &str) -> &str {
         if self.namespace() == space && !TYPE_WORDS.contains(&self.simple()) {
             self.simple()

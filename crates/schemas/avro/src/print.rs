@@ -63,7 +63,7 @@ pub(crate) fn printable(
     }
 }
 
-/// Converts a [`Model`] to JSON. In its methods, `namespace` is the current namespace, and `depth` is the number
+/// Converts a [`Model`] to JSON. In its methods, `space` is the current namespace, and `depth` is the number
 /// of JSON levels that enclose the result.
 struct Printer<'a> {
     model: &'a Model,

@@ -65,7 +65,7 @@ impl<'a> RequestContext<'a> {
         }
     }
 
-    pub(crate) fn decide(&self, notes: &IdReservations) -> ApiResult<Decision> {
+    pub(crate) fn decide(&self, reservations: &IdReservations) -> ApiResult<Decision> {
         Ok(respond(match self.route {
             Route::Fixed(fixed) => self.fixed(*fixed),
             Route::Contexts => self.list_contexts(),
@@ -76,7 +76,7 @@ impl<'a> RequestContext<'a> {
             Route::SubjectsOfId(id) => self.subjects_of_id(*id)?,
             Route::VersionsOfId(id) => self.versions_of_id(*id)?,
             Route::IdsOfGuid(guid) => self.ids_of_guid(*guid)?,
-            Route::Subject(subject, action) => return self.on_subject(subject, *action, notes),
+            Route::Subject(subject, action) => return self.on_subject(subject, *action, reservations),
             Route::Config(scope, Verb::Get) => self.get_config(scope)?,
             Route::Config(scope, Verb::Put) => return self.put_config(scope),
             Route::Config(scope, Verb::Delete) => return self.delete_config(scope),
@@ -86,7 +86,7 @@ impl<'a> RequestContext<'a> {
         }))
     }
 
-    fn on_subject(&self, name: &str, action: Action, notes: &IdReservations) -> ApiResult<Decision> {
+    fn on_subject(&self, name: &str, action: Action, reservations: &IdReservations) -> ApiResult<Decision> {
         let operation = match action {
             Action::Register => Operation::Write,
             Action::Delete | Action::DeleteVersion(_) => Operation::Delete,
@@ -108,7 +108,7 @@ impl<'a> RequestContext<'a> {
             Action::WithMetadata => self.with_metadata(subject, versions)?,
             Action::LookUp => self.look_up(subject, versions)?,
             Action::Check(which) => self.check(subject, versions, which)?,
-            Action::Register => return self.register(subject, versions, notes),
+            Action::Register => return self.register(subject, versions, reservations),
             Action::Delete => return self.delete_subject(subject, versions),
             Action::DeleteVersion(which) => return self.delete_version(subject, versions, which),
         }))

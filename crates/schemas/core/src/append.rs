@@ -27,9 +27,9 @@ pub enum Decision {
 pub struct Append {
     /// The log end offset on which the decision is based.
     pub expected_offset: i64,
-    /// Updates of the id reservations ([`IdReservations`](crate::IdReservations)), which the driver stores before it appends
-    /// the records. The controller rejects them if a reservation has changed since the decision, which also
-    /// counts as a conflict.
+    /// Updates of the id reservations ([`IdReservations`](crate::IdReservations)), which the driver stores
+    /// before it appends the records. The controller rejects them if a reservation has changed since the
+    /// decision, which also counts as a conflict.
     pub reservations: Vec<StateWrite>,
     /// A reserved id whose record another node may be about to append. The driver first waits a few seconds
     /// for that record.

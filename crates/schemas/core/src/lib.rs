@@ -5,8 +5,8 @@
 //! only if the log still ends at the offset on which the decision was based. This compare-and-append lets any
 //! node handle writes without two of them assigning the same id.
 //!
-//! Each new id is also reserved in the cluster metadata ([`IdReservations`]), so that the registry can detect when the
-//! topic has lost records.
+//! Each new id is also reserved in the cluster metadata ([`IdReservations`]), so that the registry can detect
+//! when the topic has lost records.
 
 mod access;
 mod api;

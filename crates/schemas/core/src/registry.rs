@@ -77,11 +77,16 @@ impl Registry {
 
     /// Handles any request without changing the state. This may spend seconds parsing and comparing schemas.
     ///
-    /// `notes` may be stale, in which case the controller rejects the reservation of a new id.
-    pub fn decide(&self, request: &Request, rights: &dyn Permissions, notes: &IdReservations) -> Decision {
-        match RequestContext::new(self, request, rights).decide(notes) {
-            Ok(Decision::Append(append)) => match reservation::check(notes) {
-                Ok(()) => Decision::Append(self.state().next_maintenance(notes).unwrap_or(append)),
+    /// `reservations` may be stale, in which case the controller rejects the reservation of a new id.
+    pub fn decide(
+        &self,
+        request: &Request,
+        rights: &dyn Permissions,
+        reservations: &IdReservations,
+    ) -> Decision {
+        match RequestContext::new(self, request, rights).decide(reservations) {
+            Ok(Decision::Append(append)) => match reservation::check(reservations) {
+                Ok(()) => Decision::Append(self.state().next_maintenance(reservations).unwrap_or(append)),
                 Err(unreadable) => Decision::Respond(unreadable.into()),
             },
             Ok(Decision::Respond(response)) | Err(response) => Decision::Respond(response),
@@ -93,9 +98,9 @@ impl Registry {
     ///
     /// The driver stores it and calls this again. [`decide`](Self::decide) also returns pending maintenance
     /// writes ahead of any change.
-    pub fn next_maintenance(&self, notes: &IdReservations) -> Option<Append> {
-        reservation::check(notes).ok()?;
-        self.state().next_maintenance(notes)
+    pub fn next_maintenance(&self, reservations: &IdReservations) -> Option<Append> {
+        reservation::check(reservations).ok()?;
+        self.state().next_maintenance(reservations)
     }
 
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {

@@ -154,7 +154,7 @@ impl Request {
     /// Returns the name of the operation, one of a few fixed ones, for the authorizer log.
     pub fn name(&self) -> &'static str {
         match self.route {
-            Route::Fixed(_) => "get_server_facts",
+            Route::Fixed(_) => "get_server_info",
             Route::Contexts => "list_contexts",
             Route::DeleteContext(_) => "delete_context",
             Route::Subjects => "list_subjects",

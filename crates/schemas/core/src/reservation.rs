@@ -19,25 +19,27 @@ pub type IdReservations = Overrides;
 
 /// Checks that all reservations are readable. If not, the registry must not change anything, because [`of`]
 /// and [`skipped`] treat an unreadable value as missing.
-pub(crate) fn check(notes: &IdReservations) -> Result<(), UnreadableState> {
-    SKIPPED.get(notes)?;
-    RESERVATIONS.all(notes).map(drop)
+pub(crate) fn check(reservations: &IdReservations) -> Result<(), UnreadableState> {
+    SKIPPED.get(reservations)?;
+    RESERVATIONS.all(reservations).map(drop)
 }
 
 /// Returns a context's reservation, adjusted for restores since it was stored. If there is none, returns an
 /// empty one.
-pub(crate) fn of(notes: &IdReservations, context: &str) -> IdReservation {
-    let stored = RESERVATIONS.at(context).get(notes).ok().flatten();
-    stored.map(|note| note.after_restores(skipped(notes))).unwrap_or_default()
+pub(crate) fn of(reservations: &IdReservations, context: &str) -> IdReservation {
+    let stored = RESERVATIONS.at(context).get(reservations).ok().flatten();
+    stored.map(|note| note.after_restores(skipped(reservations))).unwrap_or_default()
 }
 
 /// Prepares the write that replaces a context's reservation.
 pub(crate) fn write(
-    notes: &IdReservations,
+    reservations: &IdReservations,
     context: &str,
     new: IdReservation,
 ) -> Result<StateWrite, UnreadableState> {
-    RESERVATIONS.at(context).write(notes, Some(&IdReservation { skipped: skipped(notes), ..new }))
+    RESERVATIONS
+        .at(context)
+        .write(reservations, Some(&IdReservation { skipped: skipped(reservations), ..new }))
 }
 
 /// Returns the text that identifies a schema in a reservation. It includes the schema type, which the GUID
@@ -53,11 +55,11 @@ pub(crate) fn has_reservation_key(context: &str) -> bool {
 }
 
 /// Returns the contexts that have a reservation.
-pub(crate) fn contexts(notes: &IdReservations) -> impl Iterator<Item = &str> {
-    RESERVATIONS.suffixes(notes).into_iter().filter(|context| has_reservation_key(context))
+pub(crate) fn contexts(reservations: &IdReservations) -> impl Iterator<Item = &str> {
+    RESERVATIONS.suffixes(reservations).into_iter().filter(|context| has_reservation_key(context))
 }
 
 /// Returns the number of ids that restores have skipped.
-pub(crate) fn skipped(notes: &IdReservations) -> i32 {
-    SKIPPED.get(notes).ok().flatten().unwrap_or(0)
+pub(crate) fn skipped(reservations: &IdReservations) -> i32 {
+    SKIPPED.get(reservations).ok().flatten().unwrap_or(0)
 }

@@ -143,9 +143,9 @@ impl Graph {
     pub(crate) fn new(mut nodes: Vec<Node>) -> Result<Self, Invalid> {
         nodes.iter_mut().for_each(Node::finish);
         let mut lengths = vec![0; nodes.len()];
-        let mut meanings: Vec<usize> = (0..nodes.len()).collect();
+        let mut ref_targets: Vec<usize> = (0..nodes.len()).collect();
         for id in 0..nodes.len() {
-            follow(&mut nodes, id, MAX_CHAIN, &mut lengths, &mut meanings)?;
+            follow(&mut nodes, id, MAX_CHAIN, &mut lengths, &mut ref_targets)?;
         }
         let mut texts = nodes.iter().flat_map(|node| {
             node.edges(Keyword::Pattern)
@@ -154,7 +154,7 @@ impl Graph {
                 .chain(node.rules.pattern.as_deref())
         });
         let patterns = Patterns::new(&mut texts);
-        Ok(Self { nodes, ref_targets: meanings, patterns })
+        Ok(Self { nodes, ref_targets, patterns })
     }
 
     pub(crate) fn part(&self, id: usize) -> Subschema<'_> {
@@ -162,7 +162,7 @@ impl Graph {
     }
 }
 
-/// Computes a node's entry in `ref_targets`, and the length of the longest chain of in-place subschemas that
+/// Computes a node's entry in `meanings`, and the length of the longest chain of in-place subschemas that
 /// starts at it.
 fn follow(
     nodes: &mut [Node],

@@ -43,8 +43,8 @@ use tracing::{info, warn};
 
 pub use crate::{authorization::User, local::LocalRegistry, validation::Validator};
 use crate::{
-    broker_clients::BrokerClients, catch_up::Rounds, follow::LoadedCopy, http::BodyMemory, metrics::Counts,
-    validation::ValidatorState,
+    broker_clients::BrokerClients, catch_up::Rounds, follow::LoadedCopy, http::BodyMemory,
+    metrics::RegistryCounts, validation::ValidatorState,
 };
 
 const TOPIC: &str = SchemaRegistryConfig::TOPIC;
@@ -105,7 +105,7 @@ struct Service {
     parsers: Arc<Semaphore>,
     readers: Arc<Semaphore>,
     bodies: BodyMemory,
-    counts: Counts,
+    counts: RegistryCounts,
     checks: ValidatorState,
     /// Limits the warnings that clients can cause.
     warnings: WarningLimit<100, 60_000>,
@@ -143,7 +143,7 @@ impl SchemaRegistry {
             parsers: Semaphore::new(THREADS).into(),
             readers: Semaphore::new(THREADS).into(),
             bodies: BodyMemory::new(2 * eighth),
-            counts: Counts::default(),
+            counts: RegistryCounts::default(),
             checks: ValidatorState::default(),
             warnings: WarningLimit::default(),
             parts,

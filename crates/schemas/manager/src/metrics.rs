@@ -6,14 +6,14 @@ use crate::Service;
 
 /// Counters since the node started.
 #[derive(Default)]
-pub(crate) struct Counts {
+pub(crate) struct RegistryCounts {
     /// Responses by status class: below 400, 4xx and 5xx.
     responses: [Counter; 3],
     pub(crate) changes: Counter,
     pub(crate) refused_changes: Counter,
 }
 
-impl Counts {
+impl RegistryCounts {
     pub(crate) fn answered(&self, status: u16) {
         self.responses[usize::from(status >= 400) + usize::from(status >= 500)].add(1);
     }

@@ -221,10 +221,10 @@ impl Service {
         let threads = if call.has_body { &self.parsers } else { &self.readers };
         let thread = timeout_at(deadline, threads.clone().acquire_owned()).await.map_err(|_| busy())?;
         let call = call.clone();
-        let notes = self.parts.image.get().configs.broker_default().clone();
+        let reservations = self.parts.image.get().configs.broker_default().clone();
         let decided = spawn_blocking(move || {
             let _thread = thread;
-            let decision = copy.registry.decide(&call.request, &call.user, &notes);
+            let decision = copy.registry.decide(&call.request, &call.user, &reservations);
             (copy, decision)
         });
         decided.await.map_err(|_| busy())

@@ -67,7 +67,7 @@ impl Service {
             return Err(WriteError::Conflict);
         }
         if !append.reservations.is_empty() {
-            self.store_notes(&append.reservations).await?;
+            self.store_reservations(&append.reservations).await?;
         }
         if !append.records.is_empty() {
             self.append(place, copy, append).await?;
@@ -78,8 +78,8 @@ impl Service {
 
     /// Stores the reservations atomically. If they are stored despite an error, the next attempt uses the
     /// reserved id.
-    async fn store_notes(&self, notes: &[StateWrite]) -> Result<(), WriteError> {
-        self.parts.controller.write_state(notes, QUICK_TIMEOUT).await.map_err(|code| match code {
+    async fn store_reservations(&self, reservations: &[StateWrite]) -> Result<(), WriteError> {
+        self.parts.controller.write_state(reservations, QUICK_TIMEOUT).await.map_err(|code| match code {
             ErrorCode::INVALID_UPDATE_VERSION => WriteError::Conflict,
             ErrorCode::CLUSTER_AUTHORIZATION_FAILED => WriteError::Refused(
                 "It is not authorized to reserve ids. Upgrade the controllers, and allow ClusterAction for \
@@ -200,8 +200,8 @@ impl Service {
             let is_new = |copy: &LoadedCopy| Arc::as_ptr(&copy.registry) != finished.as_ptr();
             let waited = copies.wait_for(|copy| copy.as_ref().is_some_and(is_new)).await.map(|it| it.clone());
             let Ok(Some(copy)) = waited else { return };
-            let notes = self.parts.image.get().configs.broker_default().clone();
-            let Some(append) = block_in_place(|| copy.registry.next_maintenance(&notes)) else {
+            let reservations = self.parts.image.get().configs.broker_default().clone();
+            let Some(append) = block_in_place(|| copy.registry.next_maintenance(&reservations)) else {
                 finished = Arc::downgrade(&copy.registry);
                 continue;
             };

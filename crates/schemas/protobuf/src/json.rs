@@ -47,7 +47,7 @@ pub(crate) fn decode(
     let mut builder =
         Builder { types, pool, widest: max_field_count(types), budget: StepBudget::new(budget), max_bytes };
     let value = builder.build(message, payload, MAX_DEPTH)?;
-    let mut out = Limited { bytes: Vec::new(), max_bytes };
+    let mut out = LimitedBuffer { bytes: Vec::new(), max_bytes };
     match serde_json::to_writer(&mut out, &value) {
         Ok(()) => Ok(String::from_utf8_lossy(&out.bytes).into_owned()),
         Err(error) if error.is_io() => Err(too_large(max_bytes)),
@@ -234,12 +234,12 @@ impl Builder<'_> {
 }
 
 /// A buffer that refuses to grow beyond its limit.
-struct Limited {
+struct LimitedBuffer {
     bytes: Vec<u8>,
     max_bytes: usize,
 }
 
-impl io::Write for Limited {
+impl io::Write for LimitedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if bytes.len() > self.max_bytes - self.bytes.len() {
             return Err(io::ErrorKind::FileTooLarge.into());

@@ -18,8 +18,8 @@ thread_local! {
     static TAKEN: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Runs `work`, and returns its result and the number of [`StepBudget`] that it used, so that a caller can limit
-/// the total for many parses and comparisons.
+/// Runs `work`, and returns its result and the number of [`StepBudget`] that it used, so that a caller can
+/// limit the total for many parses and comparisons.
 pub fn count_steps<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = TAKEN.get();
     let result = work();

@@ -4,7 +4,8 @@
 //! with Ottla. ADR 0028 lists each check that is relaxed for this reason.
 //!
 //! A certificate is verified in one of three ways: it is itself in the trust store, it is a version 1 or 2
-//! certificate (`version1`), or webpki builds its path (`chain`). All three end in [`TrustStore::check_path`].
+//! certificate (`version1`), or webpki builds its path (`chain`). All three end in
+//! [`TrustStore::check_path`].
 
 use std::sync::OnceLock;
 

@@ -46,7 +46,7 @@ fn with_inputs<T>(
     overrides: &[String],
     load: fn(&ConfigSources<'_>) -> Result<T, ConfigErrors>,
 ) -> Result<T, String> {
-    let logins = match environment::login_file(environment) {
+    let jaas_file = match environment::login_file(environment) {
         Some(path) => {
             let text = fs::read_to_string(path);
             Some((
@@ -56,11 +56,11 @@ fn with_inputs<T>(
         }
         None => None,
     };
-    let logins = logins.as_ref().map(|(path, text)| FileText { path, text });
+    let jaas_file = jaas_file.as_ref().map(|(path, text)| FileText { path, text });
     let files = ReadFile(read);
     let memory = crate::memory_limit::find();
     let Some(path) = file else {
-        return load(&ConfigSources { file: None, environment, overrides, jaas_file: logins, files, memory })
+        return load(&ConfigSources { file: None, environment, overrides, jaas_file, files, memory })
             .map_err(|errors: ConfigErrors| errors.to_string());
     };
     let shown = path.to_string_lossy();
@@ -69,7 +69,7 @@ fn with_inputs<T>(
     })?;
     let text = properties::decode(&bytes);
     let file = Some(FileText { path: &shown, text: &text });
-    load(&ConfigSources { file, environment, overrides, jaas_file: logins, files, memory })
+    load(&ConfigSources { file, environment, overrides, jaas_file, files, memory })
         .map_err(|errors| errors.to_string())
 }
 

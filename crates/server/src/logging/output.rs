@@ -111,14 +111,14 @@ impl Output {
         }
     }
 
-    /// Waits until all earlier lines are written, at most for `patience`.
-    pub(super) fn flush(&self, patience: Duration) {
-        self.wait(self.queue.lock(), patience);
+    /// Waits until all earlier lines are written, at most for `timeout`.
+    pub(super) fn flush(&self, timeout: Duration) {
+        self.wait(self.queue.lock(), timeout);
     }
 
-    fn wait(&self, mut queue: MutexGuard<'_, Queue>, patience: Duration) {
+    fn wait(&self, mut queue: MutexGuard<'_, Queue>, timeout: Duration) {
         let awaited = queue.offered;
-        self.has_written.wait_while_for(&mut queue, |queue| queue.settled < awaited, patience);
+        self.has_written.wait_while_for(&mut queue, |queue| queue.settled < awaited, timeout);
         queue.is_stalled |= queue.settled < awaited;
     }
 

@@ -133,7 +133,7 @@ impl Deliveries {
         tracing::debug!("Cannot load the share partition {key}: {code}");
         self.counts.failed_loads.add(1);
         if !is_missing(code) {
-            self.monitor.note_failure(key, code);
+            self.monitor.record_failure(key, code);
         } else if self.warned.warns(self.parts.clock.ticks()) {
             let group = &key.group;
             let partition = replica.name();

@@ -67,7 +67,7 @@ impl UnloadedMonitor {
         self.changed.notify_one();
     }
 
-    pub(crate) fn note_failure(&self, key: &ShareKey, code: ErrorCode) {
+    pub(crate) fn record_failure(&self, key: &ShareKey, code: ErrorCode) {
         let mut found = lock(&self.statuses);
         if found.len() < MAX_FAILURES || found.contains_key(key) {
             found.insert(key.clone(), Err(code));

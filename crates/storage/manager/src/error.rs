@@ -183,7 +183,7 @@ impl StorageError {
         if self.is_temporary() { Ok(()) } else { Err(self) }
     }
 
-    /// Wraps an error of the operating system: `.map_err(Fault::io("open", &path))`.
+    /// Wraps an error of the operating system: `.map_err(StorageError::io("open", &path))`.
     pub(crate) fn io(op: &'static str, path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { op, path: path.as_ref().to_path_buf(), source }
     }

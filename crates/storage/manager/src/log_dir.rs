@@ -65,8 +65,8 @@ impl LogDir {
     /// Opens a formatted directory and locks it against other processes of Ottla and Kafka.
     ///
     /// # Errors
-    /// [`StorageError::NotFormatted`], [`StorageError::Locked`], an error of [`check_format`](crate::check_format), or
-    /// another [`StorageError`] if the disk fails.
+    /// [`StorageError::NotFormatted`], [`StorageError::Locked`], an error of
+    /// [`check_format`](crate::check_format), or another [`StorageError`] if the disk fails.
     pub fn open(
         path: impl Into<PathBuf>,
         options: DirOptions,
@@ -82,13 +82,13 @@ impl LogDir {
         let StartupState { start, broker_epoch } = clean_shutdown::begin(&path, &store)?;
         format::record(&path);
         let losses = loss::read_all(&store)?;
-        let texts = dir_state::read_kafka_checkpoints(&path)?;
+        let kafka_checkpoints = dir_state::read_kafka_checkpoints(&path)?;
         let shared = SharedDir {
             cleaned_file: Mutex::new(CleanedFile {
-                names: texts.cleaned.keys().cloned().collect(),
+                names: kafka_checkpoints.cleaned.keys().cloned().collect(),
                 outdated: false,
             }),
-            kafka_checkpoints: texts,
+            kafka_checkpoints,
             path,
             meta,
             store,

@@ -11,7 +11,8 @@
 //! - `checksums` finds corrupt batches between two index entries.
 //! - `recently_verified` tracks the byte ranges that reads need not verify again.
 //! - `file_cache` limits the number of open files.
-//! - `partition_files` lists a partition's directory, and cleans up after interrupted compactions and deletions.
+//! - `partition_files` lists a partition's directory, and cleans up after interrupted compactions and
+//!   deletions.
 //! - `inspect` reads files without locking or changing them, for offline checks.
 
 pub(crate) mod checksums;

@@ -60,7 +60,7 @@ const BLOCK_CACHE: usize = 512 << 10;
 const MEMTABLE: usize = 2 << 20;
 
 /// Minimum free disk space for opening RocksDB again, in bytes.
-const ROOM_TO_OPEN: u64 = 2 * MEMTABLE as u64;
+const MIN_SPACE_TO_OPEN: u64 = 2 * MEMTABLE as u64;
 
 /// Number of index bytes that [`Store::verify`] reads. Corruption in the remaining indexes is found when they
 /// are used.
@@ -326,7 +326,7 @@ fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB,
         DB::open_cf_descriptors(options, path, families)
     };
     let mut options = options.clone();
-    if space(path).is_ok_and(|(_, free)| free < ROOM_TO_OPEN) {
+    if space(path).is_ok_and(|(_, free)| free < MIN_SPACE_TO_OPEN) {
         // RocksDB would allocate over 2 MiB for its write-ahead log. On ext4, even a failed attempt takes
         // all free space.
         options = options.get_options_from_string("allow_fallocate=false")?;
@@ -440,7 +440,7 @@ impl Changes<'_> {
         options.set_sync(sync);
         let store = self.store;
         store.inner.syncs.fetch_add(usize::from(sync), Ordering::Relaxed);
-        store.reopen_if_needed(ROOM_TO_OPEN)?;
+        store.reopen_if_needed(MIN_SPACE_TO_OPEN)?;
         if self.incomplete {
             return Err(store.disk_full());
         }

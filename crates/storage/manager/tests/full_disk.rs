@@ -129,7 +129,7 @@ fn compaction_leaves_room_on_a_small_disk() {
 fn child_compacts_until_the_disk_is_nearly_full() {
     struct NoPauses;
     impl IoThrottle for NoPauses {
-        type End = StorageError;
+        type Error = StorageError;
 
         fn next_bytes(&self) -> usize {
             1 << 20

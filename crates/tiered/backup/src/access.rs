@@ -167,7 +167,7 @@ impl Reader {
         Ok(Self { bucket: bucket.read_only(), last: None })
     }
 
-    /// Polls the bucket until its state satisfies `can_complete`, and keeps the latest reason for the delay in
+    /// Polls the bucket until its state satisfies `is_enough`, and keeps the latest reason for the delay in
     /// `why`.
     async fn until(
         &mut self,

@@ -73,10 +73,10 @@ impl IdCeilings {
     /// checks for lost ceilings every `interval`. Returns `None` if this broker has no bucket.
     pub fn start(self: Arc<Self>, interval: Duration) -> Option<Task> {
         let tiering = self.tiering.clone()?;
-        Some(Task::start("ceilings of schema ids", self.follow_notes(tiering, interval)))
+        Some(Task::start("ceilings of schema ids", self.follow_reservations(tiering, interval)))
     }
 
-    async fn follow_notes(self: Arc<Self>, tiering: Arc<Tiering>, interval: Duration) {
+    async fn follow_reservations(self: Arc<Self>, tiering: Arc<Tiering>, interval: Duration) {
         // Unreadable reservations were written by newer brokers, which store the ceilings for them.
         let needed = |image: &Image| Ceiling::all_of(image.configs.broker_default()).unwrap_or_default();
         let mut images = self.image.watch();

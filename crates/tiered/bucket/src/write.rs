@@ -135,8 +135,8 @@ impl Store {
     /// Writes bytes, and retries if they arrive corrupted. A large write is also retried after a timeout or
     /// an outage. Returns the id of the part, if the target is one.
     ///
-    /// With [`Verification::ReadBack`], this reads back only a [`WriteTarget::Object`]. For the other targets, the
-    /// caller must do so.
+    /// With [`Verification::ReadBack`], this reads back only a [`WriteTarget::Object`]. For the other
+    /// targets, the caller must do so.
     pub(crate) async fn write(
         &self,
         name: &str,

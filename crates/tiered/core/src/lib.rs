@@ -1,9 +1,10 @@
 //! Rules and formats of tiered storage (KIP-405, docs/adr/0032).
 //!
-//! The topic `__remote_log_metadata` holds a [`SegmentRecord`] for each state change of a remote segment, and each
-//! broker applies these records to its [`Catalog`]. The [`PartitionSegments`] of a partition then determine what is
-//! uploaded, what expires, and which segment holds an offset. The objects in the bucket have the same layout
-//! as those of Aiven's tiered storage plug-in for Kafka, which this crate calls "the plug-in".
+//! The topic `__remote_log_metadata` holds a [`SegmentRecord`] for each state change of a remote segment, and
+//! each broker applies these records to its [`Catalog`]. The [`PartitionSegments`] of a partition then
+//! determine what is uploaded, what expires, and which segment holds an offset. The objects in the bucket
+//! have the same layout as those of Aiven's tiered storage plug-in for Kafka, which this crate calls "the
+//! plug-in".
 //!
 //! This crate has no files, no clock and no tasks. `ottla-tiered-manager` is its driver.
 

@@ -169,12 +169,12 @@ impl Scan {
             Ok(())
         });
         if let Err(why) = added {
-            self.add_damaged(objects, &why.0);
+            self.add_corrupt(objects, &why.0);
         }
     }
 
     /// Adds a segment that cannot be read, unless it is marked as deleted.
-    pub fn add_damaged(&mut self, objects: &SegmentObjects, why: &str) {
+    pub fn add_corrupt(&mut self, objects: &SegmentObjects, why: &str) {
         if objects.marked.is_none() {
             let text = format!("the segment of {} is corrupt: {why}", objects.names().manifest);
             self.corrupt.push((objects.clone(), text));

@@ -168,7 +168,7 @@ impl Tiering {
     /// Tells the replica manager which untiered topics of `image` have a description in the bucket, which
     /// suggests that the metadata may be older than their tiering. Call it before the replicas get their
     /// first image. Waits at most 2 s for the store.
-    pub fn doubt_untiered<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, ()> {
+    pub fn check_untiered_topics<'a>(&'a self, image: &'a Image) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let described = repair::untiered::described(&self.shared, image).await;
             self.shared.replicas.set_possibly_tiered_topics(described);

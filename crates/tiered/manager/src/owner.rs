@@ -109,7 +109,7 @@ impl Owner {
     /// # Errors
     /// The reason with the remedy: the store fails, or this cluster is not the owner.
     pub fn confirm(&self) -> BoxFuture<'_, Result<Generation, String>> {
-        Box::pin(async { Ok(self.next_verdict(Ownership::knows_clones).await?.generation) })
+        Box::pin(async { Ok(self.next_ownership(Ownership::knows_clones).await?.generation) })
     }
 
     /// Like [`confirm`](Self::confirm), but does not wait to rule out a clone after startup. Use it for
@@ -118,7 +118,7 @@ impl Owner {
     /// # Errors
     /// As [`confirm`](Self::confirm).
     pub fn confirm_claim(&self) -> BoxFuture<'_, Result<Generation, String>> {
-        Box::pin(async { Ok(self.next_verdict(|_| true).await?.generation) })
+        Box::pin(async { Ok(self.next_ownership(|_| true).await?.generation) })
     }
 
     /// Confirms that this broker may delete objects.
@@ -127,7 +127,7 @@ impl Owner {
     /// As [`confirm`](Self::confirm). Also while a clone is running, and after the metadata was rolled back.
     pub fn confirm_deletions(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
-            let ownership = self.next_verdict(Ownership::knows_clones).await?;
+            let ownership = self.next_ownership(Ownership::knows_clones).await?;
             ownership.hold().map_or(Ok(()), |reason| Err(reason.to_owned()))
         })
     }
@@ -200,8 +200,8 @@ impl Owner {
         Some(ClusterIdentity { cluster_id: self.cluster_id.to_string(), incarnation })
     }
 
-    /// Waits for a new round that fails, or that finds an ownership for which `can_complete` is true.
-    async fn next_verdict(&self, is_enough: fn(Ownership) -> bool) -> Result<Ownership, String> {
+    /// Waits for a new round that fails, or that finds an ownership for which `is_enough` is true.
+    async fn next_ownership(&self, is_enough: fn(Ownership) -> bool) -> Result<Ownership, String> {
         if self.is_restore_test() {
             return Err("this cluster is a restore test, which never changes the bucket".to_owned());
         }

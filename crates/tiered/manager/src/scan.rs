@@ -90,7 +90,7 @@ pub fn read<'a>(
                 }
                 Err(error) if error.is_missing() => {}
                 Err(_) if objects.manifest > Some(MAX_MANIFEST_BYTES) => {
-                    scan.add_damaged(objects, "its manifest is too large");
+                    scan.add_corrupt(objects, "its manifest is too large");
                 }
                 Err(error) => return Err(error),
             }

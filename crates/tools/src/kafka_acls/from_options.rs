@@ -41,16 +41,16 @@ fn cluster() -> Pattern {
 /// # Errors
 /// The pattern type is unknown.
 pub(super) fn patterns(given: &ParsedOptions) -> Result<BTreeSet<Pattern>> {
-    let matching = pattern_type(given)?;
+    let pattern_type = pattern_type(given)?;
     let mut patterns = BTreeSet::new();
     for (option, kind) in RESOURCES {
         for name in given.values(option) {
             // Kafka's tool trims all names except transactional ids.
             let name = if kind == ResourceKind::TransactionalId { name } else { name.trim() };
-            patterns.insert(Pattern { kind: kind as i8, name: name.into(), pattern_type: matching });
+            patterns.insert(Pattern { kind: kind as i8, name: name.into(), pattern_type });
         }
     }
-    if matching == LITERAL && (given.has("cluster") || given.has("idempotent")) {
+    if pattern_type == LITERAL && (given.has("cluster") || given.has("idempotent")) {
         patterns.insert(cluster());
     }
     Ok(patterns)

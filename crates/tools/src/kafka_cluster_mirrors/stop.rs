@@ -58,7 +58,7 @@ impl MirrorCommand<'_> {
             count(status.topics.len(), "topic")
         ));
         if is_planned {
-            status = self.query(Action::Measure).await.unwrap_or(status);
+            status = self.query(Action::CompareEndOffsets).await.unwrap_or(status);
         }
         let is_exact = self.say_losses(&status, is_planned);
         Ok(is_exact || !is_planned)
@@ -95,7 +95,7 @@ impl MirrorCommand<'_> {
         Ok(DrainRound {
             topics,
             offsets: self.query(Action::CopyOffsets).await?,
-            logs: self.query(Action::Measure).await?,
+            logs: self.query(Action::CompareEndOffsets).await?,
         })
     }
 

@@ -22,9 +22,9 @@ pub(super) struct RunningMove {
     was_seen: bool,
     /// True if this mover has cancelled it.
     is_cancelled: bool,
-    /// Time of the start, or of the last snapshot that showed it running.
+    /// Time at which the move started, or time of the last snapshot that showed it running.
     since: Millis,
-    /// Time of the start, or of the last change of its target.
+    /// Time at which the move started, or time of the last change of its target.
     targeted: Millis,
     /// Time at which the preferred leader election was first requested.
     elected: Option<Millis>,

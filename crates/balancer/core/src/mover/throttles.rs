@@ -8,13 +8,13 @@ use ottla_types::NodeId;
 use super::Mover;
 use crate::{
     Broker, Cluster, ConfigChange, Resource, ThrottleRates, ThrottledReplicas,
-    throttle::{self, Entries},
+    throttle::{self, ThrottleEntries},
 };
 
 impl Mover {
     /// Returns the changes that throttle the running moves, and no others.
     pub(super) fn throttles(&mut self, cluster: &Cluster, throttle: Option<u64>) -> Vec<ConfigChange> {
-        let mut lists: BTreeMap<&str, [Entries; 2]> = BTreeMap::new();
+        let mut lists: BTreeMap<&str, [ThrottleEntries; 2]> = BTreeMap::new();
         // A throttle also counts the bytes that producers write, so their traffic is added to the rate.
         // Otherwise a move might never catch up.
         let mut traffic: BTreeMap<NodeId, u64> = BTreeMap::new();

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    disks::Fill,
+    disks::FillLimit,
     level::{Units, level},
     model::Model,
 };
@@ -50,7 +50,7 @@ impl Units for Replicas<'_, '_> {
 
     fn shift(&mut self, from: usize, to: usize) -> bool {
         let slot = choose(self.model, from, to, self.model.candidates(from, to));
-        slot.is_some_and(|slot| self.model.relocate(slot, to, Fill::ToMargin, Reason::Replicas))
+        slot.is_some_and(|slot| self.model.relocate(slot, to, FillLimit::ToMargin, Reason::Replicas))
     }
 }
 

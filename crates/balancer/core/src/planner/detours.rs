@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{disks::Fill, model::Model};
+use super::{disks::FillLimit, model::Model};
 use crate::Reason;
 
 /// Maximum number of a broker's copies that are tried on another broker. Further copies are ignored.
@@ -111,7 +111,7 @@ impl Graph {
                     let before = i8::from(model.is_copy(slot));
                     // The actual cost is checked, because a replica that returns to its broker but to another
                     // log directory saves less than expected.
-                    model.relocate(slot, to, Fill::ToMargin, Reason::Replicas)
+                    model.relocate(slot, to, FillLimit::ToMargin, Reason::Replicas)
                         && i8::from(model.is_copy(slot)) - before == cost
                 })
             })

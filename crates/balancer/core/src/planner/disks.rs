@@ -39,7 +39,7 @@ struct Usage {
 
 /// How full a step may make a disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fill {
+pub(super) enum FillLimit {
     /// Up to the limit, and even on a broker with an offline log directory. Because that directory may
     /// contain an old log of the partition, only replicas that must leave their broker are placed on such a
     /// broker.
@@ -55,17 +55,23 @@ impl Model<'_> {
     }
 
     /// Returns the log directories of a bin that can accept a replica of the slot's partition.
-    pub(super) fn dirs_with_room(&self, slot: usize, to: usize, fill: Fill) -> impl Iterator<Item = usize> {
+    pub(super) fn dirs_with_room(
+        &self,
+        slot: usize,
+        to: usize,
+        fill: FillLimit,
+    ) -> impl Iterator<Item = usize> {
         let margins = match fill {
-            Fill::LastResort | Fill::ToLimit => 0,
-            Fill::ToMargin if self.eager => 1,
-            Fill::ToMargin => 2,
+            FillLimit::LastResort | FillLimit::ToLimit => 0,
+            FillLimit::ToMargin if self.eager => 1,
+            FillLimit::ToMargin => 2,
         };
         let bytes = i128::from(self.part(slot).bytes);
         let has_room = move |disk: usize| self.disks[disk].room - margins * self.disks[disk].margin >= bytes;
         let dirs = self.nodes.get(to).map_or(to..to + 1, |node| node.dirs.clone());
         let node = self.bins[to].node;
-        let takes = !self.nodes[node].degraded || fill == Fill::LastResort || self.slots[slot].node == node;
+        let takes =
+            !self.nodes[node].degraded || fill == FillLimit::LastResort || self.slots[slot].node == node;
         dirs.filter(move |&dir| takes && self.bins[dir].open && self.disk(Some(dir)).is_some_and(has_room))
     }
 

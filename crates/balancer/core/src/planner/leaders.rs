@@ -35,9 +35,9 @@ pub(super) fn even(model: &mut Model<'_>) {
     if counts().max() <= counts().min().map(|low| low + 1) {
         return;
     }
-    let heirs = vec![BTreeMap::new(); model.nodes.len()];
+    let successors = vec![BTreeMap::new(); model.nodes.len()];
     let scale = Scale::of(model, &open);
-    let mut leaders = Leaders { model, successors: heirs, budget: None, blocked: BTreeSet::new(), scale };
+    let mut leaders = Leaders { model, successors, budget: None, blocked: BTreeSet::new(), scale };
     (0..leaders.model.partitions.len()).for_each(|part| leaders.list_heirs(part));
     for budget in [None, Some(0), Some(1), Some(2)] {
         leaders.budget = budget;

@@ -60,7 +60,8 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) rack: usize,
     pub(super) running: bool,
-    /// True if a log directory is offline. See [`Fill::LastResort`](super::disks::Fill::LastResort).
+    /// True if a log directory is offline. See
+    /// [`FillLimit::LastResort`](super::disks::FillLimit::LastResort).
     pub(super) degraded: bool,
     /// True if it is leaving or cordoned. No reassignment may then target it, even if it already has the
     /// replica.

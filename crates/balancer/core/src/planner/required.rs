@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use super::{
-    disks::Fill,
+    disks::FillLimit,
     model::{Model, Slot},
 };
 use crate::Reason;
@@ -29,11 +29,11 @@ pub(super) fn evict(model: &mut Model<'_>) {
         leave_closed_brokers(model, slot);
         if must_leave(model, slot)
             && !model.is_closed(slot)
-            && !model.relocate(slot, model.slots[slot].node, Fill::ToLimit, Reason::Leaving)
+            && !model.relocate(slot, model.slots[slot].node, FillLimit::ToLimit, Reason::Leaving)
             && !model.has_closed_slot(slot)
-            && let Some(to) = best_broker(model, slot, Fill::ToLimit, most_in_rack(model, slot))
+            && let Some(to) = best_broker(model, slot, FillLimit::ToLimit, most_in_rack(model, slot))
         {
-            model.relocate(slot, to, Fill::ToLimit, Reason::Leaving);
+            model.relocate(slot, to, FillLimit::ToLimit, Reason::Leaving);
         }
     }
 }
@@ -48,7 +48,7 @@ fn most_in_rack(model: &Model<'_>, slot: usize) -> usize {
 /// completes.
 fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
     let mut slots: Vec<_> = model.closed_slots(model.slots[slot].part).collect();
-    let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, Fill::LastResort));
+    let takers = model.open.iter().filter(|&&to| model.accepts(slot, to, FillLimit::LastResort));
     let racks: Vec<_> = takers.take(slots.len()).map(|&to| model.nodes[to].rack).collect();
     if racks.len() < slots.len() || model.part(slot).keeps_racks {
         // The exception is replacing only some of the lost replicas, which a plan for all goals leaves to the
@@ -60,8 +60,8 @@ fn leave_closed_brokers(model: &mut Model<'_>, slot: usize) {
     }
     for slot in slots {
         let reason = if model.slots[slot].home.lost { Reason::Lost } else { Reason::Leaving };
-        if let Some(to) = best_broker(model, slot, Fill::LastResort, most_in_rack(model, slot)) {
-            model.relocate(slot, to, Fill::LastResort, reason);
+        if let Some(to) = best_broker(model, slot, FillLimit::LastResort, most_in_rack(model, slot)) {
+            model.relocate(slot, to, FillLimit::LastResort, reason);
         }
     }
 }
@@ -76,11 +76,11 @@ pub(super) fn spread_over_racks(model: &mut Model<'_>) {
                 let others = model.others_in_rack(slot, model.rack(slot));
                 let most = (others > 0 && movable && !model.has_closed_slot(slot)).then(|| others - 1)?;
                 racks.iter().find(|&&rack| model.others_in_rack(slot, rack) <= most)?;
-                let to = best_broker(model, slot, Fill::ToLimit, most)?;
+                let to = best_broker(model, slot, FillLimit::ToLimit, most)?;
                 Some((Reverse((others, model.is_copy(slot), model.bins[node].count)), slot, to))
             });
             let Some((_, slot, to)) = steps.min() else { break };
-            model.relocate(slot, to, Fill::ToLimit, Reason::Racks);
+            model.relocate(slot, to, FillLimit::ToLimit, Reason::Racks);
         }
     }
 }
@@ -99,8 +99,8 @@ pub(super) fn relieve_disks(model: &mut Model<'_>) {
             // The largest replica that frees no more than needed, or else the smallest.
             let Some(&next) = slots.range(..(excess + 1, 0)).next_back().or(slots.first()) else { break };
             slots.remove(&next);
-            if !move_off_disk(model, next.1, Fill::ToMargin) && model.disks[disk].excess() > 0 {
-                move_off_disk(model, next.1, Fill::ToLimit);
+            if !move_off_disk(model, next.1, FillLimit::ToMargin) && model.disks[disk].excess() > 0 {
+                move_off_disk(model, next.1, FillLimit::ToLimit);
             }
         }
     }
@@ -108,7 +108,7 @@ pub(super) fn relieve_disks(model: &mut Model<'_>) {
 
 /// Moves a slot to another disk of its broker, or else to another broker. Returns false if there is no space
 /// anywhere.
-fn move_off_disk(model: &mut Model<'_>, slot: usize, fill: Fill) -> bool {
+fn move_off_disk(model: &mut Model<'_>, slot: usize, fill: FillLimit) -> bool {
     let Slot { node, dir, .. } = model.slots[slot];
     let dirs = model.dirs_with_room(slot, node, fill).filter(|&to| model.disk(Some(to)) != model.disk(dir));
     let nearby = dirs.min_by_key(|&to| model.bins[to].count);
@@ -118,13 +118,13 @@ fn move_off_disk(model: &mut Model<'_>, slot: usize, fill: Fill) -> bool {
 }
 
 /// Chooses another broker for a slot, in a rack with at most `most` other replicas of the partition.
-fn best_broker(model: &Model<'_>, slot: usize, fill: Fill, most: usize) -> Option<usize> {
+fn best_broker(model: &Model<'_>, slot: usize, fill: FillLimit, most: usize) -> Option<usize> {
     let topic = model.part(slot).topic;
     let mean = (model.topics[topic].slots.len() / model.open.len().max(1)) as i64;
     let choices = model.open.iter().filter_map(|&to| {
         let others = model.others_in_rack(slot, model.nodes[to].rack);
         (others <= most && model.accepts(slot, to, fill)).then(|| {
-            let is_tight = model.dirs_with_room(slot, to, Fill::ToMargin).next().is_none();
+            let is_tight = model.dirs_with_room(slot, to, FillLimit::ToMargin).next().is_none();
             let bin = &model.bins[to];
             let [of_topic, _] = model.of_topic(topic, to);
             let safety = (others, model.nodes[to].degraded, is_tight);

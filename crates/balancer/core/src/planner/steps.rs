@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    disks::Fill,
+    disks::FillLimit,
     model::{Model, OriginalReplica, PartitionState, Slot},
 };
 use crate::Reason;
@@ -90,7 +90,7 @@ impl<'a> Model<'a> {
     }
 
     /// True if a bin has space for a slot, and its broker has no other replica of the partition.
-    pub(super) fn accepts(&self, slot: usize, to: usize, fill: Fill) -> bool {
+    pub(super) fn accepts(&self, slot: usize, to: usize, fill: FillLimit) -> bool {
         let is_there = |one: &Slot| one.node == to || (one.home.lost && one.home.node == to);
         (to >= self.nodes.len() || !self.siblings(slot).iter().any(is_there))
             && self.dirs_with_room(slot, to, fill).next().is_some()
@@ -99,7 +99,7 @@ impl<'a> Model<'a> {
     /// True if a movable slot may move to a bin to balance the load.
     pub(super) fn allows(&self, slot: usize, to: usize) -> bool {
         self.keeps_racks(slot, self.nodes[self.bins[to].node].rack)
-            && self.accepts(slot, to, Fill::ToMargin)
+            && self.accepts(slot, to, FillLimit::ToMargin)
             && self.is_free(self.slots[slot].part)
     }
 
@@ -147,7 +147,7 @@ impl<'a> Model<'a> {
     /// Moves a slot to a bin. If the bin is a broker, the slot goes to the partition's original log directory
     /// there, or else to the one with the fewest replicas. Returns false, and changes nothing, if there is no
     /// space.
-    pub(super) fn relocate(&mut self, slot: usize, to: usize, fill: Fill, reason: Reason) -> bool {
+    pub(super) fn relocate(&mut self, slot: usize, to: usize, fill: FillLimit, reason: Reason) -> bool {
         let part = self.slots[slot].part;
         let node = self.bins[to].node;
         let former = self.home(slot, node).map(|home| home.dir);
@@ -157,7 +157,7 @@ impl<'a> Model<'a> {
             };
             self.dirs_with_room(slot, to, fill).min_by_key(key)
         };
-        let Some(dir) = best(Fill::ToMargin).or_else(|| best(fill)) else { return false };
+        let Some(dir) = best(FillLimit::ToMargin).or_else(|| best(fill)) else { return false };
         let mut slots = self.partitions[part].slots.clone();
         let was_moved = slots.clone().any(|one| self.is_copy(one));
         self.partitions[part].reason =
@@ -192,9 +192,9 @@ impl<'a> Model<'a> {
     pub(super) fn swap(&mut self, slot: usize, to: usize, back: Option<usize>, reason: Reason) {
         let Slot { node, dir, .. } = self.slots[slot];
         let from = if to >= self.nodes.len() { dir.unwrap_or(node) } else { node };
-        self.relocate(slot, to, Fill::ToMargin, reason);
+        self.relocate(slot, to, FillLimit::ToMargin, reason);
         if let Some(back) = back {
-            self.relocate(back, from, Fill::ToMargin, reason);
+            self.relocate(back, from, FillLimit::ToMargin, reason);
         }
     }
 

@@ -103,8 +103,8 @@ fn believes_the_machine_when_it_is_the_whole_cluster() {
 
 #[test]
 fn ends_the_pause_after_an_hour_unless_it_is_isolated() {
-    for (company, stays_paused) in [(Connectivity::Connected, false), (Connectivity::Isolated, true)] {
-        let round = ClockRound { connectivity: company, ..round(&[], 2) };
+    for (connectivity, stays_paused) in [(Connectivity::Connected, false), (Connectivity::Isolated, true)] {
+        let round = ClockRound { connectivity, ..round(&[], 2) };
         let mut keeper = after(ClockCorrector::default(), 0, &round);
         assert_eq!(keeper.earliest(NOW, clock(0).at(NOW)), Millis(0));
         let later = NOW.plus(TRUST_UNCONFIRMED_AFTER_MS);

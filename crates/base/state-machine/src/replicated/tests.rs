@@ -7,7 +7,7 @@ use super::*;
 struct Counter;
 
 #[derive(Clone, Debug, PartialEq)]
-enum Answer {
+enum Response {
     Is(i64),
     Refused,
 }
@@ -17,7 +17,7 @@ impl StateMachine for Counter {
     type SoftState = Option<Millis>;
     type Command = i64;
     type Record = i64;
-    type Answer = Answer;
+    type Response = Response;
 
     fn lead(_: &i64, now: Millis) -> Option<Millis> {
         Some(now.plus(100))
@@ -28,11 +28,11 @@ impl StateMachine for Counter {
         _: &mut Ctx<'_>,
         from: RequestToken,
         by: i64,
-    ) -> Decision<i64, Answer> {
+    ) -> Decision<i64, Response> {
         match state + by {
-            _ if by == 0 => Decision::answer(from, Answer::Is(*state)),
-            next if next < 0 => Decision::answer(from, Answer::Refused),
-            next => Decision::with(vec![by], from, Answer::Is(next)),
+            _ if by == 0 => Decision::answer(from, Response::Is(*state)),
+            next if next < 0 => Decision::answer(from, Response::Refused),
+            next => Decision::with(vec![by], from, Response::Is(next)),
         }
     }
     fn take_audit(_: &mut Option<Millis>) -> Vec<AuditLine> {
@@ -70,13 +70,13 @@ fn answers_in_order_when_earlier_records_are_committed() {
     assert_eq!(draft(&mut machine, 1, 5), Some(vec![5]));
     assert_eq!(draft(&mut machine, 2, -9), Some(vec![]), "a refusal logs nothing");
     assert_eq!(draft(&mut machine, 3, -5), Some(vec![-5]), "uncommitted records count for later decisions");
-    assert_eq!(machine.poll_answer(), None);
+    assert_eq!(machine.poll_response(), None);
     machine.commit(&5);
-    assert_eq!(machine.poll_answer(), Some((RequestToken(1), Answer::Is(5))));
-    assert_eq!(machine.poll_answer(), Some((RequestToken(2), Answer::Refused)));
-    assert_eq!(machine.poll_answer(), None);
+    assert_eq!(machine.poll_response(), Some((RequestToken(1), Response::Is(5))));
+    assert_eq!(machine.poll_response(), Some((RequestToken(2), Response::Refused)));
+    assert_eq!(machine.poll_response(), None);
     machine.commit(&-5);
-    assert_eq!(machine.poll_answer(), Some((RequestToken(3), Answer::Is(0))));
+    assert_eq!(machine.poll_response(), Some((RequestToken(3), Response::Is(0))));
     assert_eq!(*machine.committed(), 0);
 }
 
@@ -105,11 +105,11 @@ fn drops_uncommitted_records_when_leadership_is_lost() {
     machine.commit(&5);
     draft(&mut machine, 2, 7);
     machine.stop_leading();
-    assert_eq!(machine.poll_answer(), None);
+    assert_eq!(machine.poll_response(), None);
     assert_eq!(machine.deadline(), None);
     machine.lead(Millis(0));
     draft(&mut machine, 3, 0);
-    assert_eq!(machine.poll_answer(), Some((RequestToken(3), Answer::Is(5))));
+    assert_eq!(machine.poll_response(), Some((RequestToken(3), Response::Is(5))));
     assert_eq!(machine.due(Millis(99)), Vec::<i64>::new());
     assert_eq!(machine.due(Millis(100)), vec![1]);
 }

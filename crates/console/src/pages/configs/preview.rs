@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use ottla_client::{Config, ConfigScope, Resource, Topic};
 use ottla_config::{ConfigSource, Unit};
-use ottla_report::part;
+use ottla_report::section;
 use ottla_types::is_protected_topic;
 
 use super::harm::Harm;
@@ -129,7 +129,7 @@ async fn by_size(request: &Request, topic: &Topic, limit: u64) -> Result<String>
 
 /// Returns the local bytes of each partition, and the topic's bytes in the bucket, if all are known.
 async fn sizes(request: &Request, topic: &Topic) -> Result<Option<(Vec<u64>, u64)>> {
-    let reports = cluster::reports(request.client(), part::TOPICS, Some(&topic.name)).await?;
+    let reports = cluster::reports(request.client(), section::TOPICS, Some(&topic.name)).await?;
     let uses = || reports.all().flat_map(|report| &report.topics);
     let local: Vec<u64> = uses().flat_map(|it| &it.partitions).map(|(_, bytes)| *bytes).collect();
     let tiered = uses().map(|it| it.tiered_bytes).sum();

@@ -16,7 +16,7 @@ use crate::{
 /// Maximum bytes of a schema's text that pages compare or edit. The rest is left out.
 pub(super) const MAX_TEXT: usize = 128 << 10;
 /// Maximum bytes of HTML for a schema's text. The rest is left out.
-const TEXT_ROOM: usize = 384 << 10;
+const MAX_TEXT_BYTES: usize = 384 << 10;
 /// Number of the newest versions that the form offers. A link can name an older one.
 const MAX_OFFERED: usize = 500;
 
@@ -106,7 +106,7 @@ fn choices(request: &Request, numbers: &[i32], shown: i32) -> Markup {
 
 fn version(Version { at, schema }: &Version) -> Markup {
     let RenderedBytes { content, is_truncated, .. } =
-        RenderedBytes::of(schema.text.as_bytes(), "", TEXT_ROOM);
+        RenderedBytes::of(schema.text.as_bytes(), "", MAX_TEXT_BYTES);
     let references = html! {
         @for Reference { name, subject, version } in schema.references_of(&at.subject) {
             tr {

@@ -42,12 +42,12 @@ enum Reason {
 }
 
 /// The part of a command that the audit log needs. Building it does not allocate, so heartbeats stay cheap.
-pub(crate) struct Cause {
+pub(crate) struct AuditCause {
     reason: Reason,
     asker: Option<Arc<RequestSender>>,
 }
 
-impl Cause {
+impl AuditCause {
     /// Returns the cause of a command. `image` is the metadata before the decision.
     pub(crate) fn of(image: &Image, command: &Command) -> Self {
         let reason = match command {

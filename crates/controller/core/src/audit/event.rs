@@ -22,7 +22,7 @@ macro_rules! events {
         }
 
         impl Event {
-            pub(super) fn words(self) -> EventWording {
+            pub(super) fn wording(self) -> EventWording {
                 match self {
                     $(Self::$event => EventWording { name: $name, before: $before, noun: $noun, after: $after },)*
                 }

@@ -7,7 +7,7 @@ use ottla_metadata::{Image, MetadataEntry, Partition};
 use ottla_types::{NodeId, TopicId, show_id};
 use uuid::Uuid;
 
-use super::{Cause, ChangesByEvent, Event, QuotedIfNeeded};
+use super::{AuditCause, ChangesByEvent, Event, QuotedIfNeeded};
 use crate::{
     directories::is_reserved,
     reassign::{is_moving, without},
@@ -44,7 +44,7 @@ pub(super) fn describe_new(image: &Image, records: &[MetadataEntry], changes: &m
 /// their net effect is described.
 pub(super) fn describe_changed(
     image: &Image,
-    cause: &Cause,
+    cause: &AuditCause,
     records: &[MetadataEntry],
     changes: &mut ChangesByEvent,
 ) {
@@ -103,7 +103,7 @@ fn dir_moves(old: &Partition, new: &Partition) -> impl Iterator<Item = (NodeId, 
     old.replicas.iter().filter_map(dirs).filter(is_move)
 }
 
-fn election(cause: &Cause, old: &Partition, new: &Partition) -> Option<Event> {
+fn election(cause: &AuditCause, old: &Partition, new: &Partition) -> Option<Event> {
     if old.leader == new.leader {
         return None;
     }

@@ -61,7 +61,7 @@ pub(super) struct Inner {
 /// A request for the active controller, which is retried if the response is `NOT_CONTROLLER`.
 pub trait ActiveControllerCall: Send + Sync + 'static {
     /// The response.
-    type Answer: Send + 'static;
+    type Response: Send + 'static;
 
     /// The connection that the request uses.
     fn channel(&self) -> Channel;
@@ -70,13 +70,13 @@ pub trait ActiveControllerCall: Send + Sync + 'static {
     fn changes_metadata(&self) -> bool;
 
     /// Submits the request to this node's controller. It is queued before this method returns.
-    fn submit_local(&self, quorum: &dyn Quorum) -> BoxFuture<'static, Result<Self::Answer, ErrorCode>>;
+    fn submit_local(&self, quorum: &dyn Quorum) -> BoxFuture<'static, Result<Self::Response, ErrorCode>>;
 
     /// Sends the request to the controller on another node. The inner error comes from that controller.
     fn send_remote(
         &self,
         peer: &Peer,
-    ) -> impl Future<Output = Result<Result<Self::Answer, ErrorCode>, PeerError>> + Send;
+    ) -> impl Future<Output = Result<Result<Self::Response, ErrorCode>, PeerError>> + Send;
 }
 
 impl ActiveController {
@@ -110,7 +110,7 @@ impl ActiveController {
     pub fn send_with_retries<Q: ActiveControllerCall>(
         &self,
         question: Q,
-    ) -> impl Future<Output = Result<Q::Answer, ErrorCode>> + Send + use<Q> {
+    ) -> impl Future<Output = Result<Q::Response, ErrorCode>> + Send + use<Q> {
         let inner = self.0.clone();
         let here = inner.active_quorum().map(|quorum| question.submit_local(&**quorum));
         async move {
@@ -140,7 +140,7 @@ impl Inner {
         self.connections.to(channel, PeerId::Controller(at.id), &at.host, at.port)
     }
 
-    async fn search<Q: ActiveControllerCall>(&self, question: &Q) -> Result<Q::Answer, ErrorCode> {
+    async fn search<Q: ActiveControllerCall>(&self, question: &Q) -> Result<Q::Response, ErrorCode> {
         let mut search = RetryState::new(self, question.channel());
         loop {
             let answer = match search.target()? {

@@ -30,7 +30,7 @@ const CREATION_MS: i32 = 15_000;
 /// A request that this node sends on its own behalf.
 pub trait NodeRequest:
     Request<Response: ErrorCodes + Send + 'static>
-    + CoreRequest<Controller, Answer = <Self as Request>::Response>
+    + CoreRequest<Controller, Output = <Self as Request>::Response>
     + Clone
     + Send
     + Sync
@@ -127,11 +127,11 @@ impl ControllerClient for ActiveController {
     }
 }
 
-/// Adapts an [`NodeRequest`] to [`ActiveControllerCall`].
+/// Adapts a [`NodeRequest`] to [`ActiveControllerCall`].
 struct NodeRequestAdapter<R>(R);
 
 impl<R: NodeRequest> ActiveControllerCall for NodeRequestAdapter<R> {
-    type Answer = R::Response;
+    type Response = R::Response;
 
     fn channel(&self) -> Channel {
         R::CHANNEL

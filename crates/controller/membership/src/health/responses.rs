@@ -33,8 +33,8 @@ impl PeerHealth {
         !broker.fenced || (!broker.in_controlled_shutdown && is_lost())
     }
 
-    /// True if a response has to wait for [`wait_for_liveness`](Self::wait_for_liveness), because it names a broker that may be
-    /// lost. `names` returns true for the brokers in the response.
+    /// True if a response has to wait for [`wait_for_liveness`](Self::wait_for_liveness), because it names a
+    /// broker that may be lost. `names` returns true for the brokers in the response.
     pub fn needs_liveness_check(self: &Arc<Self>, mut names: impl FnMut(NodeId) -> bool) -> bool {
         !self.lines(&mut names).is_empty() || self.decision(&mut names).is_some()
     }
@@ -97,7 +97,8 @@ impl PeerHealth {
     }
 }
 
-/// True if this run of a broker has not yet been fenced or replaced, and [`is_sole_isr_member`] does not apply.
+/// True if this run of a broker has not yet been fenced or replaced, and [`is_sole_isr_member`] does not
+/// apply.
 fn undecided(image: &Image, (id, epoch): BrokerIncarnation) -> bool {
     image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced)
         && !is_sole_isr_member(image, id)

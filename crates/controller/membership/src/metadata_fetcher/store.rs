@@ -282,7 +282,7 @@ impl ObserverStore {
         while let Some(id) = checkpoint::newest(&self.dir)? {
             let batches = match checkpoint::read(&self.dir, id) {
                 Err(RaftError::CorruptSnapshot { why, .. }) => {
-                    checkpoint::set_aside(&self.dir, id, &why)?;
+                    checkpoint::quarantine(&self.dir, id, &why)?;
                     continue;
                 }
                 read => read?,

@@ -114,8 +114,8 @@ impl Quorum for Handle<Controller> {
 pub fn submit<Q: CoreRequest<Controller>>(
     quorum: &dyn Quorum,
     question: Q,
-) -> impl Future<Output = Result<Q::Answer, ApiError>> + Send + use<Q> {
-    quorum.submit(question.command()).map(|answer| -> Result<Q::Answer, ApiError> {
+) -> impl Future<Output = Result<Q::Output, ApiError>> + Send + use<Q> {
+    quorum.submit(question.command()).map(|answer| -> Result<Q::Output, ApiError> {
         Q::answer(answer.map_err(refusal)?).ok_or_else(|| ErrorCode::UNKNOWN_SERVER_ERROR.into())
     })
 }

@@ -15,8 +15,7 @@ impl<M: StateMachine> Core<M> {
     pub(super) fn decide(&mut self, token: RequestToken, command: M::Command, ctx: &mut Ctx<'_>) {
         let wall = ctx.wall;
         let is_divisible = M::is_divisible(&command);
-        let Some(Decision { mut records, responses: answers }) = self.machine.draft(ctx, token, command)
-        else {
+        let Some(Decision { mut records, responses }) = self.machine.draft(ctx, token, command) else {
             return;
         };
         let mut batches = Vec::new();
@@ -40,9 +39,9 @@ impl<M: StateMachine> Core<M> {
             Ok(()) => self.propose(&mut records, batches, wall).err(),
         };
         match refusal {
-            Some(error) => answers.into_iter().for_each(|(token, _)| self.answer(token, Err(error))),
+            Some(error) => responses.into_iter().for_each(|(token, _)| self.answer(token, Err(error))),
             None => {
-                self.machine.accept(Decision { records, responses: answers });
+                self.machine.accept(Decision { records, responses });
                 self.machine.hold_audit();
             }
         }

@@ -46,9 +46,9 @@ impl<M: StateMachine> Core<M> {
 
     /// Returns the member that replaces a voter, with its raft id. `old` is the voter's raft id.
     fn successor_of(&self, voter: &Voter, old: u64) -> Option<(u64, Voter)> {
-        let patience = (SILENT_TIMEOUTS * self.options.election_ms).max(self.timers.fetch_timeout_ms);
+        let timeout_ms = (SILENT_TIMEOUTS * self.options.election_ms).max(self.timers.fetch_timeout_ms);
         let is_gone =
-            self.contacts.get(&old).is_none_or(|contact| self.timers.awake.since(contact.at) > patience);
+            self.contacts.get(&old).is_none_or(|contact| self.timers.awake.since(contact.at) > timeout_ms);
         let learners = self.conf().learners.iter().filter(|id| is_gone && node_of(**id) == Some(voter.id));
         learners.chain([&old]).find_map(|new| {
             let peer = self.changes.peer(*new)?;

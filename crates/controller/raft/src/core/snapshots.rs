@@ -118,7 +118,7 @@ impl<M: StateMachine> Core<M> {
             return Ok(());
         }
         self.log.sync()?;
-        self.snapshots.was_skipped = !self.files.write_if_room(id, &batches)?;
+        self.snapshots.was_skipped = !self.files.write_unless_full(id, &batches)?;
         if self.snapshots.was_skipped {
             // No record is lost, because the log still has them all. A nonzero count keeps the snapshot
             // interval running, so that the write is tried again.

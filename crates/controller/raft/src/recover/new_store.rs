@@ -34,11 +34,11 @@ pub(super) fn is_alone(raft: Option<&RaftStore>, quorum: &Membership, options: &
     }
 }
 
-/// Starts a new quorum from the metadata log, in a later term than the log and `noted_term`.
+/// Starts a new quorum from the metadata log, in a later term than the log and `recorded_term`.
 pub(super) fn for_single_voter<S>(
     old: PreviousStore,
     replayed: &ReplayedState<S>,
-    noted_term: u64,
+    recorded_term: u64,
     log: &mut dyn MetadataLog,
     options: &Options,
 ) -> Result<RaftStore, RaftError> {
@@ -51,7 +51,7 @@ pub(super) fn for_single_voter<S>(
         log.sync()?;
     }
     let voters = voters(&replayed.quorum);
-    let term = noted_term.max(u64::try_from(replayed.epoch).unwrap_or(0));
+    let term = recorded_term.max(u64::try_from(replayed.epoch).unwrap_or(0));
     let raft_id = own_id(&voters, options);
     RaftStore::create(old, InitialState { raft_id, voters, term, offset: replayed.end, lost_term: None })
 }

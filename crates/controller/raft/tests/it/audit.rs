@@ -47,7 +47,7 @@ fn publishes_a_commit_first_when_it_has_an_audit_line() {
     let processed = world.with(leader, |core, ctx| {
         core.process(ctx, &mut |output| match output {
             Output::Committed(_) => STEPS.with_borrow_mut(|steps| steps.push("published")),
-            Output::Answer(..) => STEPS.with_borrow_mut(|steps| steps.push("answered")),
+            Output::Response(..) => STEPS.with_borrow_mut(|steps| steps.push("answered")),
             _ => {}
         })
     });

@@ -282,7 +282,7 @@ fn rejoins_when_quorum_state_has_a_later_epoch() {
     let mut world = world(6, Quorum::Static, 3);
     (1..=3).for_each(|id| world.kill(id, false));
     for member in world.members.values_mut() {
-        ottla_raft::Files::note_leader(&mut member.disk, 1, 9).expect("memory");
+        ottla_raft::Files::record_leader(&mut member.disk, 1, 9).expect("memory");
     }
     (1..=3).for_each(|id| world.start(id));
     assert!((1..=3).all(|id| world.rejoins(id)));
@@ -300,7 +300,7 @@ fn notes_its_vote_when_it_stops_during_an_election() {
     let vote = world.net.iter().find(is_vote).expect("a vote").clone();
     let id = ottla_raft::node_of(vote.from).expect("a node");
     world.with(id, |core, _| core.stop(&mut |_| {}).expect("memory"));
-    let noted = ottla_raft::Files::noted_epoch(&world.members[&id].disk).expect("memory");
+    let noted = ottla_raft::Files::recorded_epoch(&world.members[&id].disk).expect("memory");
     assert_eq!(noted, i32::try_from(vote.term).ok());
     world.kill(id, true);
     world.start(id);

@@ -91,8 +91,8 @@ impl ClassicGroup {
         let reason = "a new member joins";
         // A new member sends no heartbeats until its JoinGroup completes. This timer removes the member if
         // its client goes away in the meantime.
-        let patience = turn.after(turn.config.new_member_join_timeout_ms.into());
-        turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), patience);
+        let join_deadline = turn.after(turn.config.new_member_join_timeout_ms.into());
+        turn.timers.set(self.timer(ClassicTimer::Session(member_id.clone())), join_deadline);
         self.insert(Member::joining(member_id, join, from));
         self.rebalance(turn, reason);
     }

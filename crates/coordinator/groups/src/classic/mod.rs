@@ -9,9 +9,9 @@
 //!                                  a member joins or leaves, or a timeout expires
 //! ```
 //!
-//! Each submodule implements one part of the protocol: [`join`], [`static_members`] (static members), [`rebalance`],
-//! [`sync`] and [`sessions`] (heartbeats, sessions, leaving). This file has the data and the helpers that
-//! they share.
+//! Each submodule implements one part of the protocol: [`join`], [`static_members`] (static members),
+//! [`rebalance`], [`sync`] and [`sessions`] (heartbeats, sessions, leaving). This file has the data and the
+//! helpers that they share.
 
 mod invariants;
 mod join;

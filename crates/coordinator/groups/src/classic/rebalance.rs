@@ -34,7 +34,7 @@ impl ClassicGroup {
 
     /// Starts the join phase.
     pub(super) fn prepare(&mut self, turn: &mut DecisionContext<'_, '_>, reason: &str) {
-        turn.notes.push(format!(
+        turn.log_lines.push(format!(
             "Preparing to rebalance group {} in state {} with old generation {} (reason: {reason})",
             self.id,
             self.state.name(),
@@ -111,7 +111,8 @@ impl ClassicGroup {
         self.subscribed = self.read_subscriptions();
         if self.members.is_empty() {
             self.enter(ClassicGroupState::Empty, turn.wall_ms());
-            turn.notes.push(format!("Group {} with generation {} is now empty", self.id, self.generation));
+            turn.log_lines
+                .push(format!("Group {} with generation {} is now empty", self.id, self.generation));
             turn.records.push(Record::Group { group: self.id.clone(), value: self.snapshot() });
             return;
         }
@@ -119,7 +120,7 @@ impl ClassicGroup {
         let id = &self.id;
         let generation = self.generation;
         let members = self.members.len();
-        turn.notes.push(format!("Stabilized group {id} generation {generation} with {members} members"));
+        turn.log_lines.push(format!("Stabilized group {id} generation {generation} with {members} members"));
         self.answer_joins(turn);
         turn.timers.set(self.timer(ClassicTimer::Sync), turn.after(self.rebalance_timeout_ms()));
     }

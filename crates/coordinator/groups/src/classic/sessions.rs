@@ -43,7 +43,7 @@ impl ClassicGroup {
             return self.complete_join_if_all_joined(turn);
         }
         if self.members.get(member_id).is_some_and(|member| !member.may_skip_heartbeats()) {
-            turn.notes.push(format!(
+            turn.log_lines.push(format!(
                 "Member {member_id} in group {} has failed, removing it from the group",
                 self.id
             ));

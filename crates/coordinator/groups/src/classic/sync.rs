@@ -66,7 +66,7 @@ impl ClassicGroup {
         for member in self.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();
         }
-        turn.notes.push(format!(
+        turn.log_lines.push(format!(
             "Assignment received from leader {} for group {} for generation {}; the group has {} members",
             self.leader(),
             self.id,

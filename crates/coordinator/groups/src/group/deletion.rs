@@ -21,7 +21,7 @@ impl Group {
         for (topic, partition) in self.offsets.stored() {
             self.delete_offset(turn, &topic, partition);
         }
-        turn.notes.push(format!(
+        turn.log_lines.push(format!(
             "The following groups were deleted: {id}. A total of {} offsets were removed.",
             turn.records.len() - before
         ));

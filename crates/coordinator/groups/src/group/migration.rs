@@ -27,7 +27,7 @@ impl Group {
                 format!("Cannot upgrade classic group {} to consumer group because {reason}.", self.id);
             ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
         })?;
-        turn.notes.push(format!("Upgrading classic group {} to a consumer group", self.id));
+        turn.log_lines.push(format!("Upgrading classic group {} to a consumer group", self.id));
         self.change_type(turn, GroupMembership::Consumer(Box::new(group)));
         Ok(())
     }
@@ -108,7 +108,7 @@ impl Group {
                 .map(|it| downgraded(it, protocol, session_ms, &turn.cluster.image))
                 .collect(),
         };
-        turn.notes.push(format!("Downgrading consumer group {} to a classic group", self.id));
+        turn.log_lines.push(format!("Downgrading consumer group {} to a classic group", self.id));
         self.change_type(
             turn,
             GroupMembership::Classic(Box::new(ClassicGroup::converted(self.id.clone(), &snapshot))),

@@ -79,10 +79,10 @@ impl Groups {
             let offsets = std::mem::take(&mut turn.records).into_iter().map(Box::new);
             turn.records.extend(offsets.map(|offset| Record::TransactionalOffset { producer, offset }));
         }
-        let first_of = (is_first && error == ErrorCode::NONE).then(|| commit.group_id.clone());
+        let first_commit_group = (is_first && error == ErrorCode::NONE).then(|| commit.group_id.clone());
         turn.answer(
             from,
-            GroupResponse::OffsetCommit(OffsetCommitResult { error, topics, first_commit_group: first_of }),
+            GroupResponse::OffsetCommit(OffsetCommitResult { error, topics, first_commit_group }),
         );
         turn.finish()
     }

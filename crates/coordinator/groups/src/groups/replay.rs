@@ -16,8 +16,8 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenTransactions {
     by_producer: HashMap<ProducerId, HashMap<OffsetKey, PendingOffset>>,
-    /// Number of offset commits seen in the log so far. It orders the commits: [`TransactionalOffset::at`] is its value
-    /// when that offset was written.
+    /// Number of offset commits seen in the log so far. It orders the commits: [`TransactionalOffset::at`] is
+    /// its value when that offset was written.
     written: u64,
 }
 

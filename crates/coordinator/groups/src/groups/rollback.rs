@@ -181,7 +181,7 @@ impl Groups {
             turn.timers.set(Timer::MissingTombstones(id.clone()), turn.after(REPAIR_PAUSE_MS));
         } else if let Some(missing) = self.missing_tombstones.remove(id).filter(|missing| !missing.is_empty())
         {
-            turn.notes.push(format!(
+            turn.log_lines.push(format!(
                 "Deleting {} stale records that group {id} left behind when it changed its type",
                 missing.len()
             ));

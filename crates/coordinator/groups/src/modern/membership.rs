@@ -179,7 +179,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         if self.profiles.contains_key(new) {
             self.remove(turn, std::slice::from_ref(new), "it has joined with another instance id");
         }
-        turn.notes.push(format!("Static member {new} replaces member {old} in group {}", self.id));
+        turn.log_lines.push(format!("Static member {new} replaces member {old} in group {}", self.id));
         let target = self.targets.get(&old).cloned().unwrap_or_default();
         let current = CurrentAssignment {
             epoch: JOIN_EPOCH,
@@ -218,7 +218,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             return None;
         }
         if former.is_none() {
-            turn.notes.push(format!(
+            turn.log_lines.push(format!(
                 "Member {} joins the {} group {}",
                 member.member_id,
                 K::TYPE.name(),
@@ -266,7 +266,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         // The successor starts with epoch 0 and must be able to commit these partitions, so reset their
         // assignment epochs.
         current.assigned.values_mut().for_each(|epoch| *epoch = JOIN_EPOCH);
-        turn.notes.push(format!("Static member {id} has temporarily left group {}", self.id));
+        turn.log_lines.push(format!("Static member {id} has temporarily left group {}", self.id));
         self.put(turn, ModernRecord::Current(id.clone(), Some(Arc::new(current))));
         Ok(false)
     }
@@ -274,7 +274,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
     /// Removes members, and bumps the group epoch.
     pub(crate) fn remove(&mut self, turn: &mut DecisionContext<'_, '_>, ids: &[Arc<str>], reason: &str) {
         for id in ids {
-            turn.notes.push(format!("Removing member {id} from group {}, because {reason}", self.id));
+            turn.log_lines.push(format!("Removing member {id} from group {}, because {reason}", self.id));
             self.erase(turn, id);
         }
         let topics_hash = K::clean_up(self, turn, ids);

@@ -71,7 +71,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         changed
     }
 
-    /// True if a member, or the static member that it replaces, has or gets more than [`MAX_INLINE_ASSIGNMENT_SIZE`] partitions.
+    /// True if a member, or the static member that it replaces, has or gets more than
+    /// [`MAX_INLINE_ASSIGNMENT_SIZE`] partitions.
     pub(crate) fn is_large_member(&self, id: &Arc<str>, instance_id: Option<&Arc<str>>) -> bool {
         let id = self.static_member(instance_id).unwrap_or(id);
         self.targets.get(id).is_some_and(|target| target.len() > MAX_INLINE_ASSIGNMENT_SIZE)

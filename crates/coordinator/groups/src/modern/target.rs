@@ -133,7 +133,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             turn,
             ModernRecord::TargetEpoch(Some(TargetEpoch { epoch, computed_at_ms: turn.wall_ms() })),
         );
-        turn.notes.push(format!(
+        turn.log_lines.push(format!(
             "Computed the target assignment of group {} for epoch {epoch} and {members} members",
             self.id
         ));

@@ -13,7 +13,7 @@ use ottla_codec::{
         control::{ControlType, EndTxnMarker, encode_marker},
         offsets::{
             GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
-            Record as Stored, decode_key, decode_versioned, encode_key, encode_versioned,
+            Record as OffsetsTopicRecord, decode_key, decode_versioned, encode_key, encode_versioned,
             group_metadata_value::MemberMetadata, read_version,
         },
         versioned::RecordKey,
@@ -90,15 +90,15 @@ impl Record {
                 let key: GroupMetadataKey = decode_key(key)?;
                 decode_group(text(&key.group), value)?
             }
-            other if Stored::names(other).is_none() => return Ok(None),
-            _ => return Ok(decode_modern(&Stored::decode(key, value)?, value)),
+            other if OffsetsTopicRecord::names(other).is_none() => return Ok(None),
+            _ => return Ok(decode_modern(&OffsetsTopicRecord::decode(key, value)?, value)),
         };
         Ok(Some(record))
     }
 }
 
 /// Returns a record of a consumer group, Streams group or share group. `value` is the encoded value.
-fn decode_modern(stored: &Stored, value: Option<&[u8]>) -> Option<Record> {
+fn decode_modern(stored: &OffsetsTopicRecord, value: Option<&[u8]>) -> Option<Record> {
     consumer::decode(stored, value).or_else(|| streams::decode(stored)).or_else(|| share::decode(stored))
 }
 

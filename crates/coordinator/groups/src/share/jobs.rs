@@ -266,7 +266,7 @@ impl ShareGroup {
         let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
         let pause_ms = Backoff::from_millis(FIRST_PAUSE_MS, longest_ms).wait_ms(self.type_state.failures);
         self.type_state.failures = self.type_state.failures.saturating_add(1);
-        turn.notes
+        turn.log_lines
             .push(format!("Failed to change the state of partitions of share group {}: {error}", self.id));
         turn.timers.set(self.timer(ModernTimer::StateJob), turn.after(pause_ms));
     }

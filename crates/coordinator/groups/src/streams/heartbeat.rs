@@ -106,7 +106,7 @@ impl StreamsGroup {
             return Ok(answer);
         }
         let is_gone = self.leave(turn, member)?;
-        self.note_shutdown(heartbeat);
+        self.record_shutdown(heartbeat);
         if is_gone {
             self.remove(turn, std::slice::from_ref(&member.member_id), "it has left");
         }

@@ -88,14 +88,14 @@ impl StreamsGroup {
         }
     }
 
-    pub(super) fn note_shutdown(&mut self, beat: &StreamsHeartbeat) {
+    pub(super) fn record_shutdown(&mut self, beat: &StreamsHeartbeat) {
         if beat.shutdown_application {
             self.type_state.shutdown_requested_by.get_or_insert_with(|| beat.member.member_id.clone());
         }
     }
 
     pub(super) fn record_task_offsets(&mut self, beat: &StreamsHeartbeat) {
-        self.note_shutdown(beat);
+        self.record_shutdown(beat);
         if beat.member.joins() {
             // Remove the task offsets left behind by replaced static members and by joins that the log
             // refused.

@@ -18,7 +18,7 @@ impl GroupKind for Consumer {
     type Assignable = TopicPartitionId;
     type Details = Subscription;
     type Metadata = ();
-    type Own = ConsumerGroupRecord;
+    type SpecificRecord = ConsumerGroupRecord;
 
     fn is_tombstone(own: &ConsumerGroupRecord) -> bool {
         matches!(

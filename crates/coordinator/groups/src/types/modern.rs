@@ -23,10 +23,10 @@ pub trait GroupKind: Clone + Debug + Default + Eq + Send + Sync + 'static {
     /// The part of a [`GroupEpoch`] that only this type has.
     type Metadata: Clone + Debug + Default + Eq + Send + Sync;
     /// Records that only this type has.
-    type Own: Clone + Debug + Eq + Send + Sync;
+    type SpecificRecord: Clone + Debug + Eq + Send + Sync;
 
     /// True if the record is a tombstone.
-    fn is_tombstone(own: &Self::Own) -> bool;
+    fn is_tombstone(own: &Self::SpecificRecord) -> bool;
 }
 
 /// A member's target assignment: the partitions that it should own once reconciliation is complete.
@@ -46,7 +46,7 @@ pub enum ModernRecord<K: GroupKind> {
     /// A member's current assignment.
     Current(Arc<str>, Option<Arc<CurrentAssignment<K>>>),
     /// A record that only this type of group has.
-    Specific(K::Own),
+    Specific(K::SpecificRecord),
 }
 
 impl<K: GroupKind> ModernRecord<K> {
@@ -194,7 +194,8 @@ pub struct MemberHeartbeatResult<K: GroupKind> {
     pub member_epoch: i32,
     /// Time in milliseconds until the next heartbeat; 0 after a leave.
     pub heartbeat_interval_ms: i32,
-    /// The member's assignment, which consists of the keys of [`Current::assigned`]; `None` if unchanged.
+    /// The member's assignment, which consists of the keys of [`CurrentAssignment::assigned`]; `None` if
+    /// unchanged.
     pub assignment: Option<Arc<CurrentAssignment<K>>>,
 }
 

@@ -26,9 +26,9 @@ impl GroupKind for Share {
     type Assignable = TopicPartitionId;
     type Details = TopicNames;
     type Metadata = ();
-    type Own = Option<Arc<StatePartitions>>;
+    type SpecificRecord = Option<Arc<StatePartitions>>;
 
-    fn is_tombstone(own: &Self::Own) -> bool {
+    fn is_tombstone(own: &Self::SpecificRecord) -> bool {
         own.is_none()
     }
 }

@@ -32,9 +32,9 @@ impl GroupKind for Streams {
     type Details = Process;
     type Metadata = StreamsMetadata;
     /// The topology; `None` for its tombstone.
-    type Own = Option<Arc<Topology>>;
+    type SpecificRecord = Option<Arc<Topology>>;
 
-    fn is_tombstone(own: &Self::Own) -> bool {
+    fn is_tombstone(own: &Self::SpecificRecord) -> bool {
         own.is_none()
     }
 }

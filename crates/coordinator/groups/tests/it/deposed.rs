@@ -70,7 +70,7 @@ impl TestShard {
 
     /// Returns the OffsetFetch responses that are due at this time.
     fn fetched(&mut self, now_ms: i64) -> Vec<Result<i64, ErrorCode>> {
-        let answers = std::iter::from_fn(|| self.shard.poll_answer(Millis(now_ms)));
+        let answers = std::iter::from_fn(|| self.shard.poll_response(Millis(now_ms)));
         let offset = |(_, answer)| match answer {
             GroupResponse::OffsetFetch(it) if it.error.is_ok() => Some(Ok(it.topics[0].partitions[0].offset)),
             GroupResponse::OffsetFetch(it) => Some(Err(it.error)),

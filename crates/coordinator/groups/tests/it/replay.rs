@@ -104,7 +104,7 @@ fn member(id: Arc<str>, member_epoch: i32, instance_id: Option<Arc<str>>) -> Mem
     }
 }
 
-fn ask<Q: CoreRequest<Groups>>(groups: &mut Groups, question: Q) -> Q::Answer {
+fn ask<Q: CoreRequest<Groups>>(groups: &mut Groups, question: Q) -> Q::Output {
     let mut ctx = Ctx { now: Millis(0), wall: Millis(0), earliest: Millis(0), rng: &mut || 0 };
     let (_, answer) = groups.decide(&mut ctx, RequestToken(0), question.command()).responses.remove(0);
     Q::answer(answer).expect("the declared answer")

@@ -61,7 +61,7 @@ pub(super) fn offsets_topic() -> Arc<Image> {
 pub(super) async fn ask<Q: CoreRequest<Groups>>(
     coordinators: &Coordinators,
     question: Q,
-) -> Outcome<Q::Answer> {
+) -> Outcome<Q::Output> {
     coordinators.submit("g", question).outcome().await
 }
 

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{ClusterBrokers, Coordinators, GroupDependencies, ShareStateClient, ShareStateDependencies};
 
-fn start<C: crate::HostedCoordinator>(parts: C::Parts) -> Arc<Coordinators<C>> {
+fn start<C: crate::HostedCoordinator>(parts: C::Dependencies) -> Arc<Coordinators<C>> {
     let clock = Arc::new(TestClock(tokio::time::Instant::now()));
     Coordinators::start(
         1,

@@ -49,7 +49,8 @@ fn image(leader: Option<i32>) -> Arc<Image> {
     with(&Arc::new(Image::new()), records)
 }
 
-/// Returns the `ShareStateClient` of broker 1, and a receiver of the write requests that it sends to other brokers.
+/// Returns the `ShareStateClient` of broker 1, and a receiver of the write requests that it sends to other
+/// brokers.
 fn start(log: &Arc<MemoryLog>, leader: Option<i32>) -> (Arc<ShareStateClient>, mpsc::Receiver<Sent>) {
     let config =
         StateConfig { cold_snapshot_interval_ms: 1_000, prune_interval_ms: 1_000, updates_per_snapshot: 9 };

@@ -140,7 +140,7 @@ core_requests! {
 
 /// A request about one share partition.
 pub trait ShareStateRequest:
-    CoreRequest<ShareStates, Answer = Result<<Self as ShareStateRequest>::Value, ApiError>> + Clone + Send + Sync
+    CoreRequest<ShareStates, Output = Result<<Self as ShareStateRequest>::Value, ApiError>> + Clone + Send + Sync
 {
     /// The content of a successful response.
     type Value: Send + 'static;

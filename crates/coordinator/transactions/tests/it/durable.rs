@@ -58,6 +58,6 @@ fn hands_out_markers_when_the_outcome_is_durable() {
     shard.commit(3);
     assert_eq!(shard.poll_work().map(|markers| markers.partitions), Some(partitions));
     assert_eq!(shard.poll_work(), None);
-    let answers = std::iter::from_fn(|| shard.poll_answer(Millis(0)));
+    let answers = std::iter::from_fn(|| shard.poll_response(Millis(0)));
     assert!(matches!(answers.last(), Some((_, Response::Producer(next))) if next.producer_epoch == 1));
 }

@@ -11,7 +11,7 @@
 //! - `written NAME PRODUCER PARTITION...`: reports markers.
 //! - `describe TOKEN NAME`, `list TOKEN [states=...] [producers=...] [longer=MS]`
 //! - `version LEVEL`: changes the cluster's `transaction.version`.
-//! - `ids COUNT`: refills the producer ids.
+//! - `ids COUNT`: supplies more producer ids.
 //! - `tick MS`: lets time pass. Each timer runs at its own time.
 //! - `record NAME PRODUCER STATE [PARTITION...]`: writes a record to the log for the next restart.
 //! - `restart`: another coordinator loads the log.

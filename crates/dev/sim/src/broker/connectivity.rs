@@ -1,7 +1,7 @@
 //! Tracks a broker's connectivity with the real [`Connectivity`], so that an isolated broker fences itself.
 //!
-//! Simulates `standing.rs` of `ottla-membership`. To probe another broker, it requests that broker's whole
-//! metadata image.
+//! Simulates `connectivity.rs` of `ottla-membership`. To probe another broker, it requests that broker's
+//! whole metadata image.
 
 use ottla_metadata::Image;
 use ottla_replica_core::connectivity::{Connectivity, ConnectivitySettings, is_only_others_unfenced};
@@ -9,7 +9,7 @@ use ottla_types::{Millis, NodeId};
 
 use super::{Broker, InFlightRequest};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::Env,
     message::Message,
     quorum::{Controller, SESSION_MS},
@@ -51,7 +51,7 @@ impl Broker {
             return;
         }
         self.next_tick = Some(env.now.plus(TICK_MS));
-        let has_ended = |_, _| env.has_bug(PlantedFault::TakeSilentForDead);
+        let has_ended = |_, _| env.has_bug(InjectedBug::TakeSilentForDead);
         let fetched = |broker| self.fetchers.get(&broker)?.core.last_response();
         for broker in self.connectivity.0.tick_with(env.now, self.id, &self.image, &has_ended, &fetched) {
             InFlightRequest::send(env, broker, |id| Message::Metadata { id });

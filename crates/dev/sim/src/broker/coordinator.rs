@@ -14,7 +14,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{Broker, ReplyTo};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Addr, Env},
     log::{Batch, Log, Payload},
     message::Message,
@@ -26,7 +26,8 @@ const COMMIT_TIMEOUT_MS: i64 = 1_000;
 /// Pause before the next attempt to load a partition.
 const LOAD_RETRY_MS: i64 = 10;
 
-/// A coordinator that a simulated broker can run. Corresponds to `Hosted` of `ottla-coordinator-manager`.
+/// A coordinator that a simulated broker can run. Corresponds to `HostedCoordinator` of
+/// `ottla-coordinator-manager`.
 pub(super) trait SimulatedCoordinator: Coordinator<Command: Clone> + Sized {
     /// The name of the topic.
     const TOPIC: &'static str;
@@ -38,15 +39,15 @@ pub(super) trait SimulatedCoordinator: Coordinator<Command: Clone> + Sized {
     fn shards(broker: &mut Broker) -> &mut BTreeMap<i32, LeaderShard<Self>>;
 
     /// Wraps a response in a message.
-    fn answer(id: u64, answer: Result<Box<Self::Answer>, ErrorCode>) -> Message;
+    fn answer(id: u64, answer: Result<Box<Self::Response>, ErrorCode>) -> Message;
 
     /// Starts work that had to wait until its records were durable, such as writing transaction markers.
     fn start_work(broker: &mut Broker, env: &mut Env<'_>, shard: ShardId, work: Self::Work);
 
-    /// Alters a request if the run has injected a [`PlantedFault`] that does so.
+    /// Alters a request if the run has injected an [`InjectedBug`] that does so.
     fn falsify_command(_: &Env<'_>, _: &mut Self::Command) {}
 
-    /// Alters a decision if the run has injected a [`PlantedFault`] that does so.
+    /// Alters a decision if the run has injected an [`InjectedBug`] that does so.
     fn falsify(_: &Env<'_>, _: &mut DecisionOf<Self>) {}
 }
 
@@ -91,8 +92,8 @@ impl<C: SimulatedCoordinator> LeaderShard<C> {
             return None;
         }
         let end = *self.load_up_to.get_or_insert(log_end);
-        let unsettled = env.has_bug(PlantedFault::LoadUnsettled);
-        if high_watermark < end && !unsettled && !env.has_bug(PlantedFault::LoadToHighWatermark) {
+        let unsettled = env.has_bug(InjectedBug::LoadUnsettled);
+        if high_watermark < end && !unsettled && !env.has_bug(InjectedBug::LoadToHighWatermark) {
             self.load_at = Some(env.now.plus(LOAD_RETRY_MS));
             return None;
         }
@@ -101,11 +102,11 @@ impl<C: SimulatedCoordinator> LeaderShard<C> {
     }
 
     fn send_answers(&mut self, env: &mut Env<'_>) {
-        while let Some((token, answer)) = self.shard.poll_answer(env.now) {
+        while let Some((token, answer)) = self.shard.poll_response(env.now) {
             if let Some(to) = self.waiting.remove(&token) {
                 env.send(to, C::answer(token.0, Ok(Box::new(answer))));
             }
-            if self.shard.is_stalled() && env.has_bug(PlantedFault::CommitAfterTimeout) {
+            if self.shard.is_stalled() && env.has_bug(InjectedBug::CommitAfterTimeout) {
                 self.shard.commit(self.shard.accepted());
             }
         }
@@ -170,7 +171,7 @@ impl Broker {
     ) -> Option<()> {
         let (tp, epoch) = C::shards(self).get(&partition).map(|led| (led.tp, led.shard.epoch()))?;
         let alone = self.replicas.get(&tp).is_some_and(|replica| replica.partition.commits_alone(epoch));
-        let alone = alone || env.has_bug(PlantedFault::SkipBarrier);
+        let alone = alone || env.has_bug(InjectedBug::SkipBarrier);
         let decision = C::shards(self).get_mut(&partition)?.shard.poll_barrier(|_| alone)?;
         self.apply_decision::<C>(env, partition, decision);
         Some(())
@@ -226,7 +227,7 @@ impl Broker {
         load(&mut core, &self.disk.logs[&tp], end);
         let led = C::shards(self).get_mut(&index)?;
         let (decision, kept) = env.with_ctx(|ctx| led.shard.lead(ctx, core))?;
-        if env.has_bug(PlantedFault::ForgetPrepared) {
+        if env.has_bug(InjectedBug::ForgetPrepared) {
             env.with_ctx(|ctx| led.shard.appended(ctx, Decision::nothing(), Ok(())));
             while led.shard.poll_work().is_some() {}
         }
@@ -278,8 +279,8 @@ impl Broker {
         }
         let Some(led) = C::shards(self).get_mut(&partition) else { return };
         env.with_ctx(|ctx| led.shard.appended(ctx, decision, result));
-        led.shard.take_notes();
-        if env.has_bug(PlantedFault::AnswerBeforeDurable) || env.has_bug(PlantedFault::AssignBeforeDurable) {
+        led.shard.take_log_lines();
+        if env.has_bug(InjectedBug::AnswerBeforeDurable) || env.has_bug(InjectedBug::AssignBeforeDurable) {
             led.shard.commit(led.shard.accepted());
         }
         self.drain_shard::<C>(env, partition);

@@ -9,7 +9,7 @@ use ottla_types::{ErrorCode, Offset, TopicId, TopicPartitionId};
 
 use super::{Broker, ReplyTo};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Env, Observation},
     message::Message,
 };
@@ -48,7 +48,7 @@ impl Broker {
 
     /// Completes the DeleteRecords requests that all live replicas have carried out.
     pub(super) fn answer_deletions(&mut self, env: &mut Env<'_>) {
-        let early = env.has_bug(PlantedFault::AnswerDeletionEarly);
+        let early = env.has_bug(InjectedBug::AnswerDeletionEarly);
         self.deletions.retain(|Deletion { client: (to, id), tp, before }| {
             let leader =
                 self.replicas.get(tp).and_then(|replica| Some((replica, replica.partition.leads()?)));
@@ -79,7 +79,7 @@ impl Broker {
             let Some(log) = self.disk.logs.get_mut(tp) else { continue };
             let segments = log.segments();
             let mut stored = replica.partition.stored_log(&segments);
-            if env.has_bug(PlantedFault::DeleteUncommitted) {
+            if env.has_bug(InjectedBug::DeleteUncommitted) {
                 stored.high_watermark = log.end();
             }
             if let Some(expired) = stored.expired(limits, env.wall) {

@@ -1,6 +1,6 @@
 //! Handles hung disks, and marks replicas as ineligible so that they leave the ISR (AssignReplicasToDirs).
 //!
-//! Simulates `watchdog.rs`, `assignments.rs`, `refills.rs` and `Hosting::resume` of `ottla-replica-manager`.
+//! Simulates `watchdog.rs`, `assignments.rs`, `resyncs.rs` and `Hosting::resume` of `ottla-replica-manager`.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, NodeId, Offset, TopicPartition
 
 use super::{Broker, InFlightRequest, ResponseHandler};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     disk::Disk,
     env::Env,
     message::{FetchedPartition, Message},
@@ -86,7 +86,7 @@ impl Broker {
         if let Some(replica) = self.replicas.get(&tp)
             && let Some((leader, epoch)) = replica.partition.follows()
         {
-            let syncs = env.variant.always_syncs && !env.has_bug(PlantedFault::FollowerSkipsSync);
+            let syncs = env.variant.always_syncs && !env.has_bug(InjectedBug::FollowerSkipsSync);
             let new = || Fetcher {
                 core: FetcherCore::new(BACKOFF_MS).with_sync(syncs),
                 activity: Activity::Idle,
@@ -283,7 +283,7 @@ impl Broker {
         }
         let log_end = self.replicas[&tp].partition.position().log_end;
         match local_starts.iter().find(|local| local.tp == tp && local.offset > log_end).cloned() {
-            Some(local) if !env.has_bug(PlantedFault::ForgetRemoteStart) => {
+            Some(local) if !env.has_bug(InjectedBug::ForgetRemoteStart) => {
                 if self.start_from_bucket(env, start, local).is_none() {
                     return core.pause(&tp, true, env.now);
                 }

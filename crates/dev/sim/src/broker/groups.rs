@@ -16,7 +16,7 @@ use super::{
     Broker,
     coordinator::{LeaderShard, ShardId, SimulatedCoordinator},
 };
-use crate::{PlantedFault, env::Env, member_state::TIMEOUT_MS, message::Message};
+use crate::{InjectedBug, env::Env, member_state::TIMEOUT_MS, message::Message};
 
 /// A shard's computation, which a real broker runs on another thread.
 pub(super) struct BackgroundComputation {
@@ -74,13 +74,13 @@ impl SimulatedCoordinator for Groups {
         };
         let longest_ms = if env.rng.permille(200) { 800 } else { 20 };
         let done_at = env.now.plus(env.rng.between(0, longest_ms));
-        if !env.has_bug(PlantedFault::LoseWork) {
+        if !env.has_bug(InjectedBug::LoseWork) {
             broker.group_work.push(BackgroundComputation { done_at, shard, work });
         }
     }
 
     fn falsify_command(env: &Env<'_>, command: &mut Command) {
-        if env.has_bug(PlantedFault::ConfirmRevocation)
+        if env.has_bug(InjectedBug::ConfirmRevocation)
             && let Command::Consumer(ConsumerCommand::Heartbeat(heartbeat)) = command
         {
             heartbeat.owned = Some(BTreeSet::new());
@@ -88,7 +88,7 @@ impl SimulatedCoordinator for Groups {
     }
 
     fn falsify(env: &Env<'_>, decision: &mut DecisionOf<Self>) {
-        if env.has_bug(PlantedFault::AcceptZombieCommit) {
+        if env.has_bug(InjectedBug::AcceptZombieCommit) {
             for (_, answer) in &mut decision.responses {
                 if let GroupResponse::OffsetCommit(commit) = answer {
                     commit.error = ErrorCode::NONE;

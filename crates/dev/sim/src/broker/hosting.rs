@@ -12,12 +12,12 @@ use ottla_transactions::{self as transactions, Transactions};
 use ottla_types::{MirrorState, NO_LEADER, TopicPartition, TopicPartitionId, is_internal_topic};
 
 use super::Broker;
-use crate::{PlantedFault, env::Env, replica::Replica};
+use crate::{InjectedBug, env::Env, replica::Replica};
 
 /// `replica.lag.time.max.ms`.
 pub(crate) const LAG_MS: i64 = 800;
-/// `replica.lag.time.max.ms` in runs that block ports (`cuts`). As with the default settings, it is longer
-/// than three broker session timeouts.
+/// `replica.lag.time.max.ms` in runs that block ports (`blocks_ports`). As with the default settings, it is
+/// longer than three broker session timeouts.
 const LONG_LAG_MS: i64 = 3_000;
 const MIN_ISR: &str = "min.insync.replicas";
 /// The config that allows unclean leader elections.
@@ -40,7 +40,7 @@ impl Broker {
             // The changes are applied to the replicas when the disk responds again.
             self.image = image;
             self.unreported.extend(self.replicas.keys());
-        } else if registered || env.has_bug(PlantedFault::LeadBeforeRegistration) {
+        } else if registered || env.has_bug(InjectedBug::LeadBeforeRegistration) {
             self.apply_image(env, &image);
         }
     }
@@ -82,7 +82,7 @@ impl Broker {
             self.notify_all::<ShareStates>(env, &command);
         }
         if let Some(change) = MetadataChange::between(&before, image)
-            && !env.has_bug(PlantedFault::LoseMetadataChange)
+            && !env.has_bug(InjectedBug::LoseMetadataChange)
         {
             self.notify_all::<Groups>(env, &groups::Command::Metadata(Arc::new(change)));
         }
@@ -99,7 +99,7 @@ impl Broker {
         for tp in self.disk.dirs.keys().copied().collect::<Vec<_>>() {
             let stays = match RemovalReason::of(self.id, tp, before.topic_by_id(tp.topic), &self.image) {
                 None => true,
-                Some(RemovalReason::Deleted) => env.has_bug(PlantedFault::ServeDeletedTopics),
+                Some(RemovalReason::Deleted) => env.has_bug(InjectedBug::ServeDeletedTopics),
                 Some(RemovalReason::Reassigned | RemovalReason::Absent) => self.disk.is_offline(tp),
             };
             if !stays {
@@ -141,7 +141,7 @@ impl Broker {
             if !self.replicas.contains_key(&tp) {
                 let unclean = self.has_crashed && self.disk.logs.contains_key(&tp);
                 let log =
-                    self.disk.open_or_create_log(&topic.name, tp, env.has_bug(PlantedFault::ClaimLogByName));
+                    self.disk.open_or_create_log(&topic.name, tp, env.has_bug(InjectedBug::ClaimLogByName));
                 self.replicas.insert(tp, Replica::open(node, tp, log, rules, unclean));
             }
             let term = LeaderTerm::of(assigned, Brokers::of(image), rules);
@@ -151,7 +151,7 @@ impl Broker {
 
     fn assign(&mut self, env: &mut Env<'_>, tp: TopicPartitionId, assigned: &Assigned, term: LeaderTerm) {
         let Assigned { leader, leader_epoch, .. } = *assigned;
-        let usurps = env.has_bug(PlantedFault::TwoLeaders)
+        let usurps = env.has_bug(InjectedBug::TwoLeaders)
             && assigned.preferred_replica() == self.id
             && assigned.has_leader()
             && assigned.is_in_sync(self.id);
@@ -173,7 +173,7 @@ impl Broker {
             );
         } else {
             replica.on(env, log, Event::Follow { leader, leader_epoch });
-            if known_epoch != leader_epoch && env.has_bug(PlantedFault::TruncateToHighWatermark) {
+            if known_epoch != leader_epoch && env.has_bug(InjectedBug::TruncateToHighWatermark) {
                 let end = EpochEnd { epoch: i32::MAX, end_offset: replica.partition.high_watermark() };
                 replica.on(env, log, Event::Diverged(end));
             }
@@ -198,14 +198,14 @@ pub(crate) fn rules(image: &Image, topic: &str) -> PartitionSettings {
 /// Returns the [`rules`] of a topic, with this run's `replica.lag.time.max.ms`.
 pub(super) fn run_rules(env: &Env<'_>, image: &Image, topic: &str) -> PartitionSettings {
     let mut rules = rules(image, topic);
-    if env.has_bug(PlantedFault::SkipStopMarkers) || env.has_bug(PlantedFault::KeepCopiedProducers) {
+    if env.has_bug(InjectedBug::SkipStopMarkers) || env.has_bug(InjectedBug::KeepCopiedProducers) {
         rules.cutover = None;
     }
     rules
         .mirror
-        .take_if(|state| *state == MirrorState::Stopping && env.has_bug(PlantedFault::WriteWhileStopping));
+        .take_if(|state| *state == MirrorState::Stopping && env.has_bug(InjectedBug::WriteWhileStopping));
     PartitionSettings {
-        replica_lag_time_max_ms: if env.variant.cuts { LONG_LAG_MS } else { LAG_MS },
+        replica_lag_time_max_ms: if env.variant.blocks_ports { LONG_LAG_MS } else { LAG_MS },
         ..rules
     }
 }

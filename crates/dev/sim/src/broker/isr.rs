@@ -7,7 +7,7 @@ use ottla_replica_core::{
 };
 
 use super::{Broker, ResponseHandler, requests::RETRY_MS};
-use crate::{PlantedFault, env::Env, message::Message};
+use crate::{InjectedBug, env::Env, message::Message};
 
 impl Broker {
     pub(super) fn send_proposals(&mut self, env: &mut Env<'_>) {
@@ -27,7 +27,7 @@ impl Broker {
             return;
         }
         let mut request = requests::alter_partition(self.id, self.epoch, &asked);
-        if env.has_bug(PlantedFault::IgnoreBrokerEpochs) || env.has_bug(PlantedFault::FencedIntoIsr) {
+        if env.has_bug(InjectedBug::IgnoreBrokerEpochs) || env.has_bug(InjectedBug::FencedIntoIsr) {
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions.flat_map(|it| &mut it.new_isr_with_epochs).for_each(|member| member.broker_epoch = -1);
         }
@@ -36,25 +36,23 @@ impl Broker {
     }
 
     /// Passes the controller's response to the leaders. While the disk hangs, the response is deferred.
-    pub(super) fn proposals_answered(&mut self, env: &mut Env<'_>, asked: Proposals, response: Message) {
+    pub(super) fn proposals_answered(&mut self, env: &mut Env<'_>, proposal: Proposals, response: Message) {
         if let (Some(hang), Message::Answer { answer: Ok(_), .. }) = (&mut self.hang, &response) {
-            return hang.answers.push((asked, response));
+            return hang.answers.push((proposal, response));
         }
         let response = match self.controller_response(env, response) {
             Some(CommandResponse::AlterPartition(response)) => response,
             _ => Default::default(),
         };
-        let outcomes = requests::isr_outcomes(asked, &response);
+        let outcomes = requests::isr_outcomes(proposal, &response);
         let pauses = outcomes.iter().any(|(.., outcome)| outcome.needs_pause());
         self.next_proposals = Some(env.now.plus(if pauses { RETRY_MS } else { 0 }));
-        for (tp, asked, outcome) in outcomes {
+        for (tp, proposal, outcome) in outcomes {
             let Some((replica, log)) = self.replica(tp) else { continue };
             match outcome {
-                IsrOutcome::Answered(answer) => {
-                    replica.on(env, log, Event::IsrAnswered { proposal: asked, answer })
-                }
-                _ if env.has_bug(PlantedFault::ForgetProposal) => {
-                    replica.on(env, log, Event::IsrAnswered { proposal: asked, answer: IsrResponse::Refused })
+                IsrOutcome::Answered(answer) => replica.on(env, log, Event::IsrAnswered { proposal, answer }),
+                _ if env.has_bug(InjectedBug::ForgetProposal) => {
+                    replica.on(env, log, Event::IsrAnswered { proposal, answer: IsrResponse::Refused })
                 }
                 IsrOutcome::Retry => replica.proposes = true,
                 IsrOutcome::Dropped(_) => {}

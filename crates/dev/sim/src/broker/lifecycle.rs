@@ -16,7 +16,7 @@ use ottla_types::{ErrorCode, Millis};
 
 use super::{Broker, ResponseHandler, dirs::log_dir, requests::RETRY_MS};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Env, Observation},
     message::Message,
     quorum::reported,
@@ -55,22 +55,22 @@ impl Broker {
             .with_current_metadata_offset(self.image.position.offset)
             .with_offline_log_dirs(self.disk.failed_dir.iter().map(|dir| log_dir(self.id, *dir)).collect())
             .with_want_shut_down(self.is_leaving);
-        if env.variant.cuts && !env.has_bug(PlantedFault::HideUnreachable) {
+        if env.variant.blocks_ports && !env.has_bug(InjectedBug::HideUnreachable) {
             heartbeat.unknown_tagged_fields.insert(CONNECTIVITY_TAG, self.connectivity.0.report().encode());
         }
-        if env.has_bug(PlantedFault::ElectLastLeader) {
+        if env.has_bug(InjectedBug::ElectLastLeader) {
             return heartbeat;
         }
-        let reports = self.replicas.iter().skip(usize::from(env.has_bug(PlantedFault::WithholdReports)));
+        let reports = self.replicas.iter().skip(usize::from(env.has_bug(InjectedBug::WithholdReports)));
         let reports = reports.filter_map(|(tp, it)| Some((*tp, it.partition.report()?)));
         let is_needed =
             |report: &LogReport| !env.variant.single || report.loss.is_some_and(LogLoss::is_closed);
         let mut reports: Vec<_> = reports.filter(|(_, report)| is_needed(report)).collect();
         for (tp, report) in &mut reports {
-            report.loss.take_if(|it| {
-                matches!(it, LogLoss::Start { .. }) && env.has_bug(PlantedFault::HideLostStart)
-            });
-            report.loss = report.loss.or(env.has_bug(PlantedFault::ReportBroken).then_some(LogLoss::End));
+            report
+                .loss
+                .take_if(|it| matches!(it, LogLoss::Start { .. }) && env.has_bug(InjectedBug::HideLostStart));
+            report.loss = report.loss.or(env.has_bug(InjectedBug::ReportBroken).then_some(LogLoss::End));
             env.trace_line(|| format!("reports {}: {report:?}", crate::message::short_name(*tp)));
         }
         heartbeat.unknown_tagged_fields.insert(REPORTS_TAG, encode_reports(&reports));
@@ -83,7 +83,7 @@ impl Broker {
     fn registration(&self, env: &Env<'_>) -> BrokerRegistrationRequest {
         let listener = Listener::default().with_name(wire("PLAINTEXT")).with_host(wire("simulated"));
         let claims =
-            env.has_bug(PlantedFault::ClaimCleanShutdown) || env.has_bug(PlantedFault::IgnoreBrokerEpochs);
+            env.has_bug(InjectedBug::ClaimCleanShutdown) || env.has_bug(InjectedBug::IgnoreBrokerEpochs);
         registration_request(self.id, CLUSTER, self.incarnation)
             .with_listeners(vec![listener])
             .with_log_dirs((0..env.variant.dirs()).map(|dir| log_dir(self.id, dir)).collect())
@@ -101,7 +101,7 @@ impl Broker {
                 env.trace_line(|| format!("registered with epoch {}", answer.broker_epoch));
             }
             Some(CommandResponse::BrokerHeartbeat(answer)) => {
-                if env.variant.cuts {
+                if env.variant.blocks_ports {
                     self.connectivity.0.heartbeat_answered(sent, env.now, &answer);
                 }
                 match ErrorCode(answer.error_code) {

@@ -1,8 +1,8 @@
 //! The metadata fetcher of a broker without the controller role. It drives the real [`Observer`] with KRaft's
 //! messages.
 //!
-//! Simulates `feed.rs` of `ottla-membership`. There is no local copy of the metadata log, so after every
-//! restart the broker fetches a snapshot or the whole log.
+//! Simulates `metadata_fetcher.rs` of `ottla-membership`. There is no local copy of the metadata log, so
+//! after every restart the broker fetches a snapshot or the whole log.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,7 +16,7 @@ use ottla_types::{LeaderEpoch, Millis, NodeId};
 
 use super::{Broker, CLUSTER, InFlightRequest, ResponseHandler, dirs::log_dir, requests::RETRY_MS};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Addr, Env},
     message::Message,
 };
@@ -56,7 +56,7 @@ impl MetadataFetcher {
     }
 
     fn load_snapshot(&mut self, env: &Env<'_>, id: SnapshotId) {
-        if !env.has_bug(PlantedFault::SkipSnapshot) {
+        if !env.has_bug(InjectedBug::SkipSnapshot) {
             self.image = Image::new();
             let batches = std::mem::take(&mut self.unfinished);
             self.replay(batches.into(), Some(id.epoch));

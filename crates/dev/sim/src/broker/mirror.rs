@@ -151,8 +151,8 @@ impl BrokerHandle {
             _ if Mirror::names(&*self.image().await).is_empty() => None,
             Action::CopyTopics => self.copy_topics().await,
             Action::CopyOffsets => self.copy_offsets(true).await,
-            Action::Measure => self.measure().await,
-            Action::EndCopy(topics) => Some(self.end_copies(topics).await),
+            Action::CompareEndOffsets => self.measure().await,
+            Action::WriteCutoverMarkers(topics) => Some(self.end_copies(topics).await),
             Action::LowerOffsets(ends) => Some(self.lower_offsets(&ends).await),
             _ => Some(self.logs().await),
         };

@@ -148,7 +148,7 @@ impl Broker {
             next_heartbeat: Some(env.now),
             next_proposals: Some(env.now),
             next_dirs: Some(env.now),
-            next_tick: env.variant.cuts.then_some(env.now),
+            next_tick: env.variant.blocks_ports.then_some(env.now),
             metadata_fetcher: (!combined).then(|| metadata_fetcher::MetadataFetcher::new(env, controllers)),
             last_epoch: -1,
             producer_ids: transactions::producer_ids(env),

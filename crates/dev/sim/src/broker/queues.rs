@@ -19,7 +19,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{Broker, ReplyTo, share_states::StateResult};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Env, Observation},
     message::{FetchPartition, Message, Reader},
     sharing::{
@@ -63,13 +63,13 @@ fn settings(env: &Env<'_>) -> DeliverySettings {
             ReleaseDelay::Off
         },
         orders_keys: env.variant.orders_keys,
-        reads_committed: env.variant.shares_committed && !env.has_bug(PlantedFault::ShareUncommitted),
+        reads_committed: env.variant.shares_committed && !env.has_bug(InjectedBug::ShareUncommitted),
         ..DeliverySettings::default()
     }
 }
 
 fn history(env: &Env<'_>, partition: &Partition) -> LeaderEpochHistory {
-    LeaderEpochHistory::of(if env.has_bug(PlantedFault::HideLogHistory) {
+    LeaderEpochHistory::of(if env.has_bug(InjectedBug::HideLogHistory) {
         &[]
     } else {
         partition.epochs().entries()
@@ -196,7 +196,7 @@ impl Queue {
 
     fn load(&mut self, env: &mut Env<'_>, mut stored: StoredState, log_start: Offset) {
         if let Some(last) = stored.batches.last()
-            && env.has_bug(PlantedFault::SkipHoles)
+            && env.has_bug(InjectedBug::SkipHoles)
         {
             let offsets = stored.start..last.offsets.end;
             stored
@@ -211,7 +211,7 @@ impl Queue {
     fn follow_time_and_log(&mut self, env: &mut Env<'_>, log_start: Offset) {
         let Some(core) = &mut self.core else { return };
         let now =
-            env.now.plus(if env.has_bug(PlantedFault::EndLocksEarly) { i64::from(LOCK_MS / 2) } else { 0 });
+            env.now.plus(if env.has_bug(InjectedBug::EndLocksEarly) { i64::from(LOCK_MS / 2) } else { 0 });
         if core.deadline().is_some_and(|at| at <= now) {
             env.with_ctx(|ctx| {
                 ctx.now = now;
@@ -231,7 +231,7 @@ impl Queue {
         };
         let event = ShareEvent::AppliesAcks { member, at: env.now, outcomes: request.outcomes.clone() };
         self.note(env, event);
-        if needs_write && !env.has_bug(PlantedFault::ConfirmBeforeStored) {
+        if needs_write && !env.has_bug(InjectedBug::ConfirmBeforeStored) {
             self.unwritten.push(request);
         } else {
             self.confirm(env, request);

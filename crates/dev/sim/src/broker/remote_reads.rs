@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, Offset, TopicPartitionId};
 
 use super::Broker;
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Env, Observation},
     message::{FetchedPartition, Reader},
     tiering::{LocalStart, TierEvent},
@@ -104,7 +104,7 @@ fn find(
     lineage: &Lineage,
     offset: Offset,
 ) -> Option<SegmentRange> {
-    if !env.has_bug(PlantedFault::IgnoreLineage) {
+    if !env.has_bug(InjectedBug::IgnoreLineage) {
         return segments.find(lineage, offset);
     }
     let segment = segments.finished().find(|segment| segment.offsets.contains(&offset))?;

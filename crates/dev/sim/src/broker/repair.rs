@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, NodeId, Offset, TopicPartitionId};
 
 use super::{Broker, InFlightRequest, hosting::rules};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Env, Observation},
     log::{Batch, Log},
     message::{FetchPartition, FetchedPartition, Message, Reader, short_name},
@@ -39,7 +39,7 @@ enum Job {
 
 impl ReplicaRepair {
     pub(super) fn must_leave_isr(&self, env: &Env<'_>) -> bool {
-        self.repair.must_leave_isr() && !env.has_bug(PlantedFault::ResyncWhileInSync)
+        self.repair.must_leave_isr() && !env.has_bug(InjectedBug::ResyncWhileInSync)
     }
 
     /// Stores the response if it belongs to this repair's Fetch, and ignores it otherwise.
@@ -150,12 +150,12 @@ impl Broker {
         }
         let min_isr = rules(&self.image, &topic.name).min_insync_replicas;
         let has_loss = replica.partition.loss().is_some();
-        let mut metadata =
+        let mut status =
             ReplicaStatus::of(self.id, partition, min_isr, has_loss, log.found_corruption().next().is_some());
-        metadata.is_ineligible |= env.has_bug(PlantedFault::ResyncWhileInSync) && had_to_leave_isr;
-        let step = case.repair.next(env.now, &metadata);
+        status.is_ineligible |= env.has_bug(InjectedBug::ResyncWhileInSync) && had_to_leave_isr;
+        let step = case.repair.next(env.now, &status);
         if !matches!(step, Step::Wait(_)) {
-            env.trace_line(|| format!("repair of {}: {step:?}, {metadata:?}", short_name(tp)));
+            env.trace_line(|| format!("repair of {}: {step:?}, {status:?}", short_name(tp)));
         }
         match step {
             Step::Wait(_) => {}

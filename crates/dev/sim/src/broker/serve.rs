@@ -6,7 +6,7 @@ use ottla_types::{ErrorCode, Millis, TopicId, TopicPartitionId};
 
 use super::{Broker, ReplyTo};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Addr, Env, Observation},
     log::Batch,
     message::{FetchPartition, FetchedPartition, Message, Reader},
@@ -46,7 +46,7 @@ impl Broker {
                 None => Err(self.why_absent(env, tp.topic)),
             };
             let Err(mut code) = result else { return };
-            if !env.has_bug(PlantedFault::ForgetRefusals) {
+            if !env.has_bug(InjectedBug::ForgetRefusals) {
                 let replica = self.replicas.get(&tp);
                 let epoch = replica.and_then(|it| it.partition.epoch_if_no_appends(batch.info.producer_id));
                 // The error may be that of an earlier batch.

@@ -13,7 +13,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, TopicPartitionId};
 
 use super::{Broker, ReplyTo};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::Env,
     message::{FetchPartition, Message, Reader},
     tiering::LocalStart,
@@ -63,7 +63,7 @@ impl Broker {
             let position = FetchPosition {
                 from: fetch.offset,
                 current_leader_epoch: fetch.leader_epoch,
-                last_fetched_epoch: if env.has_bug(PlantedFault::SkipTruncation) {
+                last_fetched_epoch: if env.has_bug(InjectedBug::SkipTruncation) {
                     -1
                 } else {
                     fetch.last_epoch

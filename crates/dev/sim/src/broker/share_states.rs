@@ -1,6 +1,6 @@
 //! Share coordinators, and the requests that other parts of a broker send to them.
 //!
-//! Simulates `StateStore` of `ottla-coordinator-manager` without threads. The log is not pruned.
+//! Simulates `ShareStateClient` of `ottla-coordinator-manager` without threads. The log is not pruned.
 
 use std::{collections::BTreeMap, sync::Arc};
 

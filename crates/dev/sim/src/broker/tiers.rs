@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::{Broker, deletion::retention};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Env, Observation},
     log::Log,
     replica::Replica,
@@ -87,7 +87,7 @@ impl Tiers {
         for record in &env.remote.records[self.read.unwrap_or(0)..] {
             self.catalog.apply(record.clone());
             if let SegmentRecord::Added(segment) = record
-                && env.has_bug(PlantedFault::TrustStartedCopy)
+                && env.has_bug(InjectedBug::TrustStartedCopy)
             {
                 self.catalog.apply(change(env, segment, SegmentState::CopyFinished));
             }
@@ -156,7 +156,7 @@ fn offload(env: &mut Env<'_>, segments: &PartitionSegments, replica: &mut Replic
         log.sync_rolled();
     }
     let lineage = replica.partition.lineage();
-    let copied_end = if env.has_bug(PlantedFault::IgnoreLineage) {
+    let copied_end = if env.has_bug(InjectedBug::IgnoreLineage) {
         let finished = segments.all().filter(|(_, state)| *state == SegmentState::CopyFinished);
         finished.map(|(segment, _)| segment.offsets.end).fold(lineage.local_start, Offset::max)
     } else {
@@ -232,10 +232,10 @@ fn expire(
     limits: RetentionLimits,
 ) -> (Offset, Vec<RemoteRequest>) {
     let abandoned_before =
-        if env.has_bug(PlantedFault::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
+        if env.has_bug(InjectedBug::NeverSweep) { Millis(0) } else { env.remote.now.plus(-GRACE_MS) };
     let sweep = Sweep { segments, leader_epoch, abandoned_before, is_whole: &|_| false };
     let Expiry { log_start, mut obsolete } = sweep.expiry(log, limits, env.wall);
-    if env.has_bug(PlantedFault::SweepUncovered) {
+    if env.has_bug(InjectedBug::SweepUncovered) {
         obsolete.extend(segments.copying().filter(|segment| segment.started < abandoned_before));
     }
     let mut records = retirements(&obsolete, log_start, env.wall);

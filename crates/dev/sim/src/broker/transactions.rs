@@ -16,7 +16,7 @@ use super::{
     Broker, InFlightRequest, ReplyTo, ResponseHandler,
     coordinator::{LeaderShard, ShardId, SimulatedCoordinator},
 };
-use crate::{PlantedFault, env::Env, message::Message};
+use crate::{InjectedBug, env::Env, message::Message};
 
 /// Number of producer ids that a broker gets at startup. Only runs with mirrors request them from the
 /// controller.
@@ -61,7 +61,7 @@ impl SimulatedCoordinator for Transactions {
     }
 
     fn falsify(env: &Env<'_>, decision: &mut DecisionOf<Self>) {
-        if !env.has_bug(PlantedFault::KeepProducerEpoch) {
+        if !env.has_bug(InjectedBug::KeepProducerEpoch) {
             return;
         }
         for record in &mut decision.records {
@@ -89,10 +89,10 @@ impl Broker {
         mut command: Command,
     ) {
         match &mut command {
-            Command::InitProducerId(init) if env.has_bug(PlantedFault::ForgetTimeouts) => {
+            Command::InitProducerId(init) if env.has_bug(InjectedBug::ForgetTimeouts) => {
                 init.timeout_ms = i32::MAX
             }
-            Command::End(EndTxn { producer, .. }) if env.has_bug(PlantedFault::AcceptOldEnd) => {
+            Command::End(EndTxn { producer, .. }) if env.has_bug(InjectedBug::AcceptOldEnd) => {
                 if let Some(led) = self.transactions.get_mut(&partition)
                     && let describe = Command::Describe(producer.transactional_id.clone())
                     && let Ok(decision) = env.with_ctx(|ctx| led.shard.decide(ctx, RequestToken(0), describe))

@@ -19,7 +19,7 @@ use super::{
     coordinator::{ShardId, marker_batch},
     transactions::MarkerResult,
 };
-use crate::{PlantedFault, env::Env, log::Batch, message::Message, replica::PendingAck};
+use crate::{InjectedBug, env::Env, log::Batch, message::Message, replica::PendingAck};
 
 /// A transactional write.
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ impl Broker {
         let coordinator = self.image.coordinator_of(TRANSACTIONS_TOPIC, &producer.transactional_id);
         let (at, coordinator) = coordinator.map_or((0, self.id), |(at, leader)| (at.partition, leader));
         let joining = UnverifiedWrite { client, producer, write, tp, verification };
-        if env.has_bug(PlantedFault::SkipVerification) {
+        if env.has_bug(InjectedBug::SkipVerification) {
             let answer = Ok(Box::new(Response::Partitions(vec![ErrorCode::NONE])));
             return self.verification_answered(env, joining, Message::TransactionAnswer { id: 0, answer });
         }
@@ -129,7 +129,7 @@ impl Broker {
             Write::Offsets(commit) => {
                 let group = self.image.coordinator_of(OFFSETS_TOPIC, &commit.group_id);
                 let partition = group.map_or(-1, |(tp, _)| tp.partition);
-                let command = if env.has_bug(PlantedFault::CommitOffsetsEarly) {
+                let command = if env.has_bug(InjectedBug::CommitOffsetsEarly) {
                     commit.command()
                 } else {
                     TxnOffsetCommit { producer: (producer.producer_id, producer.producer_epoch), commit }
@@ -164,7 +164,7 @@ impl Broker {
     /// Writes one marker. The result is sent as a message to this broker itself.
     fn write_marker(&mut self, env: &mut Env<'_>, id: u64, name: &TopicPartition, end: EndTransaction) {
         let to = self.id;
-        if env.has_bug(PlantedFault::MarkerLost) && env.rng.permille(200) {
+        if env.has_bug(InjectedBug::MarkerLost) && env.rng.permille(200) {
             return env.send(to, Message::Produced { id, result: Ok(0) });
         }
         if *name.topic == *OFFSETS_TOPIC {

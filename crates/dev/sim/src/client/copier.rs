@@ -16,7 +16,7 @@ use ottla_types::{
 
 use super::{CLIENT_TIMEOUT_MS, MetadataCache, SimulationState, fetch_offsets};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::Write,
     env::{Addr, Env, Observation},
     log::{Batch, Payload, new_batch_info},
@@ -80,11 +80,11 @@ pub(crate) struct Copier {
 }
 
 impl Copier {
-    pub(crate) fn new(partition: i32, is_new: bool) -> Self {
+    pub(crate) fn new(partition: i32, supports_v2: bool) -> Self {
         Self {
             transactional_id: format!("copier-{partition}").into(),
             partition,
-            supports_v2: is_new,
+            supports_v2,
             cluster: MetadataCache::new(),
             producer: (-1, -1),
             uses_v2: false,
@@ -174,7 +174,7 @@ impl Copier {
                     partition: one.partition,
                     offset: one.offset,
                 });
-                self.position = (one.offset - Offset::from(env.has_bug(PlantedFault::CopyAgain))).max(0);
+                self.position = (one.offset - Offset::from(env.has_bug(InjectedBug::CopyAgain))).max(0);
                 self.start(Call::Read);
             }
             (Call::Read, Message::Fetched { partitions, .. }) => {

@@ -285,12 +285,12 @@ impl ModernMember {
 
     /// Sends a request and waits for its response.
     fn ask(&mut self, env: &mut Env<'_>, command: Command) {
-        let patience_ms = if classic::waits_for_others(&command) { i64::from(TIMEOUT_MS) } else { 0 };
+        let log_delay_ms = if classic::waits_for_others(&command) { i64::from(TIMEOUT_MS) } else { 0 };
         let (Some(from), Some(id)) = (self.coordinator(), self.send(env, command)) else { return };
         let confirmation = Confirmation { from, sent: env.now, used: self.holding.used() };
         self.asked = Some(InFlightRequest {
             id,
-            deadline: env.now.plus(patience_ms + RESPONSE_TIMEOUT_MS),
+            deadline: env.now.plus(log_delay_ms + RESPONSE_TIMEOUT_MS),
             confirmation,
         });
     }

@@ -29,7 +29,7 @@ use crate::{
     env::{Env, Observation, RiskyRequest},
     message::Message,
     quorum::{INITIAL_VOTERS, directory_after, voter},
-    variant::Variant,
+    variant::RunFeatures,
 };
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(crate) struct Operator {
     plan: VecDeque<TopicSpec>,
     factor: i16,
     topics: Vec<CreatedTopic>,
-    variant: Variant,
+    variant: RunFeatures,
     /// The voters of the quorum, as far as the operator knows.
     voters: BTreeSet<NodeId>,
     /// The voter that is being added or removed.
@@ -77,7 +77,7 @@ impl Operator {
         hint: NodeId,
         plan: Vec<TopicSpec>,
         transaction_version: Option<i16>,
-        variant: Variant,
+        variant: RunFeatures,
     ) -> Self {
         let plan = plan.into();
         let topics = Vec::new();

@@ -7,7 +7,7 @@ use ottla_storage_core::RepairResult;
 use ottla_types::{ErrorCode, Offset};
 
 use super::{Batch, Log, SegmentFile};
-use crate::{PlantedFault, env::Env};
+use crate::{InjectedBug, env::Env};
 
 /// The corruption of one batch.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ impl Log {
         let is_corrupt = |batch: &Batch| self.corruption.contains_key(&batch.info.last_offset);
         let Some(at) = batches.iter().position(is_corrupt) else { return Ok(batches) };
         batches[at].content_id ^= u64::MAX;
-        if env.has_bug(PlantedFault::ServeDamage) {
+        if env.has_bug(InjectedBug::ServeDamage) {
             return Ok(batches);
         }
         self.corruption

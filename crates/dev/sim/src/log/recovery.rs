@@ -9,7 +9,7 @@ use ottla_storage_core::recovery::{
 use ottla_types::Offset;
 
 use super::{Log, SegmentFile};
-use crate::{PlantedFault, env::Env};
+use crate::{InjectedBug, env::Env};
 
 impl Log {
     /// Finds the end of the log from its files. `unclean` is true if the last process did not close the log.
@@ -17,18 +17,18 @@ impl Log {
         if let Some(files) = self.closed.take() {
             *self = *files;
         }
-        if !self.failed_sync.is_empty() && !env.has_bug(PlantedFault::TrustPageCache) {
+        if !self.failed_sync.is_empty() && !env.has_bug(InjectedBug::TrustPageCache) {
             self.drop_cache();
         }
         self.corruption.values_mut().for_each(|corruption| corruption.is_found = false);
         let mut judgement = self.judge(env);
-        let found = if env.has_bug(PlantedFault::HideLoss) { None } else { judgement.loss };
+        let found = if env.has_bug(InjectedBug::HideLoss) { None } else { judgement.loss };
         if found.is_some_and(LogLoss::is_closed) {
             *self = Self { closed: Some(Box::new(std::mem::take(self))), loss: found, ..Self::default() };
             return;
         }
         judgement.keep -=
-            usize::from(unclean && env.has_bug(PlantedFault::DropLastSegment) && judgement.keep > 0);
+            usize::from(unclean && env.has_bug(InjectedBug::DropLastSegment) && judgement.keep > 0);
         self.open(&judgement, unclean);
         self.outcomes = None;
         self.loss = LogLoss::merge(self.loss, found, self.start);
@@ -38,7 +38,7 @@ impl Log {
     }
 
     pub(super) fn judge(&self, env: &Env<'_>) -> RecoveryPlan {
-        let gaps = if env.has_bug(PlantedFault::AcceptGaps) {
+        let gaps = if env.has_bug(InjectedBug::AcceptGaps) {
             GapPolicy::NormalUpTo(Offset::MAX)
         } else {
             GapPolicy::Known

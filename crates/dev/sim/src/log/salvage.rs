@@ -16,7 +16,7 @@ use ottla_types::{LeaderEpoch, Millis, Offset, TopicPartitionId};
 
 use super::{Batch, CompactionState, Log, Payload, SegmentFile, new_batch_info};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Env, Observation},
 };
 
@@ -103,7 +103,7 @@ impl Log {
                 let producer = |one: &SyntheticMarker| (one.batch.producer_id, one.batch.epoch);
                 self.guessed
                     .extend(markers.iter().filter(|one| one.is_guess && known.end < gap.end).map(producer));
-                self.fill(tp, gap, if env.has_bug(PlantedFault::SkipSubstitutes) { &[] } else { &markers });
+                self.fill(tp, gap, if env.has_bug(InjectedBug::SkipSubstitutes) { &[] } else { &markers });
             }
             let log = Box::new(self.clone());
             env.note(Observation::Salvaged { tp, log, gaps: judgement.gaps, known_end: known.end });
@@ -150,7 +150,7 @@ impl Log {
     }
 
     /// Moves the intact batches to a `-stray` directory before the log is replicated again.
-    pub(crate) fn set_aside(&mut self) {
+    pub(crate) fn quarantine(&mut self) {
         let files = self.files();
         let end_offset = files.files.last().map_or(files.start, |last| last.end);
         let epoch = files.epochs.epoch_of(end_offset - 1).unwrap_or(-1);

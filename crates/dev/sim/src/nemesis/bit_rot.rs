@@ -65,7 +65,7 @@ fn corruption(world: &mut World, tp: TopicPartitionId, victim: NodeId, partition
     for log in world.nodes.values_mut().filter_map(|node| node.disk.logs.get_mut(&tp)) {
         log.sync_to(last + 1);
     }
-    let counts_absent = world.variant.rots_beside_absent;
+    let counts_absent = world.variant.bit_rot_with_absent_copies;
     let holders = if counts_absent { &partition.replicas } else { &partition.isr };
     let others = holders.iter().filter(|node| **node != victim && world.nodes.contains_key(node));
     let mut others = others.filter(|node| !may_miss_its_removal(world, **node, tp, partition));

@@ -3,7 +3,7 @@
 
 use ottla_types::{Millis, NodeId, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, TopicPartitionId};
 
-use crate::{PlantedFault, message::short_name, oracle::stored_values, skew::Skew, world::World};
+use crate::{InjectedBug, message::short_name, oracle::stored_values, skew::Skew, world::World};
 
 /// Compacts some replicas of the topics with `cleanup.policy=compact`.
 pub(super) fn run(world: &mut World) {
@@ -33,7 +33,7 @@ fn compact(world: &mut World, id: NodeId, tp: TopicPartitionId, now: Millis) -> 
             assigned.is_replica(*other) && (!assigned.is_in_sync(*other) || log.cleaned_to >= end)
         })
     });
-    let may_forget = assigned.may_remove_tombstones() || world.has(PlantedFault::ForgetDeletions);
+    let may_forget = assigned.may_remove_tombstones() || world.has(InjectedBug::ForgetDeletions);
     let node = world.nodes.get_mut(&id)?;
     let partition = &mut node.broker.as_mut()?.replicas.get_mut(&tp)?.partition;
     let log = node.disk.logs.get_mut(&tp)?;

@@ -14,7 +14,7 @@ use ottla_metadata::{Image, Partition, ResourceType};
 use ottla_types::{Millis, NodeId, TopicPartitionId};
 
 use super::{LossCause, Oracle, Violation, fail_if_some, violation};
-use crate::{balancer::INTERVAL_MS, broker::CORDONED_DIRS, disk::Disk, variant::Variant};
+use crate::{balancer::INTERVAL_MS, broker::CORDONED_DIRS, disk::Disk, variant::RunFeatures};
 
 /// Time without a request after which the balancer is considered finished. Its longest pause is 60 intervals.
 const QUIET_MS: i64 = 70 * INTERVAL_MS;
@@ -54,7 +54,7 @@ impl Balance {
         BalanceCounts { moves: self.moves, takeovers: self.takeovers, cordoned, dead: self.dead.len() }
     }
 
-    fn check_placement(&self, image: &Image, variant: &Variant) -> Result<(), Violation> {
+    fn check_placement(&self, image: &Image, variant: &RunFeatures) -> Result<(), Violation> {
         let partitions: Vec<_> = image.topics.iter().flat_map(|topic| &topic.partitions).collect();
         let mut racks: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for &id in image.brokers.keys() {

@@ -77,7 +77,7 @@ impl Durability {
     }
 
     /// Records that `copies` replicas were sufficient for the records before `end`.
-    pub(super) fn note_minimum(&mut self, end: Offset, copies: usize) {
+    pub(super) fn record_minimum(&mut self, end: Offset, copies: usize) {
         let known = self.minimums.entry(copies).or_default();
         *known = end.max(*known);
     }
@@ -168,12 +168,12 @@ impl Durability {
 
 impl PartitionHistory {
     /// Records that the `min.insync.replicas` in `image` has applied to the records committed so far.
-    pub(super) fn note_minimum(&mut self, tp: TopicPartitionId, image: &Image) {
+    pub(super) fn record_minimum(&mut self, tp: TopicPartitionId, image: &Image) {
         let Some(topic) = image.topic_by_id(tp.topic) else { return };
         let Some(partition) = topic.partition(tp.partition) else { return };
         let staying = partition.replicas.len() - partition.adding_replicas_catching_up().count();
         let copies = crate::broker::rules(image, &topic.name).min_insync_replicas.min(staying);
-        self.durability.note_minimum(self.end(), copies);
+        self.durability.record_minimum(self.end(), copies);
     }
 }
 
@@ -247,7 +247,7 @@ impl Oracle {
     /// Records the `min.insync.replicas` of each partition in `image`, before new metadata replaces it.
     pub(super) fn note_minimums(&mut self, image: &Image) {
         for (tp, history) in &mut self.partitions {
-            history.note_minimum(*tp, image);
+            history.record_minimum(*tp, image);
         }
     }
 
@@ -357,8 +357,8 @@ mod tests {
         let hit = |node, offsets| LostRange { node, offsets, cause: LossCause::LostFiles };
         let hits = vec![hit(1, 0..8), hit(1, 0..9), hit(2, 6..9)];
         let mut durability = Durability { hits, ..Durability::default() };
-        durability.note_minimum(2, 1);
-        durability.note_minimum(10, 2);
+        durability.record_minimum(2, 1);
+        durability.record_minimum(10, 2);
         let excused = (0..10).filter(|offset| durability.check_excuse(tp, *offset).is_ok());
         assert!(excused.eq([0, 1, 6, 7, 8]));
     }

@@ -16,7 +16,7 @@ use crate::quorum::MetadataBatch;
 
 impl Oracle {
     /// Checks a batch that `node` treats as committed.
-    pub(super) fn entry(
+    pub(super) fn check_metadata_batch(
         &mut self,
         node: NodeId,
         batch: &Arc<MetadataBatch>,

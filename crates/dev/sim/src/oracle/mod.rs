@@ -1,8 +1,8 @@
 //! The oracle, which checks the invariants after every step of the simulation.
 //!
-//! Nodes and clients report what they do as [`Observation`]s. A note only says what happened, never whether that was
-//! correct: the oracle decides that from its own history of everything that was promised to clients, and from
-//! the actual contents of the simulated disks. The rules are those of `docs/durability.md`:
+//! Nodes and clients report what they do as [`Observation`]s. A note only says what happened, never whether
+//! that was correct: the oracle decides that from its own history of everything that was promised to clients,
+//! and from the actual contents of the simulated disks. The rules are those of `docs/durability.md`:
 //!
 //! - A record is *committed* once a leader's high watermark has passed it.
 //! - An acknowledged record has been synced to disk, or written to a second disk. With
@@ -63,7 +63,7 @@ use crate::{
     log::Log,
     quorum::MetadataBatch,
     tiering::TierEvent,
-    variant::Variant,
+    variant::RunFeatures,
 };
 
 pub use balance::BalanceCounts;
@@ -109,7 +109,7 @@ impl Disks<'_> {
 
 #[derive(Default)]
 pub(crate) struct Oracle {
-    variant: Variant,
+    variant: RunFeatures,
     /// Nodes whose disk has lost records, and that have not registered since. No controller can know of the
     /// loss yet.
     nodes_with_unreported_loss: BTreeSet<NodeId>,
@@ -142,7 +142,7 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    pub(crate) fn new(variant: Variant) -> Self {
+    pub(crate) fn new(variant: RunFeatures) -> Self {
         Self { variant, ..Self::default() }
     }
 
@@ -164,7 +164,7 @@ impl Oracle {
             Observation::MetadataCommitted { from } => {
                 let batches = disks.disk(node).map_or(&[][..], |disk| &disk.quorum.metadata[*from..]);
                 for batch in batches {
-                    self.entry(node, batch, disks)?;
+                    self.check_metadata_batch(node, batch, disks)?;
                 }
                 Ok(())
             }

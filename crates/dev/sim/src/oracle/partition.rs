@@ -416,7 +416,7 @@ impl Oracle {
         }
         // As in Kafka, a higher `min.insync.replicas` applies only once the leader has that metadata.
         if let Some(broker) = disks.0.get(&node).and_then(|it| it.broker.as_ref()) {
-            self.partitions.entry(tp).or_default().note_minimum(tp, &broker.image);
+            self.partitions.entry(tp).or_default().record_minimum(tp, &broker.image);
         }
         self.note_replacements(tp, disks);
         self.in_sync_have_all(tp, epoch, (known, to), disks)

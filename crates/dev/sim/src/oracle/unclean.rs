@@ -497,11 +497,11 @@ impl Oracle {
                 !((is_chosen && !members.contains(node) && is_contested(node))
                     || (has_timed_out || is_asked(RiskyRequest::EndOfWait)) && is_away(node))
             };
-            let due: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
+            let required_replicas: Vec<_> = after.replicas.iter().copied().filter(is_due).collect();
             let unclean = &mut history.unclean;
             let allowed = allowed || unclean.awaited.iter().any(|earlier| earlier.allowed);
-            let has_skipped =
-                due.len() < after.replicas.len() || unclean.awaited.last().is_some_and(|it| it.has_skipped);
+            let has_skipped = required_replicas.len() < after.replicas.len()
+                || unclean.awaited.last().is_some_and(|it| it.has_skipped);
             unclean.has_election = true;
             unclean.skipped_logs |= allowed || has_skipped;
             let has_consent = is_asked(RiskyRequest::EndOfWait)
@@ -512,7 +512,7 @@ impl Oracle {
             unclean.awaited.push(Election {
                 epoch,
                 allowed,
-                required_replicas: due,
+                required_replicas,
                 members,
                 has_skipped,
                 has_consent,

@@ -10,7 +10,7 @@ use ottla_types::NodeId;
 
 use super::{Attempt, Pair, checks::CutoverBaseline};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     message::Message,
     mirroring::{MIRROR, OUTSIDE, TOPICS, alteration, merged, query},
     oracle::Violation,
@@ -114,7 +114,7 @@ impl Pair<'_> {
         let mut logs = Status::default();
         let mut drain = Drain::default();
         let mut promise = CutoverBaseline::of(self.worlds, self.standby);
-        if self.fault == Some(PlantedFault::SkipDrain) {
+        if self.bug == Some(InjectedBug::SkipDrain) {
             logs.topics.extend(names().into_iter().map(|name| (name, TopicStatus::default())));
             return Ok((promise, logs));
         }
@@ -124,7 +124,7 @@ impl Pair<'_> {
             let round = DrainRound {
                 topics: pair.ask(&Action::CopyTopics)?,
                 offsets: pair.ask(&Action::CopyOffsets)?,
-                logs: pair.ask(&Action::Measure)?,
+                logs: pair.ask(&Action::CompareEndOffsets)?,
             };
             // The tool warns the operator that a group that is active in the standby keeps its own offsets.
             promise.has_offsets = round.offsets.groups.iter().all(|it| it.state != GroupState::Local);

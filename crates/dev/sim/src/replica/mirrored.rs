@@ -7,7 +7,7 @@ use ottla_types::{ErrorCode, Offset, ProducerId};
 
 use super::{PendingAck, Replica, assign_offsets};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::marker_batch,
     env::{Env, Observation},
     log::{Batch, Log, RecordId},
@@ -46,7 +46,7 @@ impl Replica {
     pub(crate) fn end_copy(&mut self, env: &mut Env<'_>, log: &mut Log, old_ids: ProducerId) -> Option<()> {
         loop {
             let producers = self.partition.next_cutover_markers(old_ids, 2)?;
-            if producers.is_empty() || env.has_bug(PlantedFault::SkipStopMarkers) {
+            if producers.is_empty() || env.has_bug(InjectedBug::SkipStopMarkers) {
                 return Some(());
             }
             for producer in producers {

@@ -1,5 +1,5 @@
-//! Simulates jumps of one machine's wall clock by days, and checks that the real [`ClockCorrector`] on each node is
-//! not misled by them.
+//! Simulates jumps of one machine's wall clock by days, and checks that the real [`ClockCorrector`] on each
+//! node is not misled by them.
 //!
 //! A round in which a node queries the clocks of the others takes no virtual time here. It reaches all
 //! running nodes that are not separated from it by a network partition.
@@ -11,7 +11,7 @@ use ottla_types::{Millis, NodeId};
 
 use super::World;
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::Addr,
     oracle::{Violation, violation},
     rng::Rng,
@@ -93,7 +93,7 @@ impl World {
 
     fn clock_round(&self, id: NodeId, now: Millis) -> ClockRound {
         let mut round = ClockRound::default();
-        if self.fault == Some(PlantedFault::TrustLocalClock) {
+        if self.bug == Some(InjectedBug::TrustLocalClock) {
             return ClockRound { connectivity: Connectivity::Alone, ..round };
         }
         for (&other, node) in self.nodes.iter().filter(|(other, _)| **other != id) {

@@ -149,7 +149,9 @@ impl World {
     /// the controller's decision about its ISR.
     fn hides_decision(&mut self, message: &Message) -> bool {
         let Message::Answer { answer: Ok(answer), .. } = message else { return false };
-        let is_on = self.variant.hides_decisions && !self.nemesis.is_over && self.known.has_random_faults;
+        let is_on = self.variant.drops_alter_partition_responses
+            && !self.nemesis.is_over
+            && self.known.has_random_faults;
         is_on && matches!(**answer, CommandResponse::AlterPartition(_)) && self.rng.permille(400)
     }
 

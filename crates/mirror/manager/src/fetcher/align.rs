@@ -17,7 +17,7 @@ use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, TopicPartition, TopicPartitionId};
 use tracing::warn;
 
-use super::{Fetcher, Job, position};
+use super::{Fetcher, PartitionToMirror, position};
 use crate::requests::MAX_PARTITIONS;
 
 /// Milliseconds by which a comparison may run early, so that it can share requests with other partitions.
@@ -25,7 +25,7 @@ const EARLY_MS: i64 = 40;
 
 type EpochEnds = BTreeMap<TopicPartition, Result<EpochEnd, ErrorCode>>;
 /// A partition with its local log, and the epoch whose end offset is requested from the source.
-type EpochQuery<'a> = (&'a Job, &'a MirroredLog, LeaderEpoch);
+type EpochQuery<'a> = (&'a PartitionToMirror, &'a MirroredLog, LeaderEpoch);
 
 impl Fetcher {
     /// Compares the logs of the partitions whose backoff has expired. Returns true if there were any.
@@ -55,7 +55,12 @@ impl Fetcher {
         true
     }
 
-    fn align(&mut self, job: &Job, local: &MirroredLog, source: &SourceLog) -> Result<(), MirrorProblem> {
+    fn align(
+        &mut self,
+        job: &PartitionToMirror,
+        local: &MirroredLog,
+        source: &SourceLog,
+    ) -> Result<(), MirrorProblem> {
         let replica = &job.led.replica;
         job.led.progress.lock().record_source_end(source.end, self.link.parts.clock.wall());
         let batch_at = |offset| {
@@ -75,7 +80,10 @@ impl Fetcher {
     }
 
     /// Returns the source's log for each of these partitions, which are sorted by topic.
-    async fn source_logs(&self, due: &[(Job, MirroredLog)]) -> Vec<Result<SourceLog, MirrorProblem>> {
+    async fn source_logs(
+        &self,
+        due: &[(PartitionToMirror, MirroredLog)],
+    ) -> Vec<Result<SourceLog, MirrorProblem>> {
         let epoch_ends = match self.epoch_ends(due).await {
             Ok(ends) => ends,
             Err(Error::Unsupported { .. }) => EpochEnds::new(),
@@ -93,9 +101,9 @@ impl Fetcher {
     }
 
     /// Returns the end of the last common epoch of each partition.
-    async fn epoch_ends<'a>(&self, due: &'a [(Job, MirroredLog)]) -> Result<EpochEnds, Error> {
+    async fn epoch_ends<'a>(&self, due: &'a [(PartitionToMirror, MirroredLog)]) -> Result<EpochEnds, Error> {
         // After a cutover and another `--start`, the local log can end with epochs that the source never had.
-        let known = |job: &Job| if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
+        let known = |job: &PartitionToMirror| if job.source_epoch < 0 { i32::MAX } else { job.source_epoch };
         let mut open: Vec<_> =
             due.iter().map(|(job, local)| (job, local, local.last_epoch().min(known(job)))).collect();
         let mut ends = EpochEnds::new();
@@ -175,7 +183,7 @@ fn epochs_request(questions: &[EpochQuery<'_>]) -> OffsetForLeaderEpochRequest {
 }
 
 /// Truncates the records that the source lacks, if the operator has consented. Returns the remaining problem.
-fn truncate_if_allowed(job: &Job, problem: MirrorProblem) -> MirrorProblem {
+fn truncate_if_allowed(job: &PartitionToMirror, problem: MirrorProblem) -> MirrorProblem {
     let Some(Range { start: fork, end }) = problem.truncatable_range() else { return problem };
     let replica = &job.led.replica;
     if replica.is_unsafe_to_truncate(fork) {

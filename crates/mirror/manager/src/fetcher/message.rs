@@ -12,7 +12,7 @@ use ottla_codec::messages::{
 use ottla_replica_core::fetcher::SessionRequest;
 use ottla_types::{TopicId, TopicPartitionId};
 
-use super::Job;
+use super::PartitionToMirror;
 
 /// First version with sessions (KIP-227).
 const SESSIONS: i16 = 7;
@@ -29,9 +29,9 @@ pub(super) struct TopicIdMap {
 }
 
 impl TopicIdMap {
-    pub(super) fn of(jobs: &[Job]) -> Self {
+    pub(super) fn of(jobs: &[PartitionToMirror]) -> Self {
         let mut names = Self::default();
-        for Job { led, source_id, .. } in jobs {
+        for PartitionToMirror { led, source_id, .. } in jobs {
             let name = &led.replica.name().topic;
             let id = led.replica.id().topic;
             names.at_source.entry(id).or_insert_with(|| (topic_name(name), *source_id));

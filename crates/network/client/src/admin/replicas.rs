@@ -85,7 +85,8 @@ impl Client {
     /// Starts reassignments. An empty list of replicas cancels one.
     ///
     /// # Errors
-    /// The cluster's error for the whole request. Brokers before Kafka 4.1 only support [`ReassignmentCheck::Invalid`].
+    /// The cluster's error for the whole request. Brokers before Kafka 4.1 only support
+    /// [`ReassignmentCheck::Invalid`].
     pub async fn reassign(
         &self,
         wanted: &BTreeMap<TopicPartition, Vec<NodeId>>,

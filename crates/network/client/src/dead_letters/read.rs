@@ -59,8 +59,8 @@ impl<'a> Reader<'a> {
     /// past the accepted records and past offsets that have no record. Returns false if the caller wants to
     /// stop, or if an open transaction blocks the read.
     ///
-    /// `read_committed` selects `read_committed`. It is used for the dead letter topic, where an offset beyond
-    /// the end of the partition is an error.
+    /// `is_committed` selects the isolation level `read_committed`. It is used for the dead letter topic,
+    /// where an offset beyond the end of the partition is an error.
     pub(super) async fn step(
         &mut self,
         at: &TopicPartition,
@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
         &mut self,
         at: &TopicPartition,
         offset: i64,
-        is_committed: bool,
+        read_committed: bool,
     ) -> Result<PartitionData, Error> {
         let temporary = |code| Error::from_code(code, None).retriable_if_temporary();
         let leader = self.leader(at).await?.filter(|leader| *leader >= 0);
@@ -127,7 +127,7 @@ impl<'a> Reader<'a> {
             wait_ms: WAIT_MS,
             max_bytes: FETCH_BYTES,
             partition_bytes: FETCH_BYTES,
-            read_committed: is_committed,
+            read_committed,
         };
         let from = vec![Position::new(at.clone(), offset)];
         let found = self.access.fetcher.fetch(leader, from, options).await?.pop();
@@ -137,11 +137,11 @@ impl<'a> Reader<'a> {
         // (KIP-207).
         if offset >= data.high_watermark {
             let ends = self.access.client.offsets_at(vec![(at.clone(), leader)], OffsetSpec::LATEST).await;
-            if is_committed || !ends[at].is_ok_and(|end| end <= offset) {
+            if read_committed || !ends[at].is_ok_and(|end| end <= offset) {
                 return Err(temporary(ErrorCode::OFFSET_NOT_AVAILABLE));
             }
         }
-        let end = if is_committed { data.last_stable_offset } else { data.high_watermark };
+        let end = if read_committed { data.last_stable_offset } else { data.high_watermark };
         if offset < end && data.records.as_ref().is_none_or(|records| records.is_empty()) {
             return Err(temporary(ErrorCode::REQUEST_TIMED_OUT));
         }

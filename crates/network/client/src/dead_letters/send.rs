@@ -59,8 +59,8 @@ pub struct ResendOutcome {
     pub left: usize,
     /// The first few of those dead letters for each reason, as `partition:offset`.
     pub obstacles: BTreeMap<SkipReason, FirstFew>,
-    /// The offsets that the run did not reach, if it ended early. After a run with `again`, they cannot be
-    /// derived from the stored progress.
+    /// The offsets that the run did not reach, if it ended early. After a run with `include_handled`, they
+    /// cannot be derived from the stored progress.
     pub rest: Option<Selection>,
     /// True if the stored progress may not include the last records written, so that another run would repeat
     /// them.

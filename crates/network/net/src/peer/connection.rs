@@ -192,9 +192,9 @@ impl PeerConnection {
     /// Marks the latest response as one that a wrong node would send. Returns true if such responses have
     /// persisted, in which case the connection accepts no new requests.
     pub(super) fn refused(&self) -> bool {
-        let is_lasting = self.refusals.lock().refused(Instant::now());
-        self.is_suspect.fetch_or(is_lasting, Ordering::Relaxed);
-        is_lasting
+        let is_persistent = self.refusals.lock().refused(Instant::now());
+        self.is_suspect.fetch_or(is_persistent, Ordering::Relaxed);
+        is_persistent
     }
 
     pub(super) fn close(&self) {
@@ -293,8 +293,8 @@ impl PeerConnection {
     }
 }
 
-/// Writes and reads until the peer closes the connection, an error occurs, or [`PeerConnection::close`] is called.
-/// Callers that still wait get an error, because their senders are dropped.
+/// Writes and reads until the peer closes the connection, an error occurs, or [`PeerConnection::close`] is
+/// called. Callers that still wait get an error, because their senders are dropped.
 async fn run(
     peer: String,
     reader: Reader,
@@ -361,7 +361,7 @@ struct Reader {
 impl Reader {
     async fn read_all(mut self, in_flight: &InFlight, room: &tokio::sync::Notify) -> std::io::Result<()> {
         loop {
-            let announced = self.read.read_i32().await.inspect_err(|error| self.meter.note_end(error))?;
+            let announced = self.read.read_i32().await.inspect_err(|error| self.meter.record_end(error))?;
             let max = if self.memory.is_some() { usize::MAX } else { self.max };
             let length = usize::try_from(announced).ok().filter(|length| (4..=max).contains(length));
             let front = |in_flight: &InFlight| in_flight.0.lock().pop_front();

@@ -84,8 +84,8 @@ impl LivenessConnection {
     /// the future must also drop the connection.
     ///
     /// # Errors
-    /// [`PeerError`] if there is no response. [`PeerError::AuthenticationFailed`] means that the other node is alive, but
-    /// rejects this node's credentials.
+    /// [`PeerError`] if there is no response. [`PeerError::AuthenticationFailed`] means that the other node
+    /// is alive, but rejects this node's credentials.
     pub async fn probe(&mut self) -> Result<(), PeerError> {
         self.ask().boxed().await.inspect_err(|_| self.target.failed(&self.options))?;
         self.target.succeeded();

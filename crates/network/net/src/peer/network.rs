@@ -74,7 +74,7 @@ type Targets = BTreeMap<(Option<PeerId>, Address), Arc<Target>>;
 #[derive(Default)]
 pub struct Network {
     pub(super) names: DnsCache,
-    /// The names that a `lost_name` task is currently watching.
+    /// The names that a `dns_warning` task is currently watching.
     pub(super) watched_names: Mutex<BTreeSet<Arc<str>>>,
     /// `None` if this process is not a node.
     pub(super) cluster_id: Option<Arc<str>>,

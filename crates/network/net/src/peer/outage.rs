@@ -50,12 +50,12 @@ pub(super) enum ProbeStopReason {
 #[derive(Default)]
 pub(super) struct PeerHistory {
     pub(super) answered: Option<Instant>,
-    failure: Option<Failure>,
+    failure: Option<FailureStreak>,
     is_watched: bool,
 }
 
 /// The failures since the last response.
-struct Failure {
+struct FailureStreak {
     first: Instant,
     /// Time of the last failed request. Probes do not count.
     last: Instant,
@@ -71,7 +71,7 @@ impl PeerHistory {
 
     /// Counts a failed request. True if probes must begin.
     pub(super) fn failed(&mut self, now: Instant) -> bool {
-        self.failure.get_or_insert(Failure { first: now, last: now, cause: None }).last = now;
+        self.failure.get_or_insert(FailureStreak { first: now, last: now, cause: None }).last = now;
         !std::mem::replace(&mut self.is_watched, true)
     }
 

@@ -59,9 +59,9 @@ impl ProgressTimeout {
 
 /// Sleeps for `time`, not counting periods in which this process was paused.
 pub(super) async fn run_for(time: Duration) {
-    let mut patience = ProgressTimeout::new(time);
-    while !patience.is_over() {
-        patience.wait(|| 0).await;
+    let mut timeout = ProgressTimeout::new(time);
+    while !timeout.is_over() {
+        timeout.wait(|| 0).await;
     }
 }
 
@@ -71,10 +71,10 @@ mod tests {
 
     /// Returns the number of steps until a timeout of 4 s expires, or `None` if it never does.
     fn steps(delay: Duration, bytes: impl Fn(u32) -> u64) -> Option<u32> {
-        let mut patience = ProgressTimeout::new(Duration::from_secs(4));
+        let mut timeout = ProgressTimeout::new(Duration::from_secs(4));
         (1..1000).find(|step| {
-            patience.count(delay, bytes(*step));
-            patience.is_over()
+            timeout.count(delay, bytes(*step));
+            timeout.is_over()
         })
     }
 

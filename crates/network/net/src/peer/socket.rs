@@ -77,7 +77,7 @@ impl Socket {
 
 impl Meter {
     /// Records whether the error that ended the read loop was the end of the stream.
-    pub(super) fn note_end(&self, error: &io::Error) {
+    pub(super) fn record_end(&self, error: &io::Error) {
         self.has_ended.store(error.kind() == io::ErrorKind::UnexpectedEof, Ordering::Release);
     }
 

@@ -46,7 +46,8 @@ impl WrongNodeDetector {
         }
     }
 
-    /// Marks the latest response as a refusal. Returns true if the refusals have persisted for [`REPLACE_AFTER`].
+    /// Marks the latest response as a refusal. Returns true if the refusals have persisted for
+    /// [`REPLACE_AFTER`].
     pub(super) fn refused(&mut self, now: Instant) -> bool {
         self.is_latest = true;
         now >= *self.since.get_or_insert(now) + REPLACE_AFTER

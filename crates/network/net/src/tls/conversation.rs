@@ -56,8 +56,8 @@ pub fn begin(server: &Tls, bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
 }
 
 /// Runs a handshake, after which the client sends `data`. Returns the data that the server has decrypted. The
-/// client's bytes arrive in chunks of `piece` bytes. Each entry of `corruptions` corrupts one byte, and consists
-/// of a position in the client's byte stream and an XOR mask.
+/// client's bytes arrive in chunks of `piece` bytes. Each entry of `corruptions` corrupts one byte, and
+/// consists of a position in the client's byte stream and an XOR mask.
 ///
 /// # Errors
 /// One side rejects the other.

@@ -8,7 +8,7 @@ use ottla_report::{
 use super::Position;
 
 /// The reason for a finding. Among findings of equal severity, the earlier variant becomes the group's
-/// verdict. `words.rs` has the message for each.
+/// verdict. `messages.rs` has the message for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     NoLeader,
@@ -81,7 +81,7 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &ProbeResult) -> Optio
     let age = position.age();
     let motion = position.place.motion;
     let is_late = age.is_old() || (!age.is_exact && motion == OffsetMovement::Still);
-    let reads_committed = position.queue.is_none_or(|queue| queue.undecided_from.is_some());
+    let reads_committed = position.queue.is_none_or(|queue| queue.open_transaction_offset.is_some());
     // Timestamps can be old although the records are new, so a group whose offset moves never counts as
     // stalled.
     let stands = is_late && motion != OffsetMovement::Moves;

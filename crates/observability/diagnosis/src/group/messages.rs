@@ -9,7 +9,7 @@ use ottla_types::TopicPartition;
 use super::{Position, cause::Cause};
 use crate::{
     ClusterSnapshot, Finding, LAG_THRESHOLD_MS,
-    Severity::{self, Fault, Note, Unknown, Warning},
+    Severity::{self, Critical, Note, Unknown, Warning},
     SuggestedAction,
     text::{count, duration, number, sentence},
 };
@@ -82,7 +82,7 @@ impl Evidence<'_> {
     }
 
     fn no_leader(&self) -> Finding {
-        Finding::new(Fault, "no leader", format!("No leader answers for {}.", self.at))
+        Finding::new(Critical, "no leader", format!("No leader answers for {}.", self.at))
             .remedy("The group cannot read there. Start a broker with an in-sync replica.")
     }
 
@@ -96,21 +96,26 @@ impl Evidence<'_> {
         let records = count(self.log.stalled, "record");
         let evidence =
             format!("{} is below min.insync.replicas, and hides {records} from consumers.", self.at);
-        Finding::new(Fault, "not replicated", evidence).remedy("Start the brokers of the missing replicas.")
+        Finding::new(Critical, "not replicated", evidence)
+            .remedy("Start the brokers of the missing replicas.")
     }
 
     fn state_fails(&self) -> Finding {
         let verb = if self.queue.load_error.is_some() { "load" } else { "store" };
         let error =
             self.queue.load_error.as_deref().or(self.queue.write_error.as_deref()).unwrap_or_default();
-        Finding::new(Fault, "state fails", format!("The queue cannot {verb} its state for {}.", self.at))
+        Finding::new(Critical, "state fails", format!("The queue cannot {verb} its state for {}.", self.at))
             .remedy(&format!("{} Check the partitions of __share_group_state.", sentence(error)))
     }
 
     fn dead_letter_fails(&self) -> Finding {
         let letters = count(self.queue.waiting_for_dead_letter, "dead letter");
-        Finding::new(Fault, "dead letter fails", format!("The queue cannot write {letters} of {}.", self.at))
-            .remedy(&sentence(self.queue.dead_letter_error.as_deref().unwrap_or_default()))
+        Finding::new(
+            Critical,
+            "dead letter fails",
+            format!("The queue cannot write {letters} of {}.", self.at),
+        )
+        .remedy(&sentence(self.queue.dead_letter_error.as_deref().unwrap_or_default()))
     }
 
     fn beyond_end(&self) -> Finding {

@@ -50,7 +50,7 @@ impl Groups {
                 match room.checked_sub(place_count(group, &assignment, &image)) {
                     Some(rest) => {
                         room = rest;
-                        shown.places = places(group, &assignment, &image);
+                        shown.positions = positions(group, &assignment, &image);
                     }
                     None => shown.lacks_assignment = true,
                 }
@@ -76,7 +76,7 @@ impl Groups {
     }
 
     /// Records the offsets of all groups that have members in `motions`.
-    pub(crate) fn note_motions(&self, motions: &mut OffsetTracker, now: Duration) {
+    pub(crate) fn record_offsets(&self, motions: &mut OffsetTracker, now: Duration) {
         block_in_place_if(offset_count(&self.groups) > MANY_OFFSETS, || {
             for group in self.groups.iter().filter(|group| group.listed.members > 0) {
                 for topic in &group.topics {
@@ -102,27 +102,28 @@ fn place_count(group: &Group, assignment: &Assignment, image: &Image) -> usize {
 }
 
 /// Joins the offsets and the assignment of a group. Omits partitions that do not exist.
-fn places(group: &Group, assignment: &Assignment, image: &Image) -> Vec<(String, Vec<GroupPosition>)> {
+fn positions(group: &Group, assignment: &Assignment, image: &Image) -> Vec<(String, Vec<GroupPosition>)> {
     let mut topics: BTreeMap<&str, BTreeMap<i32, GroupPosition>> = BTreeMap::new();
     for (topic, partitions) in &assignment.topics {
-        let places = topics.entry(topic).or_default();
+        let positions = topics.entry(topic).or_default();
         for partition in 0..image.topic(topic).map_or(0, |topic| topic.partition_count()) {
             let is_assigned = partitions.contains(&partition);
-            places.insert(partition, GroupPosition { offset: -1, is_assigned, ..GroupPosition::default() });
+            positions
+                .insert(partition, GroupPosition { offset: -1, is_assigned, ..GroupPosition::default() });
         }
     }
     for topic in &group.topics {
-        let places = topics.entry(&topic.name).or_default();
+        let positions = topics.entry(&topic.name).or_default();
         for &(partition, offset) in topic.offsets.iter().filter(|(_, offset)| *offset >= 0) {
-            places.entry(partition).or_default().offset = offset;
+            positions.entry(partition).or_default().offset = offset;
         }
     }
-    let of_topic = |(name, places): (&str, BTreeMap<i32, GroupPosition>)| {
+    let of_topic = |(name, positions): (&str, BTreeMap<i32, GroupPosition>)| {
         let topic = image.topic(name)?;
         let led = |(partition, place)| {
             Some(GroupPosition { partition, leader: topic.partition(partition)?.leader, ..place })
         };
-        Some((name.to_owned(), places.into_iter().filter_map(led).collect()))
+        Some((name.to_owned(), positions.into_iter().filter_map(led).collect()))
     };
     topics.into_iter().filter_map(of_topic).collect()
 }

@@ -15,7 +15,7 @@ pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Brok
     let config = replicas.config();
     let all_racks = || image.brokers.values().map(|broker| &broker.rack);
     let has_racks = all_racks().min() != all_racks().max();
-    let mut shares = BTreeMap::<i32, (usize, usize)>::new();
+    let mut replica_counts = BTreeMap::<i32, (usize, usize)>::new();
     let mut racks = Vec::new();
     for topic in image.topics.iter() {
         let mut state = TopicState { name: topic.name.to_string(), ..TopicState::default() };
@@ -38,15 +38,17 @@ pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Brok
             };
             state.add(index, placement.conditions(&|| *minimum));
             for id in &partition.replicas {
-                let share = shares.entry(*id).or_default();
+                let share = replica_counts.entry(*id).or_default();
                 *share = (share.0 + 1, share.1 + usize::from(*id == partition.leader));
             }
         }
         report.states.push(state);
     }
     report.states.sort_by(|one, other| one.name.cmp(&other.name));
-    report.shares.extend(shares.into_iter().map(|(id, (replicas, leaders))| (id, replicas, leaders)));
-    report.foreign.extend(image.alive_brokers().filter(|it| !it.runs_ottla()).map(|it| it.id));
+    report
+        .replica_counts
+        .extend(replica_counts.into_iter().map(|(id, (replicas, leaders))| (id, replicas, leaders)));
+    report.kafka_brokers.extend(image.alive_brokers().filter(|it| !it.runs_ottla()).map(|it| it.id));
     report.has_throttle = has_throttle(&image);
 }
 

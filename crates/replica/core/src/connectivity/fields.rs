@@ -6,8 +6,8 @@ use bytes::{Buf, BufMut, Bytes};
 use ottla_types::{NodeId, Offset, TopicId};
 use uuid::Uuid;
 
-/// Tag of a request's [`ReachabilityReport`], and of a response's [`SessionGrant`]. In ApiVersions, it is the tag of
-/// a probe's padding.
+/// Tag of a request's [`ReachabilityReport`], and of a response's [`SessionGrant`]. In ApiVersions, it is the
+/// tag of a probe's padding.
 pub const CONNECTIVITY_TAG: i32 = 0x4f60;
 
 const VERSION: u8 = 1;

@@ -22,7 +22,7 @@ impl Partition {
     /// is stopping or has stopped.
     ///
     /// The markers abort all open mirrored transactions. They also reset each producer with an id below
-    /// `old_producer_id_limit`, because this cluster may have issued the same id. A special final marker resets all of
+    /// `old_ids`, because this cluster may have issued the same id. A special final marker resets all of
     /// these ids at once on every replica, which is needed because followers may know producers that this
     /// leader has expired. Kafka ignores that marker, so each known producer also gets markers with a
     /// different producer epoch, which clear its cached batches.

@@ -128,7 +128,8 @@ pub enum Event {
 /// Actions that the driver must perform, in the order of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Before `truncate_fully_at` is performed, move the segments to a stray directory instead of deleting them.
+    /// Before `truncate_fully_at` is performed, move the segments to a stray directory instead of deleting
+    /// them.
     pub keeps_files: bool,
     /// Rewrite the leader epoch of all batches from this offset on to the epoch of this leader, whose log was
     /// salvaged.

@@ -41,7 +41,8 @@ pub struct SourceResponse {
 
 impl SourceResponse {
     /// True if compaction has removed all of the source's committed batches from `offset` on, where the Fetch
-    /// began. The source will never have a copy, so this counts as [`ContentDiffers`](super::Copied::ContentDiffers).
+    /// began. The source will never have a copy, so this counts as
+    /// [`ContentDiffers`](super::RepairResult::ContentDiffers).
     ///
     /// Compaction keeps the last batch below the high watermark, but a truncation can remove it afterwards.
     pub fn has_compacted_away(&self, offset: Offset) -> bool {

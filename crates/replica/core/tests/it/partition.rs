@@ -288,8 +288,8 @@ impl Runner for Node {
                             .parse()?,
                     },
                 };
-                let asked = self.asked.clone().ok_or("nothing was asked")?;
-                out = self.on(Event::IsrAnswered { proposal: asked, answer });
+                let proposal = self.asked.clone().ok_or("nothing was asked")?;
+                out = self.on(Event::IsrAnswered { proposal, answer });
             }
             "leader_progress" => {
                 let high_watermark = args.next_pos().ok_or("high watermark")?.parse()?;

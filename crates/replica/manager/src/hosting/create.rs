@@ -82,7 +82,7 @@ impl Hosting {
         if loss.is_some_and(|loss| loss.must_be_ineligible(assigned.replicas.len())) {
             replica.ineligible_reasons.store(IneligibleReason::Loss as u8, Ordering::Release);
         }
-        self.changes.broken.extend(loss.map(|_| Arc::clone(&replica)));
+        self.changes.incomplete.extend(loss.map(|_| Arc::clone(&replica)));
         replica.store_aborted();
         if replica.syncs_at_once() || assigned.adding_replicas_catching_up().any(|node| node == registry.node)
         {

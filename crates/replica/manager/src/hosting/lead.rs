@@ -38,7 +38,7 @@ impl Hosting {
                 leader_epoch: term.leader_epoch,
                 recovering: term.recovering,
             });
-            self.changes.pending_leader.push(pending_leader);
+            self.changes.pending_leaders.push(pending_leader);
         }
     }
 

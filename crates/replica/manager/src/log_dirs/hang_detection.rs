@@ -1,9 +1,9 @@
 //! Detects disks that stall or hang (docs/adr/0027).
 //!
 //! A call to a hung disk does not return, so the caller cannot report the problem itself. Instead, callers
-//! count their running writes and syncs in an [`DiskActivity`], and the watchdog thread polls it to estimate the
-//! age of the oldest one. Reads can be slow on a healthy disk, so they only mark the disk as in use. While it
-//! is in use, the watchdog also has a small probe written and synced at intervals, and times that.
+//! count their running writes and syncs in a [`DiskActivity`], and the watchdog thread polls it to estimate
+//! the age of the oldest one. Reads can be slow on a healthy disk, so they only mark the disk as in use.
+//! While it is in use, the watchdog also has a small probe written and synced at intervals, and times that.
 
 use std::{
     sync::{
@@ -46,8 +46,8 @@ pub enum DiskState {
 #[derive(Default)]
 pub(crate) struct DiskActivity {
     state: AtomicU8,
-    /// Running operations, counted in two generations. New ones count in the element at index `generation`. The
-    /// watchdog switches `generation` whenever the other element is 0, so the time since the last switch
+    /// Running operations, counted in two generations. New ones count in the element at index `generation`.
+    /// The watchdog switches `generation` whenever the other element is 0, so the time since the last switch
     /// approximates the age of the oldest operation.
     running: [AtomicUsize; 2],
     generation: AtomicUsize,
@@ -103,7 +103,8 @@ impl DiskActivity {
         self.slow.measure(DiskCall::Read, || on_disk(work))
     }
 
-    /// Same as [`run_read`](Self::run_read) for a read of a whole log, whose duration says nothing about the disk.
+    /// Same as [`run_read`](Self::run_read) for a read of a whole log, whose duration says nothing about the
+    /// disk.
     pub(crate) fn run_long<R>(&self, work: impl FnOnce() -> R) -> R {
         self.mark_in_use();
         block_in_place(work)

@@ -28,7 +28,7 @@ const MIN_THREADS: usize = 4;
 const TIME_PER_THREAD: Duration = Duration::from_micros(125);
 
 /// An acknowledgement that waits for the disk.
-struct Job {
+struct SyncWaiter {
     up_to: Offset,
     pending: Arc<AckState>,
 }
@@ -38,9 +38,9 @@ struct Queue {
     /// Logs that need a sync and that no thread has taken yet.
     due: VecDeque<Arc<LogReader>>,
     /// The jobs of each log that is due or being synced, by the address of the log.
-    jobs: HashMap<usize, Vec<Job>>,
+    jobs: HashMap<usize, Vec<SyncWaiter>>,
     /// The jobs that threads are working on, by the address of the log.
-    taken: HashMap<usize, Arc<[Job]>>,
+    taken: HashMap<usize, Arc<[SyncWaiter]>>,
     threads: Vec<Thread>,
     /// Number of threads that are waiting and have not been notified yet.
     idle: usize,
@@ -102,7 +102,7 @@ impl Syncer {
         if queue.stopped {
             return pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR);
         }
-        let job = Job { up_to, pending };
+        let job = SyncWaiter { up_to, pending };
         if let Some(jobs) = queue.jobs.get_mut(&address(&log)) {
             return jobs.push(job);
         }
@@ -174,7 +174,7 @@ impl SyncState {
 
     /// Syncs a log and completes its jobs. Returns the duration of the sync. `None` if an earlier sync has
     /// covered the records.
-    fn complete(&self, log: &Arc<LogReader>, jobs: &[Job]) -> Option<Duration> {
+    fn complete(&self, log: &Arc<LogReader>, jobs: &[SyncWaiter]) -> Option<Duration> {
         let is_due = jobs.iter().any(|job| job.up_to > log.recovery_point());
         let started = self.clock.monotonic();
         let is_synced = !is_due || log.sync_up_to(log.log_end()).inspect_err(&self.failed).is_ok();
@@ -183,7 +183,7 @@ impl SyncState {
             log.background().synced(took);
             self.slow.add(DiskCall::Sync, took);
         }
-        for Job { pending, .. } in jobs {
+        for SyncWaiter { pending, .. } in jobs {
             if is_synced { pending.step() } else { pending.complete_with(ErrorCode::KAFKA_STORAGE_ERROR) }
         }
         is_due.then_some(took)
@@ -191,7 +191,10 @@ impl SyncState {
 
     /// Waits for a log that is due, and takes its jobs. Returns `None` once the syncer is stopped and the
     /// queue is empty.
-    fn next(self: &Arc<Self>, queue: &mut MutexGuard<'_, Queue>) -> Option<(Arc<LogReader>, Arc<[Job]>)> {
+    fn next(
+        self: &Arc<Self>,
+        queue: &mut MutexGuard<'_, Queue>,
+    ) -> Option<(Arc<LogReader>, Arc<[SyncWaiter]>)> {
         loop {
             if queue.busy() <= self.allowed_threads(queue)
                 && let Some(log) = queue.due.pop_front()

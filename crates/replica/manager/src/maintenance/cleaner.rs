@@ -110,14 +110,9 @@ impl LogToClean {
     fn new(replica: &Replica, now: Millis) -> Option<Self> {
         replica.with_unless(DiskState::Stalled, |owned| {
             let dirtiness = dirtiness(replica, now).filter(|found| found.due && is_free(owned))?;
-            let ends = Arc::clone(owned.cleaning.insert(Arc::default()));
+            let abort = Arc::clone(owned.cleaning.insert(Arc::default()));
             let place = Arc::clone(&replica.location());
-            Some(Self {
-                segments: place.reader.sealed_segments(dirtiness.end),
-                place,
-                dirtiness,
-                abort: ends,
-            })
+            Some(Self { segments: place.reader.sealed_segments(dirtiness.end), place, dirtiness, abort })
         })?
     }
 }

@@ -339,9 +339,9 @@ impl Replica {
         self.location().reader.corruption().iter().any(|corruption| corruption.offsets.contains(&offset))
     }
 
-    /// Returns a [`PendingAck`] for all records in the log of a partition that this broker leads in `epoch`. Once
-    /// it is ready, the next leader will have these records, too. Until then, a leader change can lose the
-    /// newest of them.
+    /// Returns a [`PendingAck`] for all records in the log of a partition that this broker leads in `epoch`.
+    /// Once it is ready, the next leader will have these records, too. Until then, a leader change can lose
+    /// the newest of them.
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` if this broker does not lead in that epoch.

@@ -24,7 +24,7 @@ impl Replica {
     /// Records a follower's fetch if this broker still leads in `epoch`; otherwise the fetch may be stale.
     /// Returns true if the leader proposes an ISR change.
     ///
-    /// This does not take the `turn` lock, because a fetch changes neither the log nor the decision to admit
+    /// This does not take `writer_lock`, because a fetch changes neither the log nor the decision to admit
     /// a batch. A fetch that arrives during an append is ordered before that append.
     pub(crate) fn follower_fetched(&self, epoch: LeaderEpoch, fetch: FollowerFetch) -> bool {
         let mut owned = blocking::lock(&self.state);

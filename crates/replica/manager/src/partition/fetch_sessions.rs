@@ -1,9 +1,10 @@
 //! Lists the changed replicas of each fetch session, so that a Fetch reads only those (docs/adr/0055).
 //!
 //! A session may hold thousands of partitions, few of which change between two requests. A request therefore
-//! subscribes the session's [`SessionChanges`] to each replica that it reads, and the replica reports there whenever
-//! it has published a new view. Once a replica has reported new records and no request is waiting anymore, it
-//! drops the subscription, so an append costs nothing for sessions that have not read the previous one.
+//! subscribes the session's [`SessionChanges`] to each replica that it reads, and the replica reports there
+//! whenever it has published a new view. Once a replica has reported new records and no request is waiting
+//! anymore, it drops the subscription, so an append costs nothing for sessions that have not read the
+//! previous one.
 //!
 //! Changes to ISRs, brokers and log directories do not show in a view. They increase
 //! [`ReplicaManager::generation`] instead, which makes each session read all its partitions once.
@@ -57,7 +58,8 @@ impl State {
     }
 }
 
-/// The counters of a [`SessionChanges`] at the time of one [`SessionChanges::take`], for detecting later changes.
+/// The counters of a [`SessionChanges`] at the time of one [`SessionChanges::take`], for detecting later
+/// changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeCursor {
     appends: u64,

@@ -1,9 +1,9 @@
 //! The two locks of a replica (docs/adr/0052).
 //!
 //! Readers should not have to wait while an append blocks on the disk, so a replica has a writer lock
-//! (`writer_lock`) in addition to its state lock (`state`). Every change takes the writer lock first and then the
-//! state lock. An append releases the state lock during its disk I/O, but keeps the writer lock so that no
-//! other change can interleave. Readers take only the state lock.
+//! (`writer_lock`) in addition to its state lock (`state`). Every change takes the writer lock first and then
+//! the state lock. An append releases the state lock during its disk I/O, but keeps the writer lock so that
+//! no other change can interleave. Readers take only the state lock.
 
 use ottla_net::{blocking, disk_writers};
 use ottla_storage::Log;
@@ -37,7 +37,8 @@ impl Replica {
         disk_writers::writing_to(self.address(), || f(&mut self.state.lock()))
     }
 
-    /// Same as [`with_unless`](Self::with_unless), for callers of [`with_state_unlocked`](Self::with_state_unlocked).
+    /// Same as [`with_unless`](Self::with_unless), for callers of
+    /// [`with_state_unlocked`](Self::with_state_unlocked).
     pub(crate) fn with_guard_unless<T>(
         &self,
         state: DiskState,

@@ -195,13 +195,14 @@ impl Replica {
         // Catch-up reads by followers are not throttled, because they improve durability, and the same
         // response also carries current records.
         let yields = !matches!(request.reader, FetchIsolation::Follower(_));
-        let busy = if yields { slice.backlog.as_ref().and_then(|backlog| backlog.busy) } else { None };
+        let backlog_read_time =
+            if yields { slice.backlog.as_ref().and_then(|backlog| backlog.busy) } else { None };
         let lease = slice
             .backlog
             .map(|backlog| FramePart::Bytes(Bytes::from_owner(UntilSent { _lease: backlog.lease })));
         ReadResult {
             records: slice.parts.into_iter().map(part).chain(lease).collect(),
-            backlog_read_time: busy,
+            backlog_read_time,
             bytes: slice.bytes,
             end: slice.end,
             aborted: aborted.flatten(),

@@ -1,6 +1,6 @@
 //! Counts the traffic of topics, as Kafka does.
 
-use ottla_metrics::Flow;
+use ottla_metrics::TopicCounter;
 use ottla_records::validate::{BatchRejection, RejectionCause};
 use ottla_types::ErrorCode;
 
@@ -24,18 +24,18 @@ const USUAL: [ErrorCode; 11] = [
 impl Replica {
     /// Counts an append of `bytes`.
     pub(crate) fn count_append(&self, bytes: usize, result: &Result<AppendResult, ProduceRefusal>) {
-        self.traffic.add(Flow::TotalProduceRequests, 1);
+        self.traffic.add(TopicCounter::TotalProduceRequests, 1);
         match result {
             Ok(appended) => {
                 let records = appended.last_offset - appended.base_offset + 1;
-                self.traffic.add(Flow::BytesIn, bytes);
-                self.traffic.add(Flow::MessagesIn, usize::try_from(records).unwrap_or(0));
+                self.traffic.add(TopicCounter::BytesIn, bytes);
+                self.traffic.add(TopicCounter::MessagesIn, usize::try_from(records).unwrap_or(0));
             }
             Err(refusal) if refusal.code == ErrorCode::MESSAGE_TOO_LARGE => {
-                self.traffic.add(Flow::BytesRejected, bytes);
+                self.traffic.add(TopicCounter::BytesRejected, bytes);
             }
             Err(refusal) if !USUAL.contains(&refusal.code) => {
-                self.traffic.add(Flow::FailedProduceRequests, 1)
+                self.traffic.add(TopicCounter::FailedProduceRequests, 1)
             }
             Err(_) => {}
         }
@@ -44,12 +44,12 @@ impl Replica {
     /// Counts the cause of a failed validation.
     pub(crate) fn count_invalid(&self, refusal: &BatchRejection) {
         match refusal.defect {
-            Some(RejectionCause::Checksum) => self.traffic.add(Flow::InvalidMessageCrcRecords, 1),
+            Some(RejectionCause::Checksum) => self.traffic.add(TopicCounter::InvalidMessageCrcRecords, 1),
             Some(RejectionCause::OffsetOrSequence) => {
-                self.traffic.add(Flow::InvalidOffsetOrSequenceRecords, 1)
+                self.traffic.add(TopicCounter::InvalidOffsetOrSequenceRecords, 1)
             }
             Some(RejectionCause::MissingKeys(count)) => {
-                self.traffic.add(Flow::NoKeyCompactedTopicRecords, count)
+                self.traffic.add(TopicCounter::NoKeyCompactedTopicRecords, count)
             }
             None => {}
         }
@@ -57,18 +57,18 @@ impl Replica {
 
     /// Counts a read for a Fetch request.
     pub fn count_read(&self, error: ErrorCode) {
-        self.traffic.add(Flow::TotalFetchRequests, 1);
+        self.traffic.add(TopicCounter::TotalFetchRequests, 1);
         if !USUAL.contains(&error) {
-            self.traffic.add(Flow::FailedFetchRequests, 1);
+            self.traffic.add(TopicCounter::FailedFetchRequests, 1);
         }
     }
 
     /// Counts bytes that were sent in the response to a Fetch request.
     pub fn count_sent(&self, reader: FetchIsolation, bytes: usize) {
-        let flow = match reader {
-            FetchIsolation::Follower(_) => Flow::ReplicationBytesOut,
-            FetchIsolation::Uncommitted | FetchIsolation::Committed => Flow::BytesOut,
+        let counter = match reader {
+            FetchIsolation::Follower(_) => TopicCounter::ReplicationBytesOut,
+            FetchIsolation::Uncommitted | FetchIsolation::Committed => TopicCounter::BytesOut,
         };
-        self.traffic.add(flow, bytes);
+        self.traffic.add(counter, bytes);
     }
 }

@@ -136,8 +136,8 @@ impl Replica {
     }
 
     /// Subscribes a session's `slot` to later changes of this replica. `mark` is from the session's latest
-    /// [`SessionChanges::take`]. Read the replica only after this call, because a change in between would otherwise
-    /// be missed.
+    /// [`SessionChanges::take`]. Read the replica only after this call, because a change in between would
+    /// otherwise be missed.
     pub fn subscribe(self: &Arc<Self>, changes: &Arc<SessionChanges>, slot: usize, mark: ChangeCursor) {
         self.sessions(changes.is_for_follower()).add(self, changes, slot, mark);
     }

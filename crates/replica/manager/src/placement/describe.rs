@@ -62,11 +62,11 @@ pub struct DirStatus {
     /// Seconds for which the scrub, compaction and backlog reads have paused in favor of client traffic.
     pub throttled_seconds: f64,
     /// Number of corrupt ranges that were found.
-    pub damage_found: u64,
+    pub corruption_found: u64,
     /// Number of corrupt ranges that were repaired or deleted.
-    pub damage_repaired: u64,
+    pub corruption_repaired: u64,
     /// Replicas whose repair is not complete.
-    pub damaged_replicas: usize,
+    pub corrupt_replicas: usize,
 }
 
 impl DirStatus {
@@ -83,9 +83,9 @@ impl DirStatus {
             scrubbed_bytes: counts.scrubbed.get(),
             scrub_passes: counts.passes.get(),
             throttled_seconds: dir.storage.background().throttled_time().as_secs_f64(),
-            damage_found: counts.found.get(),
-            damage_repaired: counts.repaired.get(),
-            damaged_replicas: counts.corrupt.load(Ordering::Relaxed),
+            corruption_found: counts.found.get(),
+            corruption_repaired: counts.repaired.get(),
+            corrupt_replicas: counts.corrupt.load(Ordering::Relaxed),
         }
     }
 }

@@ -107,8 +107,8 @@ impl PendingAck {
         .await
     }
 
-    /// Waits for all `pending_acks`, and returns their results. An append that is not replicated within `timeout`
-    /// gets `REQUEST_TIMED_OUT`. As in Kafka, the timeout does not apply to this broker's own disk.
+    /// Waits for all `pending_acks`, and returns their results. An append that is not replicated within
+    /// `timeout` gets `REQUEST_TIMED_OUT`. As in Kafka, the timeout does not apply to this broker's own disk.
     ///
     /// The acknowledgements of one partition complete in order, so the last one is awaited first, and the
     /// task wakes only once.

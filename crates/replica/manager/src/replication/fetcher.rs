@@ -4,9 +4,9 @@
 //! long to back off after errors. Requests are full or incremental (KIP-227).
 //!
 //! There is one [`task`] with its own core for each leader and fetcher number (`num.replica.fetchers`). It
-//! sends requests over a [`LeaderConnection`], passes the records to the replicas, and tells the core how far each
-//! replica got. The partitions of a large response are appended by jobs on other workers. [`FetcherManager`]
-//! moves partitions between tasks when leaders change.
+//! sends requests over a [`LeaderConnection`], passes the records to the replicas, and tells the core how far
+//! each replica got. The partitions of a large response are appended by jobs on other workers.
+//! [`FetcherManager`] moves partitions between tasks when leaders change.
 //!
 //! `message` builds the requests, `memory` limits the size of the responses, and `truncation` shortens logs
 //! that diverge from the leader's. `takeover` lets a new task take over from one that is blocked by a stalled

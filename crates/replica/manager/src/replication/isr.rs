@@ -1,8 +1,8 @@
 //! Sends the ISR changes that this broker's leaders propose to the controller (AlterPartition, KIP-497).
 //!
-//! There is one request in flight at a time, which carries all proposals. [`AlterPartitionManager`] stores only which
-//! partitions have a proposal, and reads the proposals when it builds the request, because they may have
-//! changed in the meantime.
+//! There is one request in flight at a time, which carries all proposals. [`AlterPartitionManager`] stores
+//! only which partitions have a proposal, and reads the proposals when it builds the request, because they
+//! may have changed in the meantime.
 
 mod leaders;
 
@@ -139,20 +139,20 @@ impl AlterPartitionManager {
     pub(crate) fn answered(&self, answers: Vec<(TopicPartitionId, IsrProposal, IsrResponse)>) {
         let mut changed = FirstFew::default();
         let mut refused = FirstFew::default();
-        for (id, asked, answer) in answers {
+        for (id, proposal, answer) in answers {
             let Some(replica) = self.unlocked(id) else { continue };
             match &answer {
                 // The ISR is unchanged: the leader has only reported a sync or the end of its recovery. This
                 // is not logged, because it can happen for all partitions.
-                IsrResponse::Decided { .. } if asked.isr.len() == asked.members_before => {}
+                IsrResponse::Decided { .. } if proposal.isr.len() == proposal.members_before => {}
                 IsrResponse::Decided { isr, .. } => {
                     changed.push(format_args!("{} {isr:?}", replica.name));
-                    let has_shrunk = asked.isr.len() < asked.members_before;
+                    let has_shrunk = proposal.isr.len() < proposal.members_before;
                     if has_shrunk { &self.metrics.isr_shrinks } else { &self.metrics.isr_expands }.add(1);
                 }
-                IsrResponse::Refused => refused.push(format_args!("{} {:?}", replica.name, asked.isr)),
+                IsrResponse::Refused => refused.push(format_args!("{} {:?}", replica.name, proposal.isr)),
             }
-            replica.on(Event::IsrAnswered { proposal: asked, answer });
+            replica.on(Event::IsrAnswered { proposal, answer });
         }
         if changed.count() > 0 {
             tracing::info!("The in-sync replicas are now: {changed}");

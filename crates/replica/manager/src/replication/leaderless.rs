@@ -116,7 +116,7 @@ impl LeaderlessPartitions {
     }
 }
 
-/// Describes the offsets that a log has. `loss_description` names those that a closed log lacks.
+/// Describes the offsets that a log has. `problem` names those that a closed log lacks.
 fn extent(report: &LogReport, problem: Option<String>) -> String {
     let LogReport { start, end, .. } = report;
     match (report.loss, problem) {

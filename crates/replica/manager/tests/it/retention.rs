@@ -246,12 +246,12 @@ fn repair_goes_on_when_one_unindexed_segment_is_deleted() {
     });
     let status = || manager.dir_status().remove(0);
     let corrupt = |topic: &str, base: Offset| {
-        let found = status().damage_found;
+        let found = status().corruption_found;
         let path = node.path().join(format!("{topic}-0/{base:020}.log"));
         let size = std::fs::read(&path).expect("reads").len();
         std::fs::write(path, vec![0; size]).expect("writes");
         assert_ne!(read(&node.create(&manager, topic, 1), base).0, ErrorCode::NONE);
-        assert!(soon(&|| status().damage_found > found), "segment {base} of {topic} is not found");
+        assert!(soon(&|| status().corruption_found > found), "segment {base} of {topic} is not found");
     };
     corrupt("a", 1);
     corrupt("a", 0);
@@ -262,5 +262,5 @@ fn repair_goes_on_when_one_unindexed_segment_is_deleted() {
     // Between detecting these two corruptions, the repair thread advances all pending repairs.
     corrupt("b", 0);
     corrupt("b", 1);
-    assert_eq!(status().damaged_replicas, 2);
+    assert_eq!(status().corrupt_replicas, 2);
 }

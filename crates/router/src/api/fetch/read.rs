@@ -16,7 +16,7 @@ use super::{
 use crate::{
     fetch_session::{ChangeWatch, Mode, PartitionKey, PartitionRequest},
     topics::topic_key::TopicKey,
-    topics::topic_ref::{TopicRef, absent},
+    topics::topic_ref::{TopicRef, not_hosted_error},
 };
 
 /// The read result for one partition. `replica` is `None` if this broker does not have the partition.
@@ -205,7 +205,7 @@ impl FetchContext {
     pub(super) fn missing_partition_error(&self, key: &PartitionKey, terms: &FetchParams) -> ErrorCode {
         let image = self.replicas.image();
         match terms.topic(key).find(&image) {
-            Ok(topic) => absent(topic, key.partition),
+            Ok(topic) => not_hosted_error(topic, key.partition),
             Err(_) if terms.uses_ids && (!terms.has_waited || terms.mode.session().is_some()) => {
                 self.unknown_id(&image, key, &terms.mode)
             }
@@ -225,7 +225,7 @@ impl FetchContext {
         if self.replicas.topic(&name).is_some_and(|topic| topic.partition(key.partition).is_some()) {
             return ErrorCode::INCONSISTENT_TOPIC_ID;
         }
-        TopicRef::Name(&name).absent(image, key.partition)
+        TopicRef::Name(&name).not_hosted_error(image, key.partition)
     }
 }
 

@@ -34,12 +34,12 @@ impl FetchContext {
     pub(super) fn terms(&self, ctx: &RequestContext, request: &FetchRequest) -> FetchParams {
         let reader = reader(request);
         let is_follower = matches!(reader, FetchIsolation::Follower(_));
-        let repairs = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
+        let is_repair = request.unknown_tagged_fields.contains_key(&REPAIR_TAG)
             && ctx.allows(Operation::ClusterAction, Resource::CLUSTER);
         let may_follow = !is_follower && knows_follower_fetching(ctx.api_version);
         let rack = Some(&request.rack_id).filter(|rack| may_follow && self.by_rack && !rack.is_empty());
         let broker_epoch = request.replica_state.replica_epoch;
-        let fields = (request.isolation_level, broker_epoch, may_follow, repairs, rack, &ctx.listener);
+        let fields = (request.isolation_level, broker_epoch, may_follow, is_repair, rack, &ctx.listener);
         let conditions = ReadConditions {
             generation: self.replicas.generation(),
             acls: AuthorizerIdentity::of(ctx.authorizer.as_ref()),
@@ -69,7 +69,7 @@ impl FetchContext {
             listener: Arc::clone(&ctx.listener),
             session,
             mode: Mode::Sessionless,
-            is_repair: repairs,
+            is_repair,
             has_waited: false,
             charge,
         }

@@ -13,7 +13,7 @@ use ottla_codec::{
     persisted::metadata::{MetadataRecord, PartitionChangeRecord, PartitionRecord, RemoveTopicRecord},
 };
 use ottla_metadata::{Image, MetadataEntry};
-use ottla_metrics::Flow;
+use ottla_metrics::TopicCounter;
 use ottla_records::{BatchBuilder, Producer};
 use ottla_replica_manager::{AppendOptions, Replica};
 use ottla_security_core::acl::Operation;
@@ -94,9 +94,9 @@ impl Consumer {
     /// Returns the number of partitions that a request without a wait reads.
     fn reads(&mut self, moved: &[(i32, Offset)]) -> u64 {
         let topic = self.node.replicas.topic("foo").expect("hosted");
-        let before = topic.traffic.get(Flow::TotalFetchRequests);
+        let before = topic.traffic.get(TopicCounter::TotalFetchRequests);
         self.fetch(moved);
-        topic.traffic.get(Flow::TotalFetchRequests) - before
+        topic.traffic.get(TopicCounter::TotalFetchRequests) - before
     }
 
     fn replica(&self, partition: i32) -> Arc<Replica> {

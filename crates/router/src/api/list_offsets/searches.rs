@@ -120,14 +120,14 @@ impl Searches {
 
     /// Puts the result of a search into the response, unless the search must wait.
     fn attempt(&mut self, search: &Search, mut claim: SearchReservation<'_>) -> Option<Wait> {
-        let Search { response_index: place, ref replica, query, isolation, leader_epoch } = *search;
+        let Search { response_index, ref replica, query, isolation, leader_epoch } = *search;
         let limit = if self.ctx.client.user.get().is_some() { CONSOLE_MAX_BYTES } else { usize::MAX };
         let mut room = |bytes| bytes <= limit && claim.try_grow_to(bytes);
         let found = replica.list_offset_within(query, isolation, leader_epoch, &mut room);
         if let Some(bytes) = claim.needed_bytes {
             return Some(Wait::Memory(bytes));
         }
-        let partition = &mut self.response.topics[place.0].partitions[place.1];
+        let partition = &mut self.response.topics[response_index.0].partitions[response_index.1];
         *partition = partition_response(partition.partition_index, found, self.ctx.api_version);
         (found == Err(ErrorCode::REQUEST_TIMED_OUT)).then_some(Wait::Download)
     }

@@ -208,7 +208,7 @@ impl Appending<'_> {
         let Some(replica) = replica else {
             let image = self.handler.replicas.image();
             let topic = TopicRef::new(uses_ids(self.ctx.api_version), id, name);
-            return Err(ProduceRefusal::code(topic.absent(&image, partition.index)));
+            return Err(ProduceRefusal::code(topic.not_hosted_error(&image, partition.index)));
         };
         let Some(records) = &partition.records else {
             return Err(ProduceRefusal::code(ErrorCode::INVALID_RECORD));

@@ -72,8 +72,8 @@ impl PendingVerification {
         }
         let producer = Producer { transactional_id: shared(id), producer_id, producer_epoch };
         let adds = adds_partitions(version);
-        let asks = adds || replicas.config().transactions.partition_verification;
-        Ok(Some(Self { producer, new, adds, needs_coordinator: asks }))
+        let needs_coordinator = adds || replicas.config().transactions.partition_verification;
+        Ok(Some(Self { producer, new, adds, needs_coordinator }))
     }
 
     /// Has the coordinator add or verify the partitions.

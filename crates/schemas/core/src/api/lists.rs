@@ -20,7 +20,7 @@ const SUBJECTS_PER_LOCK: usize = 256;
 const MAX_LIST_BYTES: usize = 32 << 20;
 
 /// Selects versions of one subject, and appends them to the result.
-type Pick<'a> = &'a dyn Fn(&[Arc<Version>], &mut Vec<Arc<Version>>);
+type VersionSelector<'a> = &'a dyn Fn(&[Arc<Version>], &mut Vec<Arc<Version>>);
 
 /// Returns the newest live version, or else the newest one.
 fn latest(versions: &[Arc<Version>]) -> Option<Arc<Version>> {
@@ -35,7 +35,7 @@ impl RequestContext<'_> {
     }
 
     pub(super) fn list_schemas(&self) -> ApiResult<String> {
-        let pick: Pick<'_> = match self.query.latest_only {
+        let pick: VersionSelector<'_> = match self.query.latest_only {
             true => &|versions, found| found.extend(latest(versions)),
             false => &|versions, found| found.extend_from_slice(versions),
         };
@@ -85,13 +85,17 @@ impl RequestContext<'_> {
         self.scan_all(prefix, &|versions, found| found.extend(latest(versions))).any(|it| !it.is_deleted)
     }
 
-    fn scan<'s>(&'s self, prefix: &'s str, pick: Pick<'s>) -> impl Iterator<Item = Arc<Version>> {
+    fn scan<'s>(&'s self, prefix: &'s str, pick: VersionSelector<'s>) -> impl Iterator<Item = Arc<Version>> {
         self.scan_all(prefix, pick).filter(|version| self.may_read(&version.subject))
     }
 
     /// Returns the versions that `pick` selects from the subjects that begin with `prefix`, ordered by
     /// subject.
-    fn scan_all<'s>(&'s self, prefix: &'s str, pick: Pick<'s>) -> impl Iterator<Item = Arc<Version>> {
+    fn scan_all<'s>(
+        &'s self,
+        prefix: &'s str,
+        pick: VersionSelector<'s>,
+    ) -> impl Iterator<Item = Arc<Version>> {
         let in_any_context = prefix.strip_prefix(ANY_CONTEXT);
         let start = if in_any_context.is_some() { "" } else { prefix };
         let matches = move |subject: &str| match in_any_context {

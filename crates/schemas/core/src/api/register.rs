@@ -36,7 +36,7 @@ impl RequestContext<'_> {
         &self,
         subject: &str,
         versions: &[Arc<Version>],
-        notes: &IdReservations,
+        reservations: &IdReservations,
     ) -> ApiResult<Decision> {
         let config = self.config(subject);
         let mut draft = self.draft(subject, versions, &config)?;
@@ -63,8 +63,8 @@ impl RequestContext<'_> {
         subject::check_scope(subject)?;
         self.check_writable(subject)?;
         Ok(Decision::Append(match (imports, draft.id) {
-            (false, None) => self.add(subject, versions, &draft, &config, notes)?,
-            (true, Some(id)) => self.import(subject, versions, &draft, id, notes)?,
+            (false, None) => self.add(subject, versions, &draft, &config, reservations)?,
+            (true, Some(id)) => self.import(subject, versions, &draft, id, reservations)?,
             (false, Some(_)) => {
                 return Err(not_permitted(&format!(
                     "Subject '{subject}' takes an 'id' only in IMPORT mode. Set that with PUT /mode."
@@ -84,7 +84,7 @@ impl RequestContext<'_> {
         versions: &[Arc<Version>],
         draft: &Draft<'_>,
         config: &Config,
-        notes: &IdReservations,
+        reservations: &IdReservations,
     ) -> ApiResult<Append> {
         if let Some(check) = config.missing_check() {
             return Err(not_permitted(&format!(
@@ -111,9 +111,9 @@ impl RequestContext<'_> {
         let text = self.parse_draft(draft)?.print(draft.form);
         let content =
             SchemaContent::new(&sent.format, text, sent.references.to_vec(), draft.contract.clone());
-        let id = self.id_for(draft.context, &content, notes)?;
+        let id = self.id_for(draft.context, &content, reservations)?;
         let mut append =
-            self.store(&Version::new(subject, number, id, Arc::new(content)), "register", notes)?;
+            self.store(&Version::new(subject, number, id, Arc::new(content)), "register", reservations)?;
         if append.response.is_some() {
             let named = |warning| format!("Subject {subject:?}, version {number}. {warning}");
             append.warnings = comparison.warnings.iter().map(named).collect();
@@ -123,14 +123,19 @@ impl RequestContext<'_> {
 
     /// Returns the id that this schema already has, or has reserved, in its context. Otherwise returns the
     /// next free id.
-    fn id_for(&self, context: &str, content: &SchemaContent, notes: &IdReservations) -> ApiResult<i32> {
+    fn id_for(
+        &self,
+        context: &str,
+        content: &SchemaContent,
+        reservations: &IdReservations,
+    ) -> ApiResult<i32> {
         let state = self.registry.state();
         let mut ids =
             state.versions.ids_with_guid(content.guid).filter(|place| **place.0 == *context).map(|it| it.1);
         let known = ids.find(|id| {
             state.versions.versions_with_id(context, *id).next().is_some_and(|it| *it.content == *content)
         });
-        let known = known.or_else(|| state.reserved_id(notes, context, content));
+        let known = known.or_else(|| state.reserved_id(reservations, context, content));
         known.or_else(|| state.versions.highest_id(context).checked_add(1)).ok_or_else(|| {
             not_permitted(&format!("The context '{context}' has no id left. Use another one."))
         })
@@ -142,7 +147,7 @@ impl RequestContext<'_> {
         versions: &[Arc<Version>],
         draft: &Draft<'_>,
         id: i32,
-        notes: &IdReservations,
+        reservations: &IdReservations,
     ) -> ApiResult<Append> {
         self.require_cluster()?;
         let number = draft.version.map_or_else(|| next_number(versions), Ok)?;
@@ -163,7 +168,7 @@ impl RequestContext<'_> {
             }
             None => self.imported_content(draft)?,
         };
-        let append = self.store(&Version::new(subject, number, id, content), "import", notes)?;
+        let append = self.store(&Version::new(subject, number, id, content), "import", reservations)?;
         let Some(awaited) = append.awaited_id else { return Ok(append) };
         // Skipping the missing id would write an id marker, which rules out importing any lower id and would
         // make it impossible to finish a migration. Refuse this import instead.
@@ -189,20 +194,20 @@ impl RequestContext<'_> {
 
     /// Returns the append that stores a version. If the topic is missing reserved ids, returns the append
     /// that skips them instead.
-    fn store(&self, version: &Version, verb: &str, notes: &IdReservations) -> ApiResult<Append> {
+    fn store(&self, version: &Version, verb: &str, reservations: &IdReservations) -> ApiResult<Append> {
         let Version { subject, number, id, .. } = version;
         let context = version.context();
         let mut records = Vec::new();
         let state = self.registry.state();
         let is_new = context != DEFAULT_CONTEXT && state.versions.context(context).is_none();
-        let noted = reservation::contexts(notes).filter(|other| *other != context).count();
+        let noted = reservation::contexts(reservations).filter(|other| *other != context).count();
         if is_new && state.versions.contexts().len().max(noted) >= MAX_CONTEXTS {
             return Err(not_permitted(&format!(
                 "The registry has {MAX_CONTEXTS} contexts. Use one of them."
             )));
         }
-        let note = match state.reserve(notes, context, *id, &version.content) {
-            Ok(new) => new.map(|new| reservation::write(notes, context, new)).transpose()?,
+        let note = match state.reserve(reservations, context, *id, &version.content) {
+            Ok(new) => new.map(|new| reservation::write(reservations, context, new)).transpose()?,
             Err(skip) => return Ok(*skip),
         };
         if context != DEFAULT_CONTEXT && state.value(Kind::Context, context).is_none() {

@@ -1,5 +1,5 @@
-//! Detects lost records by comparing the topic with the [id reservations](crate::reservation), and skips the lost
-//! ids so that they are never assigned to another schema.
+//! Detects lost records by comparing the topic with the [id reservations](crate::reservation), and skips the
+//! lost ids so that they are never assigned to another schema.
 
 use std::collections::BTreeSet;
 
@@ -53,11 +53,11 @@ impl State {
     /// Returns the id that is reserved for this schema, if its record is not in the topic yet.
     pub(crate) fn reserved_id(
         &self,
-        notes: &IdReservations,
+        reservations: &IdReservations,
         context: &str,
         content: &SchemaContent,
     ) -> Option<i32> {
-        let noted = reservation::of(notes, context);
+        let noted = reservation::of(reservations, context);
         let (id, _) =
             noted.last.as_ref().filter(|(_, schema)| *schema == reservation::fingerprint(content))?;
         matches!(self.compare(context, &noted), ReservationStatus::LacksLast).then_some(*id)
@@ -70,16 +70,16 @@ impl State {
     /// first.
     pub(crate) fn reserve(
         &self,
-        notes: &IdReservations,
+        reservations: &IdReservations,
         context: &str,
         id: i32,
         content: &SchemaContent,
     ) -> Result<Option<IdReservation>, Box<Append>> {
         let is_stored = self.versions.versions_with_id(context, id).next().is_some();
-        if is_stored || self.reserved_id(notes, context, content) == Some(id) {
+        if is_stored || self.reserved_id(reservations, context, content) == Some(id) {
             return Ok(None);
         }
-        let noted = reservation::of(notes, context);
+        let noted = reservation::of(reservations, context);
         let ReservationStatus::Complete(now) = self.compare(context, &noted) else {
             let awaited_id = noted.last.as_ref().map(|(id, _)| *id);
             return Err(Append { awaited_id, ..self.skip(context, &noted) }.into());
@@ -102,16 +102,17 @@ impl State {
 
     /// After a restore that the topic does not reflect yet, returns id markers that advance every context.
     /// The marker of `FLOOR_CONTEXT` covers contexts that are missing from the backup.
-    pub(super) fn skip_after_restore(&self, notes: &IdReservations) -> Option<Append> {
-        let skipped = reservation::skipped(notes);
+    pub(super) fn skip_after_restore(&self, reservations: &IdReservations) -> Option<Append> {
+        let skipped = reservation::skipped(reservations);
         if skipped <= self.floor() {
             return None;
         }
         let known = self.versions.contexts().keys().map(|name| &**name).filter(|name| *name != FLOOR_CONTEXT);
         let contexts: BTreeSet<_> =
-            known.chain(reservation::contexts(notes)).chain([DEFAULT_CONTEXT]).collect();
+            known.chain(reservation::contexts(reservations)).chain([DEFAULT_CONTEXT]).collect();
         let marks = contexts.into_iter().map(|context| {
-            let highest = self.versions.highest_id(context).max(reservation::of(notes, context).highest);
+            let highest =
+                self.versions.highest_id(context).max(reservation::of(reservations, context).highest);
             id_marker_at(context, highest.max(skipped).saturating_add(1))
         });
         let records = marks.chain([id_marker_at(FLOOR_CONTEXT, skipped)]).collect();
@@ -123,9 +124,9 @@ impl State {
     }
 
     /// Returns the id marker for the first context that has lost records.
-    pub(super) fn skip_after_loss(&self, notes: &IdReservations) -> Option<Append> {
-        reservation::contexts(notes).find_map(|context| {
-            let noted = reservation::of(notes, context);
+    pub(super) fn skip_after_loss(&self, reservations: &IdReservations) -> Option<Append> {
+        reservation::contexts(reservations).find_map(|context| {
+            let noted = reservation::of(reservations, context);
             matches!(self.compare(context, &noted), ReservationStatus::Lost)
                 .then(|| self.skip(context, &noted))
         })
@@ -133,24 +134,24 @@ impl State {
 
     /// Returns updates for the reservations that are behind the topic, as after a takeover from another
     /// registry.
-    pub(super) fn update_reservations(&self, notes: &IdReservations) -> Option<Append> {
+    pub(super) fn update_reservations(&self, reservations: &IdReservations) -> Option<Append> {
         let contexts =
             self.versions.contexts().keys().filter(|context| reservation::has_reservation_key(context));
         let renewed = contexts.take(MAX_CONTEXTS + 1).filter_map(|context| {
-            let noted = reservation::of(notes, context);
+            let noted = reservation::of(reservations, context);
             let ReservationStatus::Complete(now) = self.compare(context, &noted) else { return None };
             let differs = (now.highest, now.mark, now.count) != (noted.highest, noted.mark, noted.count);
-            differs.then(|| reservation::write(notes, context, now))
+            differs.then(|| reservation::write(reservations, context, now))
         });
         // `SKIPPED` is updated first, because each reservation copies it. With a lower value, the
         // reservations would appear to predate a restore.
-        let notes = if self.floor() > reservation::skipped(notes) {
-            vec![SKIPPED.write(notes, Some(&self.floor())).ok()?]
+        let reservations = if self.floor() > reservation::skipped(reservations) {
+            vec![SKIPPED.write(reservations, Some(&self.floor())).ok()?]
         } else {
             renewed.collect::<Result<_, _>>().ok()?
         };
-        (!notes.is_empty())
-            .then(|| Append { reservations: notes, ..self.own_append(Vec::new(), "reserve the ids".into()) })
+        (!reservations.is_empty())
+            .then(|| Append { reservations, ..self.own_append(Vec::new(), "reserve the ids".into()) })
     }
 
     /// Returns the number of ids that the topic has skipped for restores.

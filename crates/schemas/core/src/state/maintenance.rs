@@ -30,11 +30,11 @@ impl State {
     }
 
     /// Returns the next maintenance records or reservations to write, if there are any.
-    pub(crate) fn next_maintenance(&self, notes: &IdReservations) -> Option<Append> {
-        self.skip_after_restore(notes)
+    pub(crate) fn next_maintenance(&self, reservations: &IdReservations) -> Option<Append> {
+        self.skip_after_restore(reservations)
             .or_else(|| self.complete_takeover())
-            .or_else(|| self.skip_after_loss(notes))
-            .or_else(|| self.update_reservations(notes))
+            .or_else(|| self.skip_after_loss(reservations))
+            .or_else(|| self.update_reservations(reservations))
     }
 
     /// Returns the id markers and tombstones that are missing from a log written by another registry.

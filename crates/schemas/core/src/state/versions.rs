@@ -25,7 +25,8 @@ const ENTRY_BYTES: usize = 160;
 pub(crate) struct Context {
     /// The highest id that a record has ever had.
     pub(crate) highest: i32,
-    /// The id of the context's id marker (the record of [`subject::ID_MARKER_SUBJECT`]), or 0 if there is none.
+    /// The id of the context's id marker (the record of [`subject::ID_MARKER_SUBJECT`]), or 0 if there is
+    /// none.
     pub(crate) mark: i32,
     /// The versions by id, subject and number.
     users: BTreeMap<(i32, Arc<str>, i32), Arc<Version>>,
@@ -165,7 +166,8 @@ impl Versions {
         }
     }
 
-    /// Adds a version. Its id must have been passed to `raise_highest_id`, and its version number must be unused.
+    /// Adds a version. Its id must have been passed to `raise_highest_id`, and its version number must be
+    /// unused.
     pub(super) fn insert(&mut self, mut version: Version) {
         debug_assert!(self.get(&version.subject, version.number).is_none(), "the number is free");
         let shared = self.contents.entry((version.content.guid, version.content.clone()));

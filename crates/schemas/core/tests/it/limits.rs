@@ -202,7 +202,7 @@ fn moves_ids_in_one_batch_when_contexts_are_at_their_limit() {
     }
     assert_error(&register(node, ":.more:a", "\"int\"", &[]), 42205, "1000 contexts");
     assert_eq!(register(node, "a", "\"int\"", &[]).status, 200, "the default context is always there");
-    restore(&mut node.notes, 1_000_000);
+    restore(&mut node.reservations, 1_000_000);
     node.keep_up();
     assert_eq!(node.appends.last().unwrap().records.len(), 1002);
 }

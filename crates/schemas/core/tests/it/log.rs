@@ -39,16 +39,16 @@ pub(crate) fn read(registry: &Registry, target: &str) -> Response {
 }
 
 /// Stores the number of ids that all restores have skipped.
-pub(crate) fn restore(notes: &mut IdReservations, skipped: i32) {
-    SKIPPED.write(notes, Some(&skipped)).unwrap().apply(notes);
+pub(crate) fn restore(reservations: &mut IdReservations, skipped: i32) {
+    SKIPPED.write(reservations, Some(&skipped)).unwrap().apply(reservations);
 }
 
 /// Stores the id reservations of an append as the controller does. Returns false on a conflict.
-pub(crate) fn store_notes(notes: &mut IdReservations, append: &Append) -> bool {
+pub(crate) fn store_reservations(reservations: &mut IdReservations, append: &Append) -> bool {
     let is_accepted =
-        append.reservations.iter().all(|write| notes.get(&write.key) == write.expected.as_ref());
+        append.reservations.iter().all(|write| reservations.get(&write.key) == write.expected.as_ref());
     if is_accepted {
-        append.reservations.iter().for_each(|write| write.apply(notes));
+        append.reservations.iter().for_each(|write| write.apply(reservations));
     }
     is_accepted
 }
@@ -102,8 +102,8 @@ impl Log {
         }
         let mut view: Vec<_> = targets.iter().map(|it| format!("{it} {}", read(registry, it).body)).collect();
         // The initial reservations reveal the highest id of each context.
-        let notes = registry.next_maintenance(&IdReservations::new()).unwrap_or_default().reservations;
-        view.extend(notes.iter().map(|write| format!("{write:?}")));
+        let reservations = registry.next_maintenance(&IdReservations::new()).unwrap_or_default().reservations;
+        view.extend(reservations.iter().map(|write| format!("{write:?}")));
         view
     }
 }
@@ -116,7 +116,7 @@ fn encode(subject: &str) -> String {
 pub(crate) struct Node {
     pub(crate) log: Log,
     pub(crate) registry: Registry,
-    pub(crate) notes: IdReservations,
+    pub(crate) reservations: IdReservations,
     /// The appends with records so far.
     pub(crate) appends: Vec<Append>,
     /// The number of records that requests have written, excluding the maintenance records that preceded
@@ -130,7 +130,7 @@ impl Node {
         Self {
             log: Log::default(),
             registry,
-            notes: IdReservations::new(),
+            reservations: IdReservations::new(),
             appends: Vec::new(),
             requested: 0,
         }
@@ -144,7 +144,7 @@ impl Node {
 
     pub(crate) fn commit(&mut self, append: Append) {
         assert_eq!(append.expected_offset, self.log.end);
-        assert!(!append.audit.contains('\n') && store_notes(&mut self.notes, &append));
+        assert!(!append.audit.contains('\n') && store_reservations(&mut self.reservations, &append));
         if append.records.is_empty() {
             return assert!(!append.reservations.is_empty() || append.awaited_id.is_some());
         }
@@ -156,7 +156,7 @@ impl Node {
     }
 
     pub(crate) fn keep_up(&mut self) {
-        while let Some(append) = self.registry.next_maintenance(&self.notes) {
+        while let Some(append) = self.registry.next_maintenance(&self.reservations) {
             self.commit(append);
         }
     }
@@ -165,13 +165,13 @@ impl Node {
     pub(crate) fn serve(&mut self, request: &Request, rights: &dyn Permissions) -> Response {
         let quick = self.registry.try_fast_path(request, rights);
         let response = loop {
-            match self.registry.decide(request, rights, &self.notes) {
+            match self.registry.decide(request, rights, &self.reservations) {
                 Decision::Respond(response) => break response,
                 Decision::Append(append) => {
                     assert!(request.may_write());
                     if self
                         .registry
-                        .next_maintenance(&self.notes)
+                        .next_maintenance(&self.reservations)
                         .is_none_or(|upkeep| upkeep.records != append.records)
                     {
                         self.requested += append.records.len();

@@ -10,7 +10,7 @@ use ottla_schemas_core::{AllowAll, Append, Decision, IdReservations, Registry};
 use serde_json::json;
 
 use crate::{
-    log::{Log, json, request, restore, settings, store_notes},
+    log::{Log, json, request, restore, settings, store_reservations},
     size::sized,
 };
 
@@ -23,7 +23,7 @@ struct World {
     /// False injects a bug: the id reservations are lost together with the end of the log.
     has_notes: bool,
     log: Log,
-    notes: IdReservations,
+    reservations: IdReservations,
     /// The reservations as a node with stale metadata sees them.
     old_notes: IdReservations,
     /// The log and the reservations in a backup are captured at different times.
@@ -69,13 +69,13 @@ impl World {
         let request = request(method, target, body).unwrap();
         for _ in 0..20 {
             if self.below(4) > 0 {
-                self.old_notes = self.notes.clone();
+                self.old_notes = self.reservations.clone();
             }
             let registry = Registry::new(settings(), self.log.load());
             let Decision::Append(append) = registry.decide(&request, &AllowAll, &self.old_notes) else {
                 return Ok(());
             };
-            if !store_notes(&mut self.notes, &append) {
+            if !store_reservations(&mut self.reservations, &append) {
                 continue;
             }
             if self.below(8) == 0 {
@@ -116,13 +116,13 @@ impl World {
             24 | 25 => self.log.records.retain(|at, _| !(offset..offset + 3).contains(at)),
             26 => {
                 if !self.has_notes {
-                    self.notes.clear();
+                    self.reservations.clear();
                 }
                 self.log.records.retain(|at, _| *at < offset);
                 self.log.end = offset;
             }
             27 => self.backup.0 = self.log.clone(),
-            28 => self.backup.1 = self.notes.clone(),
+            28 => self.backup.1 = self.reservations.clone(),
             _ if self.has_notes && self.below(3) == 0 => self.restore(),
             _ => {}
         }
@@ -130,10 +130,10 @@ impl World {
     }
 
     fn restore(&mut self) {
-        (self.log, self.notes) = self.backup.clone();
+        (self.log, self.reservations) = self.backup.clone();
         self.restores += 1;
-        restore(&mut self.notes, self.restores * 1_000_000);
-        self.old_notes = self.notes.clone();
+        restore(&mut self.reservations, self.restores * 1_000_000);
+        self.old_notes = self.reservations.clone();
         self.late = None;
     }
 }

@@ -103,12 +103,13 @@ impl Runner for Script {
                 node.registry = Registry::new(settings(), node.log.load());
             }
             "NOTES" => {
-                let lines: Vec<_> = node.notes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+                let lines: Vec<_> =
+                    node.reservations.iter().map(|(key, value)| format!("{key}={value}")).collect();
                 response = lines.join("\n");
             }
-            "FORGET" => node.notes.clear(),
-            "RESTORE" => restore(&mut node.notes, rest.parse()?),
-            "NEWER" => drop(node.notes.insert(rest.into(), "2:{}".into())),
+            "FORGET" => node.reservations.clear(),
+            "RESTORE" => restore(&mut node.reservations, rest.parse()?),
+            "NEWER" => drop(node.reservations.insert(rest.into(), "2:{}".into())),
             "SKIPPED" => response = node.registry.stats().skipped_records.to_string(),
             method => response = self.send(method, rest, context)?,
         }

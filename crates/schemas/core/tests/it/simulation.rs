@@ -7,7 +7,7 @@ use ottla_schemas_core::{Append, Decision, IdReservations, Operation, Registry, 
 use serde_json::{Value, json};
 
 use crate::{
-    log::{Log, json, read, request, settings, store_notes},
+    log::{Log, json, read, request, settings, store_reservations},
     oracle::Oracle,
     size::sized,
 };
@@ -45,7 +45,7 @@ struct World<'a> {
     seed: u64,
     draws: u64,
     log: Log,
-    notes: IdReservations,
+    reservations: IdReservations,
     /// The id reservations as a node with stale metadata sees them.
     old_notes: IdReservations,
     copies: [Registry; 3],
@@ -111,13 +111,13 @@ impl World<'_> {
         let at = self.below(3);
         if self.below(3) > 0 {
             self.follow(at, self.log.end);
-            self.old_notes = self.notes.clone();
+            self.old_notes = self.reservations.clone();
         }
         let copy = &self.copies[at];
         if self.fault != Fault::None {
             // Real reservations would mask the injected bugs, so use ones that merely reflect this copy.
             self.old_notes.clear();
-            store_notes(
+            store_reservations(
                 &mut self.old_notes,
                 &copy.next_maintenance(&IdReservations::new()).unwrap_or_default(),
             );
@@ -149,7 +149,7 @@ impl World<'_> {
     fn deliver(&mut self) -> Result<(), String> {
         let at = self.below(self.in_flight.len());
         let (call, append) = self.in_flight.swap_remove(at);
-        let is_noted = self.fault != Fault::None || store_notes(&mut self.notes, &append);
+        let is_noted = self.fault != Fault::None || store_reservations(&mut self.reservations, &append);
         if !is_noted
             || (append.expected_offset != self.log.end && self.fault != Fault::AppendsWithoutComparison)
         {
@@ -222,7 +222,7 @@ fn run(seed: u64, fault: Fault, counts: &mut Counts) -> Result<(), String> {
         seed,
         draws: 0,
         log: Log::default(),
-        notes: IdReservations::new(),
+        reservations: IdReservations::new(),
         old_notes: IdReservations::new(),
         copies: std::array::from_fn(|_| Registry::new(settings(), State::default())),
         in_flight: Vec::new(),

@@ -17,7 +17,7 @@ pub(super) enum Key<'a> {
 }
 
 /// A subschema that applies to a key, and the keyword that it comes from.
-pub(super) struct Applied<'a> {
+pub(super) struct KeySubschema<'a> {
     pub(super) role: Keyword,
     /// The property or the pattern, for the roles that have one.
     pub(super) name: &'a str,
@@ -26,7 +26,7 @@ pub(super) struct Applied<'a> {
     is_certain: bool,
 }
 
-impl Applied<'_> {
+impl KeySubschema<'_> {
     /// True if the property must be absent.
     pub(super) fn forbids(&self) -> bool {
         self.is_certain && self.part.rules.kinds == Kinds::NONE
@@ -46,7 +46,7 @@ impl<'a> Comparer<'a> {
         let mut is_described = matches!(key, Key::Name(name) if case.requires(name));
         let mut written = Vec::new();
         for part in case.parts.iter() {
-            for Applied { role, part, is_certain, .. } in self.applied(*part, case, key)? {
+            for KeySubschema { role, part, is_certain, .. } in self.applied(*part, case, key)? {
                 is_described |= matches!(role, Keyword::Property | Keyword::Pattern) || !part.accepts_all();
                 written.extend(is_certain.then_some(part));
             }
@@ -61,13 +61,13 @@ impl<'a> Comparer<'a> {
         owner: Subschema<'a>,
         case: &Case<'a>,
         key: Key<'a>,
-    ) -> Outcome<Vec<Applied<'a>>> {
+    ) -> Outcome<Vec<KeySubschema<'a>>> {
         let role = Keyword::UnevaluatedProperties;
         let mut found = self.declared(owner, case, key)?;
         let Some(part) = owner.child(role) else { return Ok(found) };
         if self.evaluates(owner, |role| role == Keyword::AllOf, case, key)? != Some(true) {
             let is_certain = self.evaluates(owner, Keyword::is_in_place, case, key)? == Some(false);
-            found.push(Applied { role, name: "", part, is_certain });
+            found.push(KeySubschema { role, name: "", part, is_certain });
         }
         Ok(found)
     }
@@ -97,14 +97,24 @@ impl<'a> Comparer<'a> {
     }
 
     /// Returns the subschemas for a key in `properties`, `patternProperties` and `additionalProperties`.
-    fn declared(&mut self, owner: Subschema<'a>, case: &Case<'a>, key: Key<'a>) -> Outcome<Vec<Applied<'a>>> {
+    fn declared(
+        &mut self,
+        owner: Subschema<'a>,
+        case: &Case<'a>,
+        key: Key<'a>,
+    ) -> Outcome<Vec<KeySubschema<'a>>> {
         let mut found = Vec::new();
         self.take(1)?;
         if let Key::Name(name) = key {
             self.take(name.len() / BYTES_PER_STEP)?;
             let role = Keyword::Property;
             let named = owner.named(role, name);
-            found.extend(named.map(|edge| Applied { role, name, part: owner.at(edge), is_certain: true }));
+            found.extend(named.map(|edge| KeySubschema {
+                role,
+                name,
+                part: owner.at(edge),
+                is_certain: true,
+            }));
         }
         for edge in owner.node().edges(Keyword::Pattern) {
             self.take((1 + case.parts.len()) * (1 + edge.name.len() / BYTES_PER_STEP))?;
@@ -117,13 +127,23 @@ impl<'a> Comparer<'a> {
             };
             if matches != Some(false) {
                 let is_certain = matches.is_some();
-                found.push(Applied { role: edge.role, name: &edge.name, part: owner.at(edge), is_certain });
+                found.push(KeySubschema {
+                    role: edge.role,
+                    name: &edge.name,
+                    part: owner.at(edge),
+                    is_certain,
+                });
             }
         }
         if let Some(part) = owner.child(Keyword::Additional)
             && !found.iter().any(|applied| applied.is_certain)
         {
-            found.push(Applied { role: Keyword::Additional, name: "", part, is_certain: found.is_empty() });
+            found.push(KeySubschema {
+                role: Keyword::Additional,
+                name: "",
+                part,
+                is_certain: found.is_empty(),
+            });
         }
         Ok(found)
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, rc::Rc};
 use super::{
     Comparer, Mode, Outcome,
     cases::{Case, Constant},
-    keys::{Applied, Key},
+    keys::{Key, KeySubschema},
 };
 use crate::{
     graph::{BYTES_PER_STEP, Keyword, Subschema},
@@ -77,7 +77,7 @@ impl<'a> Comparer<'a> {
         key: Key<'a>,
         written: &[Subschema<'a>],
     ) -> Outcome {
-        for Applied { role, name, part, .. } in self.applied(reader, case, key)? {
+        for KeySubschema { role, name, part, .. } in self.applied(reader, case, key)? {
             let mut written = written.to_vec();
             self.take(written.len() + case.parts.len() * (1 + name.len() / BYTES_PER_STEP))?;
             if role == Keyword::Pattern {

@@ -47,7 +47,7 @@ pub struct AuthorizationResult<'a> {
     pub rule: AuthorizationReason<'a>,
 }
 
-/// The reason for a [`AuthorizationResult`].
+/// The reason for an [`AuthorizationResult`].
 #[derive(Clone, Copy, Debug)]
 pub enum AuthorizationReason<'a> {
     /// The principal is listed in `super.users`.

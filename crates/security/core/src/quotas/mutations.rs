@@ -105,8 +105,8 @@ mod tests {
         Arc::new(BTreeMap::from([((entity, KEY.to_owned()), quota(Some("ann"), None, KEY, rate))]))
     }
 
-    fn client(user: &str, knows_refusals: bool) -> Requester {
-        Requester { user: user.into(), client_id: "admin".into(), supports_quota_error: knows_refusals }
+    fn client(user: &str, supports_quota_error: bool) -> Requester {
+        Requester { user: user.into(), client_id: "admin".into(), supports_quota_error }
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub struct TokenResponse {
     /// Time in milliseconds until the client must authenticate again. 0 if there is no limit, or if the
     /// exchange has not ended.
     pub lifetime_ms: i64,
-    /// Why the client's OAuth token is invalid. The client must acknowledge this response, and then gets a
+    /// Why the client's OAuth token is invalid. The client must acknowledge this response, and then gets an
     /// [`AuthenticationFailure`].
     pub problem: Option<TokenError>,
 }

@@ -114,7 +114,7 @@ impl PathSearch<'_> {
         Ok(constraints)
     }
 
-    /// Lets webpki find and validate a path. `end_entity` and `intermediates` are the certificates of the chain, or their
+    /// Lets webpki find and validate a path. `own` and `others` are the certificates of the chain, or their
     /// adapted copies if `copies` is set.
     fn run(
         &self,
@@ -156,7 +156,7 @@ impl PathSearch<'_> {
         }
     }
 
-    /// Performs the checks that webpki lacks, on the original certificates of a path. `intermediates` are the
+    /// Performs the checks that webpki lacks, on the original certificates of a path. `others` are the
     /// intermediates as they were passed to webpki.
     fn check(&self, path: &VerifiedPath<'_>, others: &[CertificateDer<'_>]) -> Result<Constraints, Error> {
         let Self { chain, trust, lists, .. } = *self;

@@ -56,12 +56,12 @@ impl ClientCertVerifier for ClientVerifier {
 
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.trust.verify(
-            &Chain { owner: PeerRole::Client, end_entity: own, intermediates: others, now },
+            &Chain { owner: PeerRole::Client, end_entity, intermediates: others, now },
             &self.lists,
         )?;
         Ok(ClientCertVerified::assertion())
@@ -119,17 +119,17 @@ impl ServerVerifier {
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        end_entity: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         host: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(roots) = self.strict.as_ref()
-            && !self.trust.has(own)
+            && !self.trust.has(end_entity)
         {
             super::check_length(others)?;
-            let parsed = ParsedCertificate::try_from(own)?;
+            let parsed = ParsedCertificate::try_from(end_entity)?;
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
                 roots,
@@ -142,11 +142,11 @@ impl ServerCertVerifier for ServerVerifier {
             }
         } else {
             let constraints = self.trust.verify(
-                &Chain { owner: PeerRole::Server, end_entity: own, intermediates: others, now },
+                &Chain { owner: PeerRole::Server, end_entity, intermediates: others, now },
                 &self.lists,
             )?;
             if self.checks_host_names {
-                verify_host(own, host, &constraints)?;
+                verify_host(end_entity, host, &constraints)?;
             }
         }
         Ok(ServerCertVerified::assertion())

@@ -1,9 +1,9 @@
 //! Acquires records for a member, one log batch at a time.
 //!
-//! The driver gets an offset from [`SharePartition::next_batch_request`], reads the batch at that offset from the log,
-//! and passes it to [`SharePartition::offer`]. This way it only reads batches that have deliverable records,
-//! and a record is never acquired unless its batch has been read (KAFKA-19808). Other calls may come between
-//! the two, because the driver reads the log without holding the lock.
+//! The driver gets an offset from [`SharePartition::next_batch_request`], reads the batch at that offset from
+//! the log, and passes it to [`SharePartition::offer`]. This way it only reads batches that have deliverable
+//! records, and a record is never acquired unless its batch has been read (KAFKA-19808). Other calls may come
+//! between the two, because the driver reads the log without holding the lock.
 
 use std::{ops::Range, sync::Arc};
 
@@ -183,8 +183,8 @@ impl SharePartition {
         Some(BatchRequest { from, keys_from, hides_marker })
     }
 
-    /// Acquires records from the batch that `next_batch_request` requested. Returns true if any were acquired, in which
-    /// case the batch must be sent to the member.
+    /// Acquires records from the batch that `next_batch_request` requested. Returns true if any were
+    /// acquired, in which case the batch must be sent to the member.
     pub fn offer(&mut self, fetch: &mut Acquisition, wanted: BatchRequest, batch: &OfferedBatch) -> bool {
         fetch.cursor = batch.offsets.end.max(wanted.from.saturating_add(1));
         let first_record = if batch.is_hidden { batch.offsets.end } else { batch.offsets.start };
@@ -248,7 +248,7 @@ impl SharePartition {
         found.or_else(|| (cursor <= end && self.remaining_capacity() > 0).then_some(end))
     }
 
-    /// Returns how many deliverable records with the delivery count `delivery_count` a fetch may acquire at `offset`.
+    /// Returns how many deliverable records with the delivery count `count` a fetch may acquire at `offset`.
     fn acquirable(&self, offset: Offset, count: i16, follows_records: bool) -> i64 {
         if follows_records && self.must_be_alone(offset, count) { 0 } else { self.storable(offset, count) }
     }

@@ -22,7 +22,7 @@ pub(super) const ALL: Range<Offset> = Offset::MIN..Offset::MAX;
 
 /// Record counts, as documented in [`DeliveryStats`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Counts {
+struct RecordCounts {
     open: i64,
     delivered: i64,
     /// Records that members hold.
@@ -32,7 +32,7 @@ struct Counts {
     blocked: i64,
 }
 
-impl Counts {
+impl RecordCounts {
     /// Adds `records` records with this entry to the counts. The number may be negative.
     fn add(&mut self, entry: &Entry, records: i64) {
         if !entry.is_open() {
@@ -67,7 +67,7 @@ pub(super) struct Records {
     unstored: Range<Offset>,
     start: Offset,
     end: Offset,
-    counts: Counts,
+    counts: RecordCounts,
 }
 
 impl Records {
@@ -84,7 +84,7 @@ impl Records {
     }
 
     pub(super) fn numbers(&self) -> DeliveryStats {
-        let Counts { open, delivered, archiving, waiting, blocked, .. } = self.counts;
+        let RecordCounts { open, delivered, archiving, waiting, blocked, .. } = self.counts;
         let ranges = self.active.len() + self.inactive.len();
         DeliveryStats {
             start: self.start,
@@ -237,7 +237,7 @@ impl Records {
 
     /// True if each offset has one entry, and the counts agree with the entries.
     fn is_counted(&self) -> bool {
-        let mut counts = Counts::default();
+        let mut counts = RecordCounts::default();
         let mut all = 0;
         for (offsets, entry) in self.active.iter().chain(self.inactive.iter()) {
             counts.add(entry, length(offsets));

@@ -16,7 +16,8 @@ use super::{
 
 /// Once there are this many state batches or key runs, no further log batch is opened.
 const MAX_STATE_ENTRIES: i64 = 40_000;
-/// Number of records by which the last log batch may exceed [`MAX_STATE_ENTRIES`]. Its remainder is opened later.
+/// Number of records by which the last log batch may exceed [`MAX_STATE_ENTRIES`]. Its remainder is opened
+/// later.
 const LAST_BATCH_ALLOWANCE: i64 = 4_000;
 /// Once there are this many state batches, only the record at the start offset may get a first delivery.
 const MAX_STORED_BATCHES: i64 = MAX_BATCHES as i64 - 2_000;
@@ -28,7 +29,7 @@ const ENTRY_BYTES: usize = 136;
 /// A limit that prevents new records from being delivered to any member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WindowLimit {
-    /// `share.partition.max.record.locks`, as a span of offsets from the start.
+    /// `share.partition.max.record.locks`, as a span of offsets from the start offset.
     Span,
     /// `share.partition.max.record.locks`, as a number of active records.
     Locks,
@@ -119,13 +120,14 @@ impl SharePartition {
         self.tightest_limit().0
     }
 
-    /// Returns the number of records that one batch may open, if there is any [`remaining_capacity`](Self::remaining_capacity).
+    /// Returns the number of records that one batch may open, if there is any
+    /// [`remaining_capacity`](Self::remaining_capacity).
     pub(super) fn batch_capacity(&self) -> i64 {
         (MAX_ACTIVE_RECORDS - self.active_records())
             .min(MAX_STATE_ENTRIES + LAST_BATCH_ALLOWANCE - self.state_entries())
     }
 
-    /// Returns how many deliverable records with the delivery count `delivery_count` may be acquired at `offset`
+    /// Returns how many deliverable records with the delivery count `count` may be acquired at `offset`
     /// without making the state too large to persist.
     pub(super) fn storable(&self, offset: Offset, count: i16) -> i64 {
         if count > 0 {

@@ -260,7 +260,7 @@ impl Cleaning {
         if discard {
             return Ok(self.without_records(header, keeps_header, out));
         }
-        let Self { map, filter, stats, params, has_oversized_batch: has_unread, .. } = self;
+        let Self { map, filter, stats, params, has_oversized_batch, .. } = self;
         let hasher = map.hasher();
         let note = |record: &RecordView<'_>| match record.key {
             _ if record.offset > map.latest() || header.is_control() => RecordDecision::Stays,
@@ -270,7 +270,9 @@ impl Cleaning {
             }
             // Once a batch was too large to read, tombstones are retained, because that batch may contain an
             // older value of the key.
-            Some(_) if record.value.is_none() && past_horizon && !*has_unread => RecordDecision::Goes,
+            Some(_) if record.value.is_none() && past_horizon && !*has_oversized_batch => {
+                RecordDecision::Goes
+            }
             Some(key) => RecordDecision::StaysIfLast(hasher.hash(key), record.offset),
         };
         let choice = params.readable(filter.choose(header, payload, limit, note, |fates| {
@@ -282,7 +284,7 @@ impl Cleaning {
             }))
         }))?;
         let Some(choice) = choice else {
-            *has_unread = true;
+            *has_oversized_batch = true;
             return Ok(BatchOutcome::Unchanged);
         };
         stats.records_kept += u64::from(choice.kept.unsigned_abs());

@@ -83,7 +83,7 @@ enum MarkerReason {
     /// The outcome is unknown, and the next marker is missing or belongs to a later epoch.
     Unended,
     /// The outcome is unknown, and the next marker commits this transaction or a later one.
-    Doubtful,
+    Ambiguous,
     /// The transaction was committed, but the next marker aborts.
     Contradicted,
     /// The transaction was committed, and no marker follows.
@@ -120,7 +120,7 @@ impl OpenTransaction {
         let need = match self.next {
             Some((TransactionOutcome::Abort, _)) => MarkerReason::Precaution,
             Some((TransactionOutcome::Commit, epoch)) if epoch <= self.epoch.saturating_add(1) => {
-                MarkerReason::Doubtful
+                MarkerReason::Ambiguous
             }
             _ => MarkerReason::Unended,
         };

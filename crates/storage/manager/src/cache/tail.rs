@@ -1,10 +1,10 @@
 //! The tail cache, which keeps the most recent batches of all logs in a log directory in memory, for
 //! consumers that keep up.
 //!
-//! All logs share one memory budget. The oldest batches are evicted first, and [`CacheSizer`] decides how much of
-//! the budget is used. Small batches are copied into chunks that the logs share, because a few bytes would
-//! otherwise keep a whole network buffer alive. The payload of a large batch is not copied, and remains a
-//! slice of its network buffer.
+//! All logs share one memory budget. The oldest batches are evicted first, and [`CacheSizer`] decides how
+//! much of the budget is used. Small batches are copied into chunks that the logs share, because a few bytes
+//! would otherwise keep a whole network buffer alive. The payload of a large batch is not copied, and remains
+//! a slice of its network buffer.
 
 use std::{
     collections::VecDeque,
@@ -115,7 +115,7 @@ impl<L> TailCache<L> {
         bytes: usize,
         pin: Option<&BufferPin>,
     ) -> Option<PreparedBatches> {
-        let place = self.demand.appended(bytes);
+        let append_position = self.demand.appended(bytes);
         let pinned = pin.map_or(0, |pin| {
             if batches.iter().any(|batch| batch.size_in_bytes() > COPY_MAX) { pin.bytes() } else { 0 }
         });
@@ -154,7 +154,7 @@ impl<L> TailCache<L> {
                 next,
                 head,
                 rest,
-                append_position: place,
+                append_position,
                 buffers,
                 _pin: pin.cloned(),
             });

@@ -2,7 +2,7 @@
 //!
 //! Compaction writes gigabytes that few readers will need soon. With `O_DIRECT`, these writes take a third of
 //! the CPU time, and leave no dirty pages that would delay the syncs of Produce requests
-//! (docs/benchmarks.md).
+//! (ADR 0008).
 
 use std::{
     fs::File,
@@ -24,7 +24,7 @@ use crate::{
 /// Maximum number of bytes per write. Cloud disks count up to this size as one operation.
 const STEP: usize = 256 << 10;
 /// Number of bytes that are written between two checks of the disk's free space.
-const ROOM_STEP: u64 = 1 << 20;
+const SPACE_CHECK_BYTES: u64 = 1 << 20;
 const PAGE_BYTES: usize = PAGE as usize;
 
 /// Writes a new file sequentially.
@@ -70,7 +70,7 @@ impl BlockWriter {
     ///
     /// # Errors
     /// [`StorageError`] if the disk is full or fails, and any error of `transfers`.
-    pub(crate) fn write_steps<T: IoThrottle>(&mut self, transfers: &T) -> Result<(), T::End> {
+    pub(crate) fn write_steps<T: IoThrottle>(&mut self, transfers: &T) -> Result<(), T::Error> {
         let mut step = step_of(transfers);
         if self.unwritten() < step {
             return Ok(());
@@ -119,8 +119,8 @@ impl BlockWriter {
     /// Writes the next `bytes` bytes of the buffer.
     fn write(&mut self, bytes: usize) -> Result<(), StorageError> {
         // Leave the last free space on the disk to producers and the index store.
-        if (self.written + bytes as u64) / ROOM_STEP > self.written / ROOM_STEP {
-            crate::check_free_space(&self.shared.path, ROOM_STEP)?;
+        if (self.written + bytes as u64) / SPACE_CHECK_BYTES > self.written / SPACE_CHECK_BYTES {
+            crate::check_free_space(&self.shared.path, SPACE_CHECK_BYTES)?;
         }
         let step = self.begin..self.begin + bytes;
         if self.direct {

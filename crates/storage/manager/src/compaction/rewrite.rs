@@ -53,12 +53,12 @@ impl SegmentRewrite {
     /// is `index.interval.bytes`.
     ///
     /// # Errors
-    /// [`StorageError::EarlierWriteFailed`] if the log was removed, or an earlier write or replacement failed. The next startup
-    /// completes a failed replacement, and a second `.log.cleaned` file could make it discard that
-    /// replacement's new segment.
+    /// [`StorageError::EarlierWriteFailed`] if the log was removed, or an earlier write or replacement
+    /// failed. The next startup completes a failed replacement, and a second `.log.cleaned` file could make
+    /// it discard that replacement's new segment.
     ///
-    /// Another [`StorageError`] if the disk fails, or if `old` has several segments and there is not enough free
-    /// space for a copy of all of them. A single segment needs space only for the retained batches.
+    /// Another [`StorageError`] if the disk fails, or if `old` has several segments and there is not enough
+    /// free space for a copy of all of them. A single segment needs space only for the retained batches.
     ///
     /// # Panics
     /// If `old` is empty.
@@ -97,13 +97,13 @@ impl SegmentRewrite {
     /// `None`, it has written nothing.
     ///
     /// # Errors
-    /// [`StorageError::Segment`] if the offsets of the batch do not follow the last batch. Another [`StorageError`] if the
-    /// disk is full or fails, and any error of `append` or `transfers`.
+    /// [`StorageError::Segment`] if the offsets of the batch do not follow the last batch. Another
+    /// [`StorageError`] if the disk is full or fails, and any error of `append` or `transfers`.
     pub fn add<T: IoThrottle>(
         &mut self,
         transfers: &T,
-        append: impl FnOnce(&mut Vec<u8>) -> Result<Option<BatchHeader>, T::End>,
-    ) -> Result<(), T::End> {
+        append: impl FnOnce(&mut Vec<u8>) -> Result<Option<BatchHeader>, T::Error>,
+    ) -> Result<(), T::Error> {
         let Some(header) = append(self.out.buffer())? else { return Ok(()) };
         let position = self.segment.size;
         let ordered = header.base_offset >= self.next && header.next_offset() <= self.end();
@@ -145,8 +145,8 @@ impl SegmentRewrite {
     /// each step.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk or the store fails. If that happens halfway, the log accepts no more writes, and
-    /// a restart recovers it.
+    /// [`StorageError`] if the disk or the store fails. If that happens halfway, the log accepts no more
+    /// writes, and a restart recovers it.
     pub fn replace(mut self, transfers: &impl IoThrottle) -> Result<bool, StorageError> {
         self.out.finish()?;
         self.keep_modification_time()?;
@@ -242,7 +242,7 @@ impl Drop for SegmentRewrite {
     fn drop(&mut self) {
         let _not_removed = self.reader.syncing.lock();
         if !self.reader.is_removed() {
-            // After a replacement, the file no longer exists. If the removal fails, the next start removes
+            // After a replacement, the file no longer exists. If the removal fails, the next startup removes
             // the file.
             let _ = fs::remove_file(self.out.path());
         }

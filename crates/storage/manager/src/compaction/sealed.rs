@@ -147,8 +147,8 @@ impl SealedSegment {
         &self,
         transfers: &T,
         buffer: &mut Vec<u8>,
-        mut each: impl FnMut(BatchChunk<'_>) -> Result<ControlFlow<()>, T::End>,
-    ) -> Result<bool, T::End> {
+        mut each: impl FnMut(BatchChunk<'_>) -> Result<ControlFlow<()>, T::Error>,
+    ) -> Result<bool, T::Error> {
         let file = self.reader.open_segment(&self.handle)?;
         // The buffer has `filled` bytes from `position` on.
         let mut position = 0;

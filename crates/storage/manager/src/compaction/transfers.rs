@@ -5,7 +5,7 @@ use crate::error::StorageError;
 /// Decides the size of each read and write of a compaction, and the time between them.
 pub trait IoThrottle {
     /// The reason why the compaction ended early.
-    type End: From<StorageError>;
+    type Error: From<StorageError>;
 
     /// Returns the maximum size of the next transfer in bytes. Values below 4096 count as 4096 for writes.
     fn next_bytes(&self) -> usize;
@@ -14,5 +14,5 @@ pub trait IoThrottle {
     ///
     /// # Errors
     /// The compaction must stop.
-    fn transferred(&self, bytes: usize) -> Result<(), Self::End>;
+    fn transferred(&self, bytes: usize) -> Result<(), Self::Error>;
 }

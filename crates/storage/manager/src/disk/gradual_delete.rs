@@ -1,7 +1,7 @@
 //! Frees the disk space of large deleted files in small steps.
 //!
 //! A file system frees all the space of a removed file at once, and other syncs on the disk wait until it is
-//! done, which takes up to 200 ms for a file of 256 MB (docs/benchmarks.md). Large files are therefore
+//! done, which can take more than 200 ms for a file of 256 MB (ADR 0008). Large files are therefore
 //! truncated step by step before they are removed.
 
 use std::{

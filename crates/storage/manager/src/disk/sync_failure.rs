@@ -16,7 +16,7 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::error::StorageError;
 
-const IN_DOUBT: &[u8] = b"1";
+const SUSPECT: &[u8] = b"1";
 const NO_FAILURE: &[u8] = b"0";
 
 /// Records in the lock file of a log directory whether a sync is in progress or has failed.
@@ -25,7 +25,7 @@ pub(crate) struct SyncFailureFlag {
     file: File,
     /// Number of syncs that have begun and not succeeded.
     open: Mutex<usize>,
-    doubted: bool,
+    is_suspect: bool,
 }
 
 impl SyncFailureFlag {
@@ -35,22 +35,22 @@ impl SyncFailureFlag {
     /// A flag that was set by an earlier run stays set until [`verified`](Self::verified) is called.
     pub(crate) fn new(file: File, foreign: bool) -> Self {
         let mut byte = [0];
-        let doubted = foreign || file.read_exact_at(&mut byte, 0).is_err() || byte != NO_FAILURE;
-        let witness = Self { file, open: Mutex::new(0), doubted };
-        if doubted {
+        let is_suspect = foreign || file.read_exact_at(&mut byte, 0).is_err() || byte != NO_FAILURE;
+        let witness = Self { file, open: Mutex::new(0), is_suspect };
+        if is_suspect {
             witness.begin();
         }
         witness
     }
 
     /// True if the page cache may contain pages from the previous run that will never reach the disk.
-    pub(crate) fn is_doubted(&self) -> bool {
-        self.doubted
+    pub(crate) fn is_cache_suspect(&self) -> bool {
+        self.is_suspect
     }
 
     /// Records that all logs have been verified. Must be called at most once.
     pub(crate) fn verified(&self) {
-        if self.doubted {
+        if self.is_suspect {
             self.succeeded();
         }
     }
@@ -69,7 +69,7 @@ impl SyncFailureFlag {
     fn begin(&self) {
         let mut open = self.open.lock();
         *open += 1;
-        if *open == 1 && self.file.write_all_at(IN_DOUBT, 0).is_err() {
+        if *open == 1 && self.file.write_all_at(SUSPECT, 0).is_err() {
             // A full disk must not prevent startup or a sync. An empty file also means that a sync may have
             // failed.
             let _ = self.file.set_len(0);
@@ -112,18 +112,18 @@ mod tests {
         let start = || SyncFailureFlag::new(file.try_clone().expect("clones"), false);
         let first = start();
         first.watch(|| Ok(())).expect("succeeds");
-        assert!(first.is_doubted() && start().is_doubted(), "no run has verified the logs");
+        assert!(first.is_cache_suspect() && start().is_cache_suspect(), "no run has verified the logs");
         first.verified();
         let second = start();
-        assert!(!second.is_doubted());
+        assert!(!second.is_cache_suspect());
         let sync = || {
-            assert!(start().is_doubted(), "a kill during the sync");
+            assert!(start().is_cache_suspect(), "a kill during the sync");
             Ok(())
         };
         second.watch(sync).expect("succeeds");
-        assert!(!start().is_doubted());
+        assert!(!start().is_cache_suspect());
         second.watch(|| Err(StorageError::EarlierWriteFailed { path: "log".into() })).expect_err("fails");
         second.watch(|| Ok(())).expect("succeeds for another log");
-        assert!(start().is_doubted());
+        assert!(start().is_cache_suspect());
     }
 }

@@ -13,12 +13,12 @@ use crate::{
 
 impl Log {
     /// Moves the log start back to the first of `batches`, which must end where the first segment begins.
-    /// Does nothing if the log already starts there. The caller must call [`attach_head`](Self::attach_head)
-    /// next, which stores the new log start.
+    /// Does nothing if the log already starts there. The caller must call
+    /// [`attach_remote_prefix`](Self::attach_remote_prefix) next, which stores the new log start.
     ///
     /// # Errors
-    /// [`StorageError::OutOfOrder`] if the offsets of the batches do not fit; another [`StorageError`] if the disk fails or
-    /// is full.
+    /// [`StorageError::OutOfOrder`] if the offsets of the batches do not fit; another [`StorageError`] if the
+    /// disk fails or is full.
     pub fn prepend(&mut self, batches: &[StampedBatch]) -> Result<(), StorageError> {
         let start = self.log_start();
         let base = batches.first().map_or(start, |first| first.header.base_offset);

@@ -25,7 +25,8 @@ use crate::{
 
 /// Fetches batches from another replica, beginning with the one that contains the given offset. The second
 /// argument is the number of bytes needed. Returns `None` if no replica has an intact copy. An empty result
-/// means that compaction has removed the batches on that replica, which counts as [`RepairResult::ContentDiffers`].
+/// means that compaction has removed the batches on that replica, which counts as
+/// [`RepairResult::ContentDiffers`].
 pub type RepairSource<'a> = dyn FnMut(Offset, usize) -> Option<Bytes> + 'a;
 
 impl LogReader {

@@ -84,9 +84,12 @@ impl Log {
         let known = found.checkpoint.as_ref();
         let snapshots = known.map(|it| valid_snapshots(&self.reader, it, it.recovery_point)).transpose()?;
         let stored_end = known.map_or(0, |it| it.aborted_end.min(it.recovery_point));
-        let GapBatches { batches, presumed_aborts: guesses } =
+        let GapBatches { batches, presumed_aborts } =
             self.gap_batches(&found.judgement.gaps, snapshots.and_then(|it| it.latest), stored_end)?;
-        if !consent(&SalvagePlan { lost: found.judgement.missing().cloned().collect(), aborted: guesses }) {
+        if !consent(&SalvagePlan {
+            lost: found.judgement.missing().cloned().collect(),
+            aborted: presumed_aborts,
+        }) {
             return Ok(false);
         }
         let earlier = self.reader.shared.stored_loss(self.partition(), self.topic_id());
@@ -240,7 +243,7 @@ fn copy(
 struct Unthrottled;
 
 impl IoThrottle for Unthrottled {
-    type End = StorageError;
+    type Error = StorageError;
 
     fn next_bytes(&self) -> usize {
         usize::MAX

@@ -58,7 +58,8 @@ impl LogReader {
     /// [`corruption`](Self::corruption). Returns `None` at the log end.
     ///
     /// # Errors
-    /// [`StorageError::Segment`] if a segment is corrupt and has no index; another [`StorageError`] if the disk fails.
+    /// [`StorageError::Segment`] if a segment is corrupt and has no index; another [`StorageError`] if the
+    /// disk fails.
     pub fn scrub(&self, from: Offset, buffer: &mut Vec<u8>) -> Result<Option<ScrubStep>, StorageError> {
         self.retrying(|| {
             let state = self.state.read();

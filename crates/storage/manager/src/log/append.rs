@@ -38,8 +38,8 @@ impl Log {
     /// because followers of compacted logs need them. `batches` must not be empty.
     ///
     /// # Errors
-    /// [`StorageError`] if the offsets do not ascend, or if the disk is full or fails. If the write to the first
-    /// segment fails, the log contains none of `batches`.
+    /// [`StorageError`] if the offsets do not ascend, or if the disk is full or fails. If the write to the
+    /// first segment fails, the log contains none of `batches`.
     pub fn append(&mut self, batches: &[StampedBatch]) -> Result<AppendInfo, StorageError> {
         self.append_all(batches, None)
     }

@@ -149,8 +149,8 @@ impl Checkpoint {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
         (reader.u8()? == VERSION && reader.bytes(RESERVED.len())? == RESERVED).then_some(())?;
-        let names_unsynced = reader.u8()? == 1;
-        let quiet = reader.u8()? == 1;
+        let dir_unsynced = reader.u8()? == 1;
+        let covers_log_end = reader.u8()? == 1;
         let topic_id = TopicId(uuid::Uuid::from_slice(reader.bytes(16)?).ok()?);
         let log_start = reader.i64()?;
         let log_end = reader.i64()?;
@@ -180,10 +180,10 @@ impl Checkpoint {
             log_start,
             log_end,
             recovery_point,
-            dir_unsynced: names_unsynced,
+            dir_unsynced,
             latest_snapshot,
             synced_snapshot,
-            covers_log_end: quiet,
+            covers_log_end,
             index_entries,
             index_interval,
             index_end,

@@ -35,7 +35,7 @@ pub(crate) fn truncate_from_end(epochs: &mut Vec<(LeaderEpoch, Offset)>, end: Of
 
 /// Records a batch as the last one of its epoch, for [`remove_contradicted`]. Removes entries of the same or
 /// a later epoch, which the new entry makes redundant, so that the list has at most one entry per epoch.
-pub(crate) fn note_last(last_of: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderEpoch, base: Offset) {
+pub(crate) fn record_last_batch(last_of: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderEpoch, base: Offset) {
     if epoch < 0 {
         return;
     }
@@ -46,7 +46,7 @@ pub(crate) fn note_last(last_of: &mut Vec<(LeaderEpoch, Offset)>, epoch: LeaderE
 }
 
 /// Removes epochs that the batches contradict: a batch of an older epoch lies at or after their start.
-/// `last_batch_of_epoch` has the base offset of the last batch of each epoch.
+/// `last_of` has the base offset of the last batch of each epoch.
 ///
 /// This happens if a leader wrote nothing in its epoch, the next leader then sent batches of an older epoch,
 /// and this process was killed before it saved the list.
@@ -92,11 +92,11 @@ mod tests {
     fn keeps_one_last_batch_per_epoch() {
         let mut last_of = Vec::new();
         for (base, epoch) in [(0, 1), (5, 1), (9, 4), (12, 2), (13, -1), (14, 3), (20, 2)] {
-            note_last(&mut last_of, epoch, base);
+            record_last_batch(&mut last_of, epoch, base);
         }
         assert_eq!(last_of, [(1, 5), (2, 20)]);
         for base in 0..1000 {
-            note_last(&mut last_of, (base % 2) as i32, 100 + base);
+            record_last_batch(&mut last_of, (base % 2) as i32, 100 + base);
         }
         assert_eq!(last_of.len(), 2);
     }

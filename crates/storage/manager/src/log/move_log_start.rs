@@ -30,7 +30,8 @@ impl Log {
     /// [`LogDir::sync_store`]: crate::LogDir::sync_store
     ///
     /// # Errors
-    /// [`StorageError::OutOfOrder`] if `offset` is beyond the log end; another [`StorageError`] if the store fails.
+    /// [`StorageError::OutOfOrder`] if `offset` is beyond the log end; another [`StorageError`] if the store
+    /// fails.
     pub fn advance_log_start(&mut self, offset: Offset, producers: &[u8]) -> Result<(), StorageError> {
         let local = self.log_start();
         if offset <= self.remote_start().unwrap_or(local) {

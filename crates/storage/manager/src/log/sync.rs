@@ -16,8 +16,8 @@ impl LogReader {
     /// only the remaining batches.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk fails. The content on disk is then unknown, so the log accepts no more writes.
-    /// Running out of file descriptors also fails the call, but leaves the log writable.
+    /// [`StorageError`] if the disk fails. The content on disk is then unknown, so the log accepts no more
+    /// writes. Running out of file descriptors also fails the call, but leaves the log writable.
     pub fn sync_up_to(self: &Arc<Self>, offset: Offset) -> Result<Offset, StorageError> {
         {
             let state = self.state.read();

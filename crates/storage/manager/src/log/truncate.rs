@@ -41,8 +41,8 @@ impl Log {
     /// change the log end if it is lower than `offset`.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk fails. The log then accepts no more writes. If the disk refuses a write because
-    /// it is full, or the system is out of file descriptors, nothing has changed.
+    /// [`StorageError`] if the disk fails. The log then accepts no more writes. If the disk refuses a write
+    /// because it is full, or the system is out of file descriptors, nothing has changed.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), StorageError> {
         self.check_not_broken()?;
         if offset >= self.log_end() {
@@ -156,9 +156,9 @@ impl Log {
     }
 
     /// Replaces the state with a truncated one, writes it to the store, and returns the old state.
-    /// `is_full_truncation` is true if all batches are removed. The caller must hold the `syncing` lock. The log
-    /// directory's checkpoint lock is released before the first sync, so that concurrent truncations of many
-    /// logs can share their syncs.
+    /// `is_full_truncation` is true if all batches are removed. The caller must hold the `syncing` lock. The
+    /// log directory's checkpoint lock is released before the first sync, so that concurrent truncations of
+    /// many logs can share their syncs.
     ///
     /// Restores the old state if the disk is full. Truncating without updating the store would be unsafe,
     /// because recovery could mistake new batches for the truncated ones.

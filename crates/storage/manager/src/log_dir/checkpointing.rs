@@ -40,8 +40,8 @@ impl LogDir {
     /// checkpoints.
     ///
     /// # Errors
-    /// [`StorageError`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next checkpoint
-    /// then writes the missing changes.
+    /// [`StorageError`] if the store fails or a `leader-epoch-checkpoint` cannot be written. The next
+    /// checkpoint then writes the missing changes.
     pub fn checkpoint(&self) -> Result<CheckpointReport, StorageError> {
         let _one_at_a_time = self.shared.checkpointing.lock();
         let dirty: Vec<Arc<LogReader>> =

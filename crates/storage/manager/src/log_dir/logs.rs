@@ -48,8 +48,8 @@ impl LogDir {
     /// the first append creates the first segment. The directory of an interrupted creation is reused.
     ///
     /// # Errors
-    /// [`StorageError::Exists`] if the partition already has a log, or if a file has the directory's name; another
-    /// [`StorageError`] if the disk fails.
+    /// [`StorageError::Exists`] if the partition already has a log, or if a file has the directory's name;
+    /// another [`StorageError`] if the disk fails.
     pub fn create_log(
         &self,
         partition: &TopicPartition,
@@ -76,8 +76,8 @@ impl LogDir {
     /// [`promote`](Self::promote) completes the replacement. The directory is named as in Kafka.
     ///
     /// # Errors
-    /// [`StorageError::Exists`] if the partition has a log in this log directory; another [`StorageError`] if the disk
-    /// fails.
+    /// [`StorageError::Exists`] if the partition has a log in this log directory; another [`StorageError`] if
+    /// the disk fails.
     pub fn create_future(
         &self,
         partition: &TopicPartition,
@@ -123,8 +123,8 @@ impl LogDir {
     /// directory and syncs the name. Sync the log's content first.
     ///
     /// # Errors
-    /// [`StorageError::Exists`] if the partition has a log in this log directory; another [`StorageError`] if the disk
-    /// fails.
+    /// [`StorageError::Exists`] if the partition has a log in this log directory; another [`StorageError`] if
+    /// the disk fails.
     pub fn promote(&self, log: &Log) -> Result<(), StorageError> {
         let reader = log.reader();
         let _checkpoint = self.shared.checkpointing.lock();
@@ -165,8 +165,8 @@ impl LogDir {
     /// deleted. The log counts as removed until [`revert_replacement`](Self::revert_replacement) is called.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk fails. The directory then keeps its old name, unless reverting the rename fails
-    /// too.
+    /// [`StorageError`] if the disk fails. The directory then keeps its old name, unless reverting the rename
+    /// fails too.
     pub fn rename_for_replacement(&self, log: &Log) -> Result<PathBuf, StorageError> {
         let reader = log.reader();
         // Sync now, because acknowledgements may be waiting for a sync, which would fail after the rename. An
@@ -202,8 +202,8 @@ impl LogDir {
         text::sync_path(&self.shared.path)
     }
 
-    /// Removes a log after [`rename_for_replacement`](Self::rename_for_replacement): deletes its entries in the store at once, and its
-    /// directory in the background. Readers that still use its files can finish.
+    /// Removes a log after [`rename_for_replacement`](Self::rename_for_replacement): deletes its entries in
+    /// the store at once, and its directory in the background. Readers that still use its files can finish.
     ///
     /// # Errors
     /// [`StorageError`] if the store fails.

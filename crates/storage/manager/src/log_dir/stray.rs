@@ -140,8 +140,8 @@ impl Log {
             let note = format!("{} {} {epoch} {end_offset}\n", self.topic_id(), self.partition().partition);
             text::replace(&path.join(RESYNC_FILE), note.as_bytes(), true)?;
         }
-        // Remove the files before the loss is stored, because `LogLoss::End` claims that the log is a prefix of
-        // the partition, which is not true of these files.
+        // Remove the files before the loss is stored, because `LogLoss::End` claims that the log is a prefix
+        // of the partition, which is not true of these files.
         files.iter().rev().try_for_each(|file| remove_if_there(&file.path))?;
         text::sync_path(&self.reader.path())?;
         // Keep the former start of an earlier loss, because until the truncation the checkpoint may still

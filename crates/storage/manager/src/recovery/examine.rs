@@ -125,7 +125,7 @@ pub(crate) fn examine(
     let mut checkpoint = parsed.filter(|parsed| is_valid(parsed, topic_id, &listing));
     let entry = LogStart::read(&shared.store, partition, topic_id)?;
     let mut cleanup = Cleanup::default();
-    let mut put_back_end = 0;
+    let mut restored_end = 0;
     if let Some(known) = &mut checkpoint {
         let first = known.segments[0].base;
         let deleted = entry.as_ref().map(|entry| entry.offset);
@@ -136,7 +136,7 @@ pub(crate) fn examine(
             &mut listing,
             &mut cleanup,
         )?;
-        put_back_end = if known.segments[0].base < first { first } else { 0 };
+        restored_end = if known.segments[0].base < first { first } else { 0 };
     }
     let start = stored_log_start(shared, partition, entry.as_ref(), checkpoint.as_ref());
     let expected = match &checkpoint {
@@ -145,16 +145,17 @@ pub(crate) fn examine(
     };
     let mut rebuild = Rebuild::new(shared, partition, &dir, config, checkpoint.as_ref());
     let judgement = rebuild.run(&mut listing, &expected, &mut cleanup)?;
-    let Rebuild { report, mismatched_segment: foreign, .. } = rebuild;
+    let Rebuild { report, mismatched_segment, .. } = rebuild;
     let findings = std::mem::take(&mut rebuild.findings);
     let last_of = std::mem::take(&mut rebuild.last_batch_of_epoch);
-    let is_stale = rebuild.stale || judgement.loss.is_some() || foreign.is_some() || put_back_end > 0;
+    let is_stale =
+        rebuild.stale || judgement.loss.is_some() || mismatched_segment.is_some() || restored_end > 0;
     let mut state = rebuild.into_state(&listing);
     let is_stale = checkpoint.as_ref().is_some_and(|known| is_stale || state.log_end < known.log_end);
     restore_log_start(shared, start, &mut state, &mut cleanup);
     let epochs_file = listing.has_epochs.then(|| dir.join(names::EPOCHS));
     restore_epochs(shared, epochs_file.as_deref(), checkpoint.as_ref(), &last_of, &mut state)?;
-    state.epochs_changed |= put_back_end > 0;
+    state.epochs_changed |= restored_end > 0;
     state.snapshots = ProducerSnapshots::default();
     let found = ExaminedLog {
         new_start: restore_remote(shared, place, entry, checkpoint.is_some(), &mut state)?,
@@ -164,8 +165,8 @@ pub(crate) fn examine(
         checkpoint,
         is_stale,
         judgement,
-        mismatched_segment: foreign,
-        restored_end: put_back_end,
+        mismatched_segment,
+        restored_end,
         findings,
         cleanup,
         report,

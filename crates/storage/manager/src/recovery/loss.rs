@@ -84,7 +84,7 @@ impl Log {
     }
 
     /// True if the log's files contradict their checkpoint, and this empty log is only a placeholder for
-    /// them. Nothing may be appended to it before [`set_aside`](Self::set_aside).
+    /// them. Nothing may be appended to it before [`move_segments_to_stray`](Self::move_segments_to_stray).
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.reader.state.read().closed.is_some()

@@ -41,7 +41,7 @@ pub(crate) fn restore(
     findings: &ProducerScanResult,
     loader: &mut dyn PartitionLoader,
 ) -> Result<(), StorageError> {
-    let ProducerScanResult { replay_end: quiet_from, has_corruption } = *findings;
+    let ProducerScanResult { replay_end, has_corruption } = *findings;
     let reader = &log.reader();
     let log_start = reader.log_start();
     let log_end = reader.log_end();
@@ -61,9 +61,9 @@ pub(crate) fn restore(
     let whole = restored.is_none();
     let visit: &mut Visit<'_> = &mut |header, control| loader.batch(header, control);
     let seen = match known.is_some() || has_corruption {
-        true => replay_verified(reader, from..quiet_from, visit)?,
+        true => replay_verified(reader, from..replay_end, visit)?,
         // Verification would find nothing, because the index was just built from these same headers.
-        false => replay(reader, from..quiet_from, visit)?,
+        false => replay(reader, from..replay_end, visit)?,
     };
     if whole {
         snapshots.latest = (!seen).then(|| (log_end, Bytes::new()));

@@ -390,7 +390,7 @@ impl<'a> Rebuild<'a> {
         // Always read the metadata log from the disk instead of the page cache: it can be opened after
         // `LogDir::load` has cleared the flag for failed syncs, and its unverified part is small.
         let is_metadata = &*self.partition.topic == METADATA_TOPIC;
-        if checksums && (self.shared.witness.is_doubted() || is_metadata) {
+        if checksums && (self.shared.witness.is_cache_suspect() || is_metadata) {
             size = sync_failure::drop_cache(&file, &path)?.unwrap_or(size);
         }
         // One large read is faster than the kernel's growing read-ahead. This is only a hint.
@@ -460,7 +460,7 @@ impl<'a> Rebuild<'a> {
             if self.epochs.last().is_none_or(|&(last, _)| epoch > last) {
                 epochs::assign(&mut self.epochs, epoch, base);
             }
-            epochs::note_last(&mut self.last_batch_of_epoch, epoch, base);
+            epochs::record_last_batch(&mut self.last_batch_of_epoch, epoch, base);
         };
         self.window = window;
         if let Some(what) = torn {

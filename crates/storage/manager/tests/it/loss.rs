@@ -446,7 +446,7 @@ impl Loader for Missing {
 fn reports_a_removed_directory_until_it_is_forgotten() {
     let files = closed();
     fs::remove_dir_all(files.path().join("topic-0")).expect("removes");
-    // The first start finds the directory empty, and removes it.
+    // The first startup finds the directory empty, and removes it.
     fs::create_dir(files.path().join("topic-0")).expect("creates");
     let load = || {
         let dir = files.open(DirOptions::default());

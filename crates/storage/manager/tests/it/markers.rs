@@ -29,7 +29,7 @@ fn build(step: &str, offset: Offset) -> StampedBatch {
 struct Unpaced;
 
 impl IoThrottle for Unpaced {
-    type End = StorageError;
+    type Error = StorageError;
 
     fn next_bytes(&self) -> usize {
         usize::MAX
@@ -160,7 +160,7 @@ impl Case {
         found
     }
 
-    /// Starts, salvages the log and stops. Returns the committed steps, which the next start must find too.
+    /// Starts, salvages the log and stops. Returns the committed steps, which the next startup must find too.
     fn salvage(&self) -> String {
         let (dir, mut log) = self.start();
         support::salvage(&mut log);

@@ -695,7 +695,7 @@ fn replaces_a_store_when_a_table_has_a_flipped_bit() {
         changes.put(family, b"x", &[7; 64 << 10]);
         changes.commit_synced().expect("writes");
         drop((log, dir));
-        // The next start writes the tables.
+        // The next startup writes the tables.
         drop(files.reopen(options(), &LogConfig::default()));
         let entries = fs::read_dir(files.path().join(support::STORE)).expect("lists");
         let tables = entries.map(|entry| entry.expect("lists").path());

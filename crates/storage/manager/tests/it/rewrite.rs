@@ -55,7 +55,7 @@ fn create(files: &TestDir) -> (LogDir, Log) {
 struct Steps(Cell<usize>);
 
 impl IoThrottle for Steps {
-    type End = StorageError;
+    type Error = StorageError;
 
     fn next_bytes(&self) -> usize {
         let step = self.0.get();
@@ -74,7 +74,7 @@ fn rewritten(old: &[SealedSegment], keep: impl Fn(Offset) -> bool) -> SegmentRew
 }
 
 fn rewritten_in(
-    steps: &impl IoThrottle<End = StorageError>,
+    steps: &impl IoThrottle<Error = StorageError>,
     old: &[SealedSegment],
     keep: impl Fn(Offset) -> bool,
 ) -> SegmentRewrite {
@@ -472,7 +472,7 @@ fn writes_new_segments_in_steps_of_256_kib() {
     /// Asks for larger steps.
     struct Large;
     impl IoThrottle for Large {
-        type End = StorageError;
+        type Error = StorageError;
 
         fn next_bytes(&self) -> usize {
             1 << 20

@@ -82,7 +82,7 @@ impl Ceiling {
 
 /// Returns the changes to the backup's `defaults` that make a restored cluster assign schema ids above both
 /// the bucket's `ceilings` and the reservations in the backup.
-pub(crate) fn notes_after_restore(
+pub(crate) fn reservations_after_restore(
     defaults: &Overrides,
     ceilings: &BTreeSet<Ceiling>,
 ) -> Result<Vec<StateWrite>, UnreadableState> {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     fn restored(mut defaults: Overrides, ceilings: &[&str]) -> Overrides {
-        let writes = notes_after_restore(&defaults, &parse(ceilings)).expect("readable");
+        let writes = reservations_after_restore(&defaults, &parse(ceilings)).expect("readable");
         writes.iter().for_each(|write| write.apply(&mut defaults));
         defaults
     }

@@ -68,7 +68,8 @@ impl VerifiedBackup {
 }
 
 impl CompactedLogs {
-    /// Downloads and verifies the backups of these topics. Adds a line to `corruption` for each loss of records.
+    /// Downloads and verifies the backups of these topics. Adds a line to `corruption` for each loss of
+    /// records.
     ///
     /// # Errors
     /// If object storage fails.

@@ -106,8 +106,8 @@ pub(crate) fn collect_sources(parts: &BackupDependencies) -> Option<Vec<Bytes>> 
     })
 }
 
-/// Returns the entries of [`BackupSection::LogEnds`]. The objects in `known` must already exist. Returns `None` if no
-/// controller confirms that this broker's metadata is current, because a stale leader would record end
+/// Returns the entries of [`BackupSection::Ends`]. The objects in `known` must already exist. Returns `None`
+/// if no controller confirms that this broker's metadata is current, because a stale leader would record end
 /// offsets that are too low.
 pub(crate) async fn collect_ends(
     parts: &BackupDependencies,

@@ -32,8 +32,8 @@ type CorruptObjects = BTreeMap<BackupObjectName, String>;
 
 impl BackupObjects<'_> {
     /// Returns the positions for these logs. A corrupt object is skipped in favor of other objects in the
-    /// history, and is only added to `corruption` if its partition of `__consumer_offsets` has no intact object
-    /// at all.
+    /// history, and is only added to `corruption` if its partition of `__consumer_offsets` has no intact
+    /// object at all.
     ///
     /// Fails if object storage fails, or if the operator must choose with `--offsets`.
     pub(crate) async fn positions(

@@ -50,14 +50,10 @@ impl Cluster {
         });
         let positions = by_topic(committed).into_iter().map(|(id, at)| (id, Position::at(at))).collect();
         self.groups.insert(0, (names[0], [("app".into(), Group { is_share: false, positions })].into()));
-        let led = by_topic(ends);
-        self.sources.push((names[1], led.clone()));
-        let topics = led.keys().map(|id| (id.topic, 1)).collect();
-        self.ends.push(LogEnds {
-            after: names.map(|name| (name.part, name)).into(),
-            topics,
-            end_offsets: led,
-        });
+        let end_offsets = by_topic(ends);
+        self.sources.push((names[1], end_offsets.clone()));
+        let topics = end_offsets.keys().map(|id| (id.topic, 1)).collect();
+        self.ends.push(LogEnds { after: names.map(|name| (name.part, name)).into(), topics, end_offsets });
         self
     }
 

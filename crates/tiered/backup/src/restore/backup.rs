@@ -64,17 +64,18 @@ impl Backup {
             return Err(format!("{bucket} has no backup {from}. Leave out --from to see the backups"));
         }
         let history = claims.history_of(from);
-        let mut lives = history.incarnations().to_vec();
+        let mut incarnations = history.incarnations().to_vec();
         let mut corruption = Vec::new();
         let mut found = None;
-        for life in &lives {
+        for life in &incarnations {
             if found.is_none()
                 && let Some(names) = all.remove(life)
             {
                 found = Self::read_metadata(bucket, *life, names, &mut corruption).await?;
             }
         }
-        let mut found = found.or_else(|| Self::from_descriptions(descriptions, &lives, catalog_partitions));
+        let mut found =
+            found.or_else(|| Self::from_descriptions(descriptions, &incarnations, catalog_partitions));
         if from.is_none() {
             let mut others = Vec::new();
             for (incarnation, names) in all {
@@ -86,12 +87,12 @@ impl Backup {
         }
         let found = found.ok_or_else(|| no_backup(bucket, &corruption))?;
         let id = found.incarnation;
-        if !lives.contains(&id) && claims.of(id).is_some() {
+        if !incarnations.contains(&id) && claims.of(id).is_some() {
             return Err(format!("the bucket's owner has no backup. For an earlier cluster, add --from {id}"));
         }
-        lives.push(id);
+        incarnations.push(id);
         let ceilings = ceilings::list(bucket).await?;
-        let mut backup = Self { history, ceilings, incarnations: lives, corruption, ..found };
+        let mut backup = Self { history, ceilings, incarnations, corruption, ..found };
         backup.read_parts_of_brokers(bucket).await?;
         backup.read_guards(bucket).await?;
         Ok(backup)

@@ -20,7 +20,7 @@ use ottla_types::Millis;
 use super::{Plan, UnknownGroups};
 use crate::ceilings::{
     self,
-    ceiling::{Ceiling, notes_after_restore},
+    ceiling::{Ceiling, reservations_after_restore},
 };
 
 /// Maximum number of characters in one chunk of the guards' JSON. A string in a metadata record is limited to
@@ -33,7 +33,7 @@ impl Plan {
     pub(super) fn notes(&self, now: Millis) -> Vec<MetadataRecord> {
         // Backups have no local state, so none of these keys has a value yet.
         let unset = Overrides::new();
-        let mut writes = guard_notes(&guards::of(&self.config));
+        let mut writes = guard_writes(&guards::of(&self.config));
         if self.unknown_groups == UnknownGroups::Earliest {
             writes.extend(EARLIEST_UNTIL.write(&unset, Some(&self.positions_expire(now).0)));
         }
@@ -62,7 +62,7 @@ impl Plan {
             || self.image().topic(SchemaRegistryConfig::TOPIC).is_some()
             || !self.backup.ceilings.is_empty();
         if has_registry {
-            for write in notes_after_restore(&defaults, &self.backup.ceilings)? {
+            for write in reservations_after_restore(&defaults, &self.backup.ceilings)? {
                 self.backup.image.apply(&MetadataEntry::Record(record(&write), 0));
             }
         }
@@ -75,7 +75,7 @@ impl Plan {
     }
 }
 
-fn guard_notes(guards: &Values) -> Vec<StateWrite> {
+fn guard_writes(guards: &Values) -> Vec<StateWrite> {
     let characters: Vec<char> = serde_json::to_string(guards).expect("all keys are texts").chars().collect();
     let pieces = characters.chunks(PIECE_CHARS).map(String::from_iter).enumerate();
     pieces.flat_map(|(number, piece)| GUARDS.at(number).write(&Overrides::new(), Some(&piece))).collect()
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn reads_guards_back_when_they_need_many_notes() {
         let guards = Values::from([("super.users".to_owned(), "User:${ä} ;".repeat(PIECE_CHARS))]);
-        let image = image(guard_notes(&guards).iter().map(record));
+        let image = image(guard_writes(&guards).iter().map(record));
         assert_eq!(stored_guards(image.configs.broker_default()), Ok(Some(guards)));
     }
 }

@@ -65,7 +65,7 @@ impl TopicDescriptions {
 /// A position in the metadata that can be compared across incarnations. Later positions are greater.
 pub(super) type MetadataPosition = (Reverse<usize>, Offset);
 
-/// Returns the position of a metadata offset, or `None` if the incarnation is not in `incarnations`, which is
+/// Returns the position of a metadata offset, or `None` if the incarnation is not in `lives`, which is
 /// ordered newest first.
 pub(super) fn moment(lives: &[TopicId], incarnation: TopicId, offset: Offset) -> Option<MetadataPosition> {
     lives.iter().position(|life| *life == incarnation).map(|age| (Reverse(age), offset))

@@ -61,8 +61,8 @@ pub struct ChunkName {
 
 impl fmt::Display for ChunkName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { series, index, last_epoch, from, end, log_start, is_restore_point: is_whole } = self;
-        let kind = if *is_whole { "whole" } else { "part" };
+        let Self { series, index, last_epoch, from, end, log_start, is_restore_point } = self;
+        let kind = if *is_restore_point { "whole" } else { "part" };
         write!(f, "{}.{}.{}.", series.generation, series.number, series.leader_epoch)?;
         write!(f, "{index}.{last_epoch}.{from}.{end}.{log_start}.{kind}")
     }

@@ -1,8 +1,8 @@
 //! The snapshot format of a catalog, which saves a broker from reading the whole topic at startup
 //! (docs/adr/0043).
 //!
-//! A snapshot consists of a version, a [`SnapshotHeader`], the partitions, and a CRC-32C of all these. Numbers
-//! are big-endian, and lists and strings are prefixed with their length.
+//! A snapshot consists of a version, a [`SnapshotHeader`], the partitions, and a CRC-32C of all these.
+//! Numbers are big-endian, and lists and strings are prefixed with their length.
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use ottla_types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartitionId, is_topic_name};

@@ -103,7 +103,8 @@ pub fn plan<'a>(
     }
 }
 
-/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`]. `known` is the catalog.
+/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`]. `known` is the
+/// catalog.
 ///
 /// # Errors
 /// A gap in the remote segments for which the local log has the only copy of the records.

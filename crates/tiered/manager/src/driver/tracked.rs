@@ -92,7 +92,7 @@ pub(super) struct TrackedPartition {
     first_seen: BTreeMap<Offset, Millis>,
     /// True if the last evaluation has updated `first_seen`. Otherwise the waiting records are inherited from
     /// an earlier leader, and their age is estimated from their timestamps.
-    has_noted: bool,
+    has_updated_first_seen: bool,
 }
 
 impl TrackedPartition {
@@ -107,7 +107,7 @@ impl TrackedPartition {
             awaited_stable: None,
             empty_at: None,
             first_seen: BTreeMap::new(),
-            has_noted: false,
+            has_updated_first_seen: false,
         }
     }
 
@@ -126,7 +126,7 @@ impl TrackedPartition {
         self.jobs.iter_mut().for_each(|job| job.failures = 0);
         if self.shape.take().is_some() {
             self.behind_since = None;
-            self.has_noted = false;
+            self.has_updated_first_seen = false;
             self.first_seen.clear();
             shared.progress.lock().remove(&self.replica.id());
             shared.scrubs.forget(self.replica.id());
@@ -192,7 +192,9 @@ impl TrackedPartition {
             &[]
         };
         // The leader of epoch 0 inherits no records, even if a producer sends old timestamps.
-        if !std::mem::replace(&mut self.has_noted, tiering.uploads_enabled) && log.leader_epoch > 0 {
+        if !std::mem::replace(&mut self.has_updated_first_seen, tiering.uploads_enabled)
+            && log.leader_epoch > 0
+        {
             self.inherit(uncopied, max_delay_ms, wall, now);
         }
         self.note(uncopied, log, now);

@@ -61,8 +61,8 @@ pub(super) fn latest_epoch(log: &Lineage) -> LeaderEpoch {
     log.epochs.latest().map_or(-1, |(epoch, _)| epoch)
 }
 
-/// Identifies a walk by its first segment, the log's [`latest_epoch`], and the end of the offsets that the log
-/// shares with that segment.
+/// Identifies a walk by its first segment, the log's [`latest_epoch`], and the end of the offsets that the
+/// log shares with that segment.
 pub(super) type AbortScanId = (SegmentId, LeaderEpoch, Offset);
 
 /// A search through later segments for the abort markers of transactions that began before some offset.

@@ -17,10 +17,10 @@ const QUIET_MS: i64 = 300_000;
 
 /// Time in ms for which a follower waits for a segment without logging a warning, because its catalog may lag
 /// behind the leader's.
-const HEAD_PATIENCE_MS: i64 = 10_000;
+const PREFIX_LOG_DELAY_MS: i64 = 10_000;
 
 /// Time in ms before a gap is logged, because the leader's scrub usually fills it within this time.
-const GAP_PATIENCE_MS: i64 = 10_000;
+const GAP_LOG_DELAY_MS: i64 = 10_000;
 
 /// A problem that is logged once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -40,10 +40,10 @@ pub(super) struct Problems(Memo<ProblemKey, (Millis, bool)>);
 
 impl Problems {
     /// Records an occurrence of a problem. Returns true exactly once, when the problem has persisted for
-    /// `patience_ms`.
-    fn note(&mut self, subject: ProblemKey, patience_ms: i64, now: Millis) -> bool {
+    /// `log_delay_ms`.
+    fn note(&mut self, subject: ProblemKey, log_delay_ms: i64, now: Millis) -> bool {
         let (since, is_logged) = self.0.get(subject, now).copied().unwrap_or((now, false));
-        let is_due = now.since(since) >= patience_ms;
+        let is_due = now.since(since) >= log_delay_ms;
         self.0.insert(subject, (since, is_logged || is_due), now);
         is_due && !is_logged
     }
@@ -85,7 +85,7 @@ impl Reader {
             }
             self.counts.of(&replica.name().topic).fetch_errors.add(1);
             let subject = ProblemKey::Gap(replica.id(), gap.end);
-            if self.problems.lock().note(subject, GAP_PATIENCE_MS, self.clock.ticks()) {
+            if self.problems.lock().note(subject, GAP_LOG_DELAY_MS, self.clock.ticks()) {
                 self.counts.corrupt.add(1);
                 tracing::error!(
                     "No remote segment of {} has the offsets {} to {}. The leader looks for their manifests. \
@@ -105,7 +105,7 @@ impl Reader {
     pub(super) fn report_no_head(&self, replica: &Replica, offset: Offset, epoch: LeaderEpoch) {
         if self.problems.lock().note(
             ProblemKey::MissingPrefix(replica.id()),
-            HEAD_PATIENCE_MS,
+            PREFIX_LOG_DELAY_MS,
             self.clock.ticks(),
         ) {
             tracing::warn!(

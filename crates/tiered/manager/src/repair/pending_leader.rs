@@ -30,11 +30,11 @@ use crate::shared::JobContext;
 const PARALLEL_CHECKS: usize = 32;
 /// Time without any response from the object store after which a warning is logged, or a partition that
 /// allows unclean elections leads without a check.
-const STORE_PATIENCE: Duration = Duration::from_secs(2);
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum wait for the catalog to load. After that, all manifests of the partition are read instead.
-const CATALOG_PATIENCE: Duration = Duration::from_secs(10);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time that an untiered partition waits for the object store before it leads without a check.
-const UNTIERED_PATIENCE: Duration = Duration::from_secs(10);
+const UNTIERED_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum backoff in ms after a failed check. It caps the usual backoff, because the partition is offline in
 /// the meantime.
 const MAX_PAUSE_MS: i64 = 2000;
@@ -78,7 +78,7 @@ pub(crate) async fn run(shared: Arc<JobContext>, backups: Box<dyn CompactedBacku
         shared.counts.pending_leaders.set(tasks.len() as i64);
     }
     // The timeout is needed because a task may be blocked on a hung disk.
-    let _ = timeout(STORE_PATIENCE, tasks.shutdown()).await;
+    let _ = timeout(STORE_TIMEOUT, tasks.shutdown()).await;
 }
 
 impl PendingLeaderChecks {
@@ -109,7 +109,7 @@ impl PendingLeaderChecks {
             return;
         }
         let name = pending_leader.replica.name();
-        let Ok(is_outdated) = timeout(UNTIERED_PATIENCE, self.predates_tiering(pending_leader)).await else {
+        let Ok(is_outdated) = timeout(UNTIERED_TIMEOUT, self.predates_tiering(pending_leader)).await else {
             if self.unchecked.warns(self.shared.clock.ticks()) {
                 warn!(
                     "The object store does not respond. {name} is not tiered, so it serves clients without \
@@ -181,7 +181,7 @@ impl PendingLeaderChecks {
             return;
         }
         if !is_compacted {
-            let _ = timeout(CATALOG_PATIENCE, self.wait_for_catalog(pending_leader)).await;
+            let _ = timeout(CATALOG_TIMEOUT, self.wait_for_catalog(pending_leader)).await;
         }
         for failures in 1.. {
             let result = if is_compacted {
@@ -260,8 +260,8 @@ impl PendingLeaderChecks {
     async fn may_lead_unchecked(&self, pending_leader: &PendingLeader, reason: &Mutex<String>) {
         let name = pending_leader.replica.name();
         loop {
-            sleep(STORE_PATIENCE).await;
-            if self.answered.lock().elapsed() < STORE_PATIENCE {
+            sleep(STORE_TIMEOUT).await;
+            if self.answered.lock().elapsed() < STORE_TIMEOUT {
                 continue;
             }
             let has_loss = pending_leader.replica.view().has_loss;

@@ -14,7 +14,7 @@ use crate::{descriptions, shared::JobContext};
 
 const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
 /// Maximum wait for the listing during startup. After that, untiered topics lead without a check.
-const START_PATIENCE: Duration = Duration::from_secs(2);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn is_on(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("true")
@@ -33,7 +33,7 @@ pub(crate) async fn described(shared: &JobContext, image: &Image) -> BTreeSet<To
     if untiered.is_empty() || shared.owner.is_restore_test() {
         return BTreeSet::new();
     }
-    let reason = match timeout(START_PATIENCE, descriptions::list(&shared.bucket)).await {
+    let reason = match timeout(STARTUP_TIMEOUT, descriptions::list(&shared.bucket)).await {
         Ok(Ok(listed)) => return &listed & &untiered,
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the object store does not respond. Check the object store".to_owned(),

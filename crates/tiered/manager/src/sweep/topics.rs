@@ -193,8 +193,8 @@ fn report(shared: &JobContext, id: TopicId, fate: TopicCleanupAction) {
     }
 }
 
-/// Computes the [`ListingTrigger`] from the image and the catalog, and forgets the partitions that are gone from
-/// both.
+/// Computes the [`ListingTrigger`] from the image and the catalog, and forgets the partitions that are gone
+/// from both.
 fn occasion(shared: &JobContext) -> ListingTrigger {
     let image = shared.image.get();
     let mut missing = BTreeMap::new();

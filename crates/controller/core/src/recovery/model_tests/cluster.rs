@@ -297,14 +297,14 @@ impl Cluster {
     }
 
     fn alter_partition(&mut self, id: NodeId) -> Option<()> {
-        let asked = self.node(id).replica.pending_isr()?.clone();
-        if self.accepts(&asked)? {
+        let proposal = self.node(id).replica.pending_isr()?.clone();
+        if self.accepts(&proposal)? {
             self.change(|change| {
-                change.isr = asked.isr;
+                change.isr = proposal.isr;
                 change.recovery = LeaderRecoveryState::Recovered;
             });
         } else {
-            self.nodes[id as usize].on(Event::IsrAnswered { proposal: asked, answer: IsrResponse::Refused });
+            self.nodes[id as usize].on(Event::IsrAnswered { proposal, answer: IsrResponse::Refused });
         }
         Some(())
     }

@@ -94,12 +94,10 @@ impl World {
     /// Adds a node with this directory on a new disk. Replaces the node of the same id, if there is one.
     pub fn add_in(&mut self, id: NodeId, directory: Uuid, initial_voters: InitialVoters) {
         let disk = MemoryDisk::default();
-        let places = BTreeSet::new();
+        let known_addresses = BTreeSet::new();
         let errors = Vec::new();
-        self.members.insert(
-            id,
-            Member { disk, directory, initial_voters, core: None, known_addresses: places, errors },
-        );
+        self.members
+            .insert(id, Member { disk, directory, initial_voters, core: None, known_addresses, errors });
         self.start(id);
     }
 
@@ -166,7 +164,7 @@ impl World {
         let changed = &mut self.changed;
         let settled = core.process(&mut ctx, &mut |output| match output {
             Output::Send(messages) => net.extend(messages),
-            Output::Answer(token, answer) => drop(answers.insert(token.0, answer)),
+            Output::Response(token, answer) => drop(answers.insert(token.0, answer)),
             Output::VoterChangeResult(token, answer) => drop(changed.insert(token.0, answer)),
             Output::Addresses(known) => *places = known.into_iter().map(|(name, _)| name).collect(),
             Output::Committed(_) | Output::Audited(_) => {}

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_codec::{
     StrBytes,
     persisted::offsets::{
-        Record as Stored,
+        Record as OffsetsTopicRecord,
         consumer_group_current_member_assignment_value::TopicPartitions,
         consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol},
         consumer_group_target_assignment_member_value::TopicPartition,
@@ -27,13 +27,13 @@ use crate::{
 
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encoded {
     let stored = match record {
-        ModernRecord::Epoch(value) => Stored::ConsumerGroupMetadata(
+        ModernRecord::Epoch(value) => OffsetsTopicRecord::ConsumerGroupMetadata(
             ConsumerGroupMetadataKey::default().with_group_id(group),
             (value.as_ref()).map(|it| {
                 ConsumerGroupMetadataValue::default().with_epoch(it.epoch).with_metadata_hash(it.topics_hash)
             }),
         ),
-        ModernRecord::TargetEpoch(value) => Stored::ConsumerGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => OffsetsTopicRecord::ConsumerGroupTargetAssignmentMetadata(
             ConsumerGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 ConsumerGroupTargetAssignmentMetadataValue::default()
@@ -41,11 +41,11 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encode
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        ModernRecord::Member(id, value) => Stored::ConsumerGroupMemberMetadata(
+        ModernRecord::Member(id, value) => OffsetsTopicRecord::ConsumerGroupMemberMetadata(
             ConsumerGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        ModernRecord::Target(id, value) => Stored::ConsumerGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => OffsetsTopicRecord::ConsumerGroupTargetAssignmentMember(
             ConsumerGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_ref().map(|tps| {
                 let topics = by_topic(tps.iter().map(|tp| (tp, &0))).into_iter();
@@ -55,12 +55,12 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encode
                 ConsumerGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
             }),
         ),
-        ModernRecord::Current(id, value) => Stored::ConsumerGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => OffsetsTopicRecord::ConsumerGroupCurrentMemberAssignment(
             ConsumerGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
         ModernRecord::Specific(ConsumerGroupRecord::Regex(regex, value)) => {
-            Stored::ConsumerGroupRegularExpression(
+            OffsetsTopicRecord::ConsumerGroupRegularExpression(
                 ConsumerGroupRegularExpressionKey::default()
                     .with_group_id(group)
                     .with_regular_expression(wire(regex)),
@@ -78,9 +78,9 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encode
 }
 
 /// Returns `None` for records of other types. `raw` is the encoded value.
-pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
+pub(super) fn decode(stored: &OffsetsTopicRecord, raw: Option<&[u8]>) -> Option<Record> {
     let (group, record) = match stored {
-        Stored::ConsumerGroupMetadata(key, value) => {
+        OffsetsTopicRecord::ConsumerGroupMetadata(key, value) => {
             let epoch = value.as_ref().map(|it| GroupEpoch {
                 epoch: it.epoch,
                 topics_hash: it.metadata_hash,
@@ -88,18 +88,18 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
             });
             (&key.group_id, ModernRecord::Epoch(epoch))
         }
-        Stored::ConsumerGroupTargetAssignmentMetadata(key, value) => {
+        OffsetsTopicRecord::ConsumerGroupTargetAssignmentMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| TargetEpoch {
                 epoch: it.assignment_epoch,
                 computed_at_ms: it.assignment_timestamp,
             });
             (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
-        Stored::ConsumerGroupMemberMetadata(key, value) => (
+        OffsetsTopicRecord::ConsumerGroupMemberMetadata(key, value) => (
             &key.group_id,
             ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
         ),
-        Stored::ConsumerGroupTargetAssignmentMember(key, value) => {
+        OffsetsTopicRecord::ConsumerGroupTargetAssignmentMember(key, value) => {
             let tps = value.as_ref().map(|value| {
                 let topics = value.topic_partitions.iter();
                 Arc::new(
@@ -108,11 +108,11 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
             });
             (&key.group_id, ModernRecord::Target(text(&key.member_id), tps))
         }
-        Stored::ConsumerGroupCurrentMemberAssignment(key, value) => (
+        OffsetsTopicRecord::ConsumerGroupCurrentMemberAssignment(key, value) => (
             &key.group_id,
             ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
         ),
-        Stored::ConsumerGroupRegularExpression(key, value) => {
+        OffsetsTopicRecord::ConsumerGroupRegularExpression(key, value) => {
             let resolved = value.as_ref().map(|it| ResolvedRegex {
                 topics: it.topics.iter().map(text).collect(),
                 metadata_offset: it.version,
@@ -126,7 +126,7 @@ pub(super) fn decode(stored: &Stored, raw: Option<&[u8]>) -> Option<Record> {
                 )),
             )
         }
-        Stored::ConsumerGroupPartitionMetadata(key, _) => (
+        OffsetsTopicRecord::ConsumerGroupPartitionMetadata(key, _) => (
             &key.group_id,
             ModernRecord::Specific(ConsumerGroupRecord::LegacyPartitionMetadata(
                 raw.map(Bytes::copy_from_slice),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_codec::{
     StrBytes,
     persisted::offsets::{
-        Record as Stored,
+        Record as OffsetsTopicRecord,
         share_group_current_member_assignment_value::TopicPartitions,
         share_group_state_partition_metadata_value::{TopicInfo, TopicPartitionsInfo},
         share_group_target_assignment_member_value::TopicPartition,
@@ -27,13 +27,13 @@ use crate::{
 
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
     let stored = match record {
-        ModernRecord::Epoch(value) => Stored::ShareGroupMetadata(
+        ModernRecord::Epoch(value) => OffsetsTopicRecord::ShareGroupMetadata(
             ShareGroupMetadataKey::default().with_group_id(group),
             (value.as_ref()).map(|it| {
                 ShareGroupMetadataValue::default().with_epoch(it.epoch).with_metadata_hash(it.topics_hash)
             }),
         ),
-        ModernRecord::TargetEpoch(value) => Stored::ShareGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => OffsetsTopicRecord::ShareGroupTargetAssignmentMetadata(
             ShareGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 ShareGroupTargetAssignmentMetadataValue::default()
@@ -41,11 +41,11 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        ModernRecord::Member(id, value) => Stored::ShareGroupMemberMetadata(
+        ModernRecord::Member(id, value) => OffsetsTopicRecord::ShareGroupMemberMetadata(
             ShareGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        ModernRecord::Target(id, value) => Stored::ShareGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => OffsetsTopicRecord::ShareGroupTargetAssignmentMember(
             ShareGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_ref().map(|tps| {
                 let topics = by_topic(tps.iter()).into_iter();
@@ -54,11 +54,11 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
                 ShareGroupTargetAssignmentMemberValue::default().with_topic_partitions(topics.collect())
             }),
         ),
-        ModernRecord::Current(id, value) => Stored::ShareGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => OffsetsTopicRecord::ShareGroupCurrentMemberAssignment(
             ShareGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        ModernRecord::Specific(value) => Stored::ShareGroupStatePartitionMetadata(
+        ModernRecord::Specific(value) => OffsetsTopicRecord::ShareGroupStatePartitionMetadata(
             ShareGroupStatePartitionMetadataKey::default().with_group_id(group),
             value.as_deref().map(encode_partitions),
         ),
@@ -67,9 +67,9 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
 }
 
 /// Returns `None` for records of other types.
-pub(super) fn decode(stored: &Stored) -> Option<Record> {
+pub(super) fn decode(stored: &OffsetsTopicRecord) -> Option<Record> {
     let (group, record): (_, ModernRecord<Share>) = match stored {
-        Stored::ShareGroupMetadata(key, value) => {
+        OffsetsTopicRecord::ShareGroupMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| GroupEpoch {
                 epoch: it.epoch,
                 topics_hash: it.metadata_hash,
@@ -77,18 +77,18 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
             });
             (&key.group_id, ModernRecord::Epoch(epoch))
         }
-        Stored::ShareGroupTargetAssignmentMetadata(key, value) => {
+        OffsetsTopicRecord::ShareGroupTargetAssignmentMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| TargetEpoch {
                 epoch: it.assignment_epoch,
                 computed_at_ms: it.assignment_timestamp,
             });
             (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
-        Stored::ShareGroupMemberMetadata(key, value) => (
+        OffsetsTopicRecord::ShareGroupMemberMetadata(key, value) => (
             &key.group_id,
             ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
         ),
-        Stored::ShareGroupTargetAssignmentMember(key, value) => {
+        OffsetsTopicRecord::ShareGroupTargetAssignmentMember(key, value) => {
             let target = value.as_ref().map(|value| {
                 Arc::new(
                     value.topic_partitions.iter().flat_map(|it| tps(it.topic_id, &it.partitions)).collect(),
@@ -96,11 +96,11 @@ pub(super) fn decode(stored: &Stored) -> Option<Record> {
             });
             (&key.group_id, ModernRecord::Target(text(&key.member_id), target))
         }
-        Stored::ShareGroupCurrentMemberAssignment(key, value) => (
+        OffsetsTopicRecord::ShareGroupCurrentMemberAssignment(key, value) => (
             &key.group_id,
             ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
         ),
-        Stored::ShareGroupStatePartitionMetadata(key, value) => {
+        OffsetsTopicRecord::ShareGroupStatePartitionMetadata(key, value) => {
             (&key.group_id, ModernRecord::Specific(value.as_ref().map(decode_partitions).map(Arc::new)))
         }
         _ => return None,

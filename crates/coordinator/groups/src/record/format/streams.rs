@@ -8,7 +8,7 @@ use std::{
 use ottla_codec::{
     StrBytes,
     persisted::offsets::{
-        Record as Stored, streams_group_current_member_assignment_value::TaskIds,
+        Record as OffsetsTopicRecord, streams_group_current_member_assignment_value::TaskIds,
         streams_group_member_metadata_value as member, streams_group_metadata_value::LastAssignmentConfig,
         streams_group_target_assignment_member_value as target, streams_group_topology_value as topology, *,
     },
@@ -36,11 +36,11 @@ const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Streams>) -> Encoded {
     let stored = match record {
-        ModernRecord::Epoch(value) => Stored::StreamsGroupMetadata(
+        ModernRecord::Epoch(value) => OffsetsTopicRecord::StreamsGroupMetadata(
             StreamsGroupMetadataKey::default().with_group_id(group),
             value.as_ref().map(encode_epoch),
         ),
-        ModernRecord::TargetEpoch(value) => Stored::StreamsGroupTargetAssignmentMetadata(
+        ModernRecord::TargetEpoch(value) => OffsetsTopicRecord::StreamsGroupTargetAssignmentMetadata(
             StreamsGroupTargetAssignmentMetadataKey::default().with_group_id(group),
             value.map(|it| {
                 StreamsGroupTargetAssignmentMetadataValue::default()
@@ -48,19 +48,19 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Streams>) -> Encoded
                     .with_assignment_timestamp(it.computed_at_ms)
             }),
         ),
-        ModernRecord::Member(id, value) => Stored::StreamsGroupMemberMetadata(
+        ModernRecord::Member(id, value) => OffsetsTopicRecord::StreamsGroupMemberMetadata(
             StreamsGroupMemberMetadataKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_member),
         ),
-        ModernRecord::Target(id, value) => Stored::StreamsGroupTargetAssignmentMember(
+        ModernRecord::Target(id, value) => OffsetsTopicRecord::StreamsGroupTargetAssignmentMember(
             StreamsGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_target),
         ),
-        ModernRecord::Current(id, value) => Stored::StreamsGroupCurrentMemberAssignment(
+        ModernRecord::Current(id, value) => OffsetsTopicRecord::StreamsGroupCurrentMemberAssignment(
             StreamsGroupCurrentMemberAssignmentKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_deref().map(encode_current),
         ),
-        ModernRecord::Specific(value) => Stored::StreamsGroupTopology(
+        ModernRecord::Specific(value) => OffsetsTopicRecord::StreamsGroupTopology(
             StreamsGroupTopologyKey::default().with_group_id(group),
             value.as_deref().map(encode_topology),
         ),
@@ -69,31 +69,31 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Streams>) -> Encoded
 }
 
 /// Returns `None` for records of other types.
-pub(super) fn decode(stored: &Stored) -> Option<Record> {
+pub(super) fn decode(stored: &OffsetsTopicRecord) -> Option<Record> {
     let (group, record) = match stored {
-        Stored::StreamsGroupMetadata(key, value) => {
+        OffsetsTopicRecord::StreamsGroupMetadata(key, value) => {
             (&key.group_id, ModernRecord::Epoch(value.as_ref().map(decode_epoch)))
         }
-        Stored::StreamsGroupTargetAssignmentMetadata(key, value) => {
+        OffsetsTopicRecord::StreamsGroupTargetAssignmentMetadata(key, value) => {
             let epoch = (value.as_ref()).map(|it| TargetEpoch {
                 epoch: it.assignment_epoch,
                 computed_at_ms: it.assignment_timestamp,
             });
             (&key.group_id, ModernRecord::TargetEpoch(epoch))
         }
-        Stored::StreamsGroupMemberMetadata(key, value) => (
+        OffsetsTopicRecord::StreamsGroupMemberMetadata(key, value) => (
             &key.group_id,
             ModernRecord::Member(text(&key.member_id), value.as_ref().map(decode_member).map(Arc::new)),
         ),
-        Stored::StreamsGroupTargetAssignmentMember(key, value) => (
+        OffsetsTopicRecord::StreamsGroupTargetAssignmentMember(key, value) => (
             &key.group_id,
             ModernRecord::Target(text(&key.member_id), value.as_ref().map(decode_target).map(Arc::new)),
         ),
-        Stored::StreamsGroupCurrentMemberAssignment(key, value) => (
+        OffsetsTopicRecord::StreamsGroupCurrentMemberAssignment(key, value) => (
             &key.group_id,
             ModernRecord::Current(text(&key.member_id), value.as_ref().map(decode_current).map(Arc::new)),
         ),
-        Stored::StreamsGroupTopology(key, value) => {
+        OffsetsTopicRecord::StreamsGroupTopology(key, value) => {
             (&key.group_id, ModernRecord::Specific(value.as_ref().map(decode_topology).map(Arc::new)))
         }
         _ => return None,

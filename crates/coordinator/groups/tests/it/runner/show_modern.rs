@@ -15,7 +15,7 @@ use ottla_types::{ApiError, TopicId, TopicPartitionId};
 pub(super) trait Show: GroupKind {
     fn item(unit: &Self::Assignable, image: &Image) -> String;
     fn details(details: &Self::Details) -> String;
-    fn own(own: &Self::Own) -> String;
+    fn own(own: &Self::SpecificRecord) -> String;
 }
 
 fn joined<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
@@ -61,7 +61,7 @@ impl Show for Streams {
         format!("process={}{}", it.process_id, optional("host", it.endpoint.as_ref().map(|it| &it.host)))
     }
 
-    fn own(own: &Self::Own) -> String {
+    fn own(own: &Self::SpecificRecord) -> String {
         format!("topology{}", optional("epoch", own.as_ref().map(|it| it.epoch)))
     }
 }
@@ -75,7 +75,7 @@ impl Show for Share {
         format!("topics={}", joined(it.iter()))
     }
 
-    fn own(own: &Self::Own) -> String {
+    fn own(own: &Self::SpecificRecord) -> String {
         let Some(it) = own else { return "partitions".to_owned() };
         let lists = [
             ("initializing", state_topics(&it.initializing)),

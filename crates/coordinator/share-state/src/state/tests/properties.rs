@@ -6,7 +6,7 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// The partition, the start, and whether the epoch is a new one.
+    /// The partition, the start offset, and whether the epoch is a new one.
     Initialize(i32, Offset, bool),
     Write(i32, Offset, Vec<StateBatch>),
     Delete(i32),

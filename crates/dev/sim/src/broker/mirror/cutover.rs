@@ -1,4 +1,4 @@
-//! The steps of a mirror's cutover. Simulates `switch.rs` of `ottla-mirror-manager`.
+//! The steps of a mirror's cutover. Simulates `cutover.rs` of `ottla-mirror-manager`.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use ottla_types::{MirrorState, TopicPartitionId};
 
 use super::{Broker, BrokerHandle, RETRY_MS};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::REQUEST_TIMEOUT_MS,
     env::Env,
     message::Message,
@@ -50,7 +50,8 @@ impl BrokerHandle {
         for (topic, epoch) in shortened {
             self.ask_controller(alteration(MirrorChange::Cancel(topic, epoch))).await;
         }
-        let mut ended = SealedTopics::of(topics, &self.ask_brokers(&Action::EndCopy(intact)).await);
+        let mut ended =
+            SealedTopics::of(topics, &self.ask_brokers(&Action::WriteCutoverMarkers(intact)).await);
         if ended.ready.is_empty() {
             return;
         }
@@ -155,7 +156,7 @@ impl Broker {
         let name = names.get(&*self.image.topic_by_id(tp.topic)?.name)?;
         let copy = MirroredTopic::find(&self.image, MIRROR, name)?;
         let old_ids = stored::old_producer_ids(&self.image);
-        let old_ids = if env.has_bug(PlantedFault::KeepCopiedProducers) { 0 } else { old_ids };
+        let old_ids = if env.has_bug(InjectedBug::KeepCopiedProducers) { 0 } else { old_ids };
         let (replica, log) = if env.hangs { None } else { self.replica(tp) }?;
         if copy.lacks_drained(tp.partition, log.end()) {
             return None;

@@ -12,7 +12,7 @@ use ottla_types::{ErrorCode, LeaderEpoch, MirrorState, Offset, TopicPartitionId}
 
 use super::{Broker, BrokerHandle, RETRY_MS, unanswered};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     env::{Addr, Env},
     log::{Batch, Log},
     message::{FetchPartition, FetchedPartition, Message, Reader, short_name},
@@ -119,7 +119,7 @@ impl BrokerHandle {
             let (_, log) = broker.replica(job.tp).ok_or_else(out_of_date)?;
             let header =
                 |batch: &Batch| ottla_records::Batch::parse(&encode(batch), 0).expect("it is whole").header;
-            if env.has_bug(PlantedFault::SkipComparison) {
+            if env.has_bug(InjectedBug::SkipComparison) {
                 let source = SourceLog { start, end, epoch_end: ottla_storage_core::EpochEnd::UNKNOWN };
                 return Cursor::align(job.terms, &local, &source, &|_| Ok(None));
             }
@@ -197,7 +197,7 @@ impl Broker {
     /// Removes the records that the source lacks, if the operator has agreed. Returns the remaining problem.
     fn truncate_if_allowed(&mut self, env: &mut Env<'_>, job: Job, problem: MirrorProblem) -> MirrorProblem {
         let Some(truncated_range) = problem.truncatable_range() else { return problem };
-        let consent = if env.has_bug(PlantedFault::AssumeConsent) {
+        let consent = if env.has_bug(InjectedBug::AssumeConsent) {
             problem.consent_to_truncate()
         } else {
             job.terms.consent

@@ -14,7 +14,7 @@ use ottla_types::{ErrorCode, MirrorState, OFFSETS_TOPIC, Offset, TopicPartition,
 
 use super::{BrokerHandle, RETRY_MS};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::REQUEST_TIMEOUT_MS,
     client::{COPIERS, INPUT},
     message::Message,
@@ -96,9 +96,9 @@ impl BrokerHandle {
         let logs = self.ask_brokers(&Action::Describe).await;
         let Some(copy) = self.copied_input().await else { return Some(Vec::new()) };
         let (mut status, mut partitions) = clamp(&offsets, &logs);
-        match self.with(|_, env| env.fault).await {
-            Some(PlantedFault::SkipOffsets) => partitions.clear(),
-            Some(PlantedFault::KeepHighOffsets) => partitions.iter_mut().for_each(|it| it.offset += 20),
+        match self.with(|_, env| env.bug).await {
+            Some(InjectedBug::SkipOffsets) => partitions.clear(),
+            Some(InjectedBug::KeepHighOffsets) => partitions.iter_mut().for_each(|it| it.offset += 20),
             _ => {}
         }
         let commit = OffsetCommit {
@@ -130,7 +130,7 @@ impl BrokerHandle {
     /// change.
     pub(super) async fn lower_offsets(&self, ends: &[(String, i32, Offset)]) -> Status {
         let mut report = self.logs().await;
-        let skips = self.with(|_, env| env.has_bug(PlantedFault::KeepHighOffsets)).await;
+        let skips = self.with(|_, env| env.has_bug(InjectedBug::KeepHighOffsets)).await;
         let is_lowered = |name| !skips && report.topics.get(name).is_some_and(|it| it.state().is_read_only());
         let ends = ends.iter().filter(|(name, ..)| is_lowered(name));
         let ends = ends.map(|(name, index, end)| (TopicPartition::new(name.as_str(), *index), *end));

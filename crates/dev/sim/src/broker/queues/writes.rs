@@ -11,7 +11,7 @@ use ottla_types::{ErrorCode, Millis, NO_LEADER, Offset, TopicPartitionId};
 
 use super::{Queue, answer, history};
 use crate::{
-    PlantedFault,
+    InjectedBug,
     broker::share_states::StateStore,
     env::Env,
     log::Payload,
@@ -42,7 +42,7 @@ impl Queue {
 
     /// Handles the result of a state write. Returns false if the share partition must be reloaded.
     pub(super) fn written(&mut self, env: &mut Env<'_>, result: Result<(), ErrorCode>) -> bool {
-        let result = if env.has_bug(PlantedFault::IgnoreFailedWrite) { Ok(()) } else { result };
+        let result = if env.has_bug(InjectedBug::IgnoreFailedWrite) { Ok(()) } else { result };
         let Some(core) = &mut self.core else { return false };
         core.written(result.is_ok());
         let start = core.stored_start();
@@ -67,7 +67,7 @@ impl Queue {
         if letters.is_empty() {
             return;
         }
-        if env.has_bug(PlantedFault::FinishBeforeDeadLetter) {
+        if env.has_bug(InjectedBug::FinishBeforeDeadLetter) {
             core.archive(&letters, Offset::MAX);
         }
         let id = env.id();

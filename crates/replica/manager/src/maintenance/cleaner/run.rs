@@ -369,7 +369,7 @@ impl CleanerRun<'_> {
 }
 
 impl IoThrottle for CleanerRun<'_> {
-    type End = AbortReason;
+    type Error = AbortReason;
 
     fn next_bytes(&self) -> usize {
         if let Some(bytes) = self.log.place.dir.storage.background().step_bytes()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_metrics::Flow;
+use ottla_metrics::TopicCounter;
 use ottla_records::{BatchError, StampedBatch, batches_lenient};
 use ottla_replica_core::{Effects, Event, fetcher::LogPosition};
 use ottla_storage::{Log, StorageError};
@@ -202,7 +202,7 @@ impl Replica {
         })?;
         self.wake(wakeup);
         self.location().dir.agenda.appended(bytes);
-        self.traffic.add(Flow::ReplicationBytesIn, bytes);
+        self.traffic.add(TopicCounter::ReplicationBytesIn, bytes);
         match result? {
             // The new log start offset could not be stored. Without a retry, the replica would never get in
             // sync.

@@ -99,8 +99,8 @@ impl Replica {
         });
     }
 
-    /// Truncates the log at `offset`, which must not be [settled](Self::is_unsafe_to_truncate). Returns the directory in
-    /// which the removed segments are preserved.
+    /// Truncates the log at `offset`, which must not be [settled](Self::is_unsafe_to_truncate). Returns the
+    /// directory in which the removed segments are preserved.
     ///
     /// # Errors
     /// [`MirrorWriteError`].
@@ -140,8 +140,8 @@ impl Replica {
         self.settings.load().cleanup_compact && (is_sealed || has_copies)
     }
 
-    /// Writes all [`next_cutover_markers`](ottla_replica_core::Partition::next_cutover_markers). Passes the first offset and
-    /// the producer of each aborted transaction to `aborted`.
+    /// Writes all [`next_cutover_markers`](ottla_replica_core::Partition::next_cutover_markers). Passes the
+    /// first offset and the producer of each aborted transaction to `aborted`.
     ///
     /// # Errors
     /// [`MirrorWriteError`].
@@ -191,8 +191,8 @@ impl Replica {
         self.write_cutover_markers(cutover.old_producer_id_limit, &mut aborted).is_ok()
     }
 
-    /// Returns two [`PendingAck`]s, which are ready when all in-sync replicas have the whole log and when this
-    /// leader has synced it. `None` if this broker does not lead in `epoch`, or if a follower has not
+    /// Returns two [`PendingAck`]s, which are ready when all in-sync replicas have the whole log and when
+    /// this leader has synced it. `None` if this broker does not lead in `epoch`, or if a follower has not
     /// confirmed the high watermark yet.
     #[must_use]
     pub fn make_mirrored_log_durable(&self, epoch: LeaderEpoch) -> Option<[PendingAck; 2]> {

@@ -59,8 +59,8 @@ impl Replica {
         Some(Verification { replica: Arc::clone(self), producer, epoch, number })
     }
 
-    /// Writes the marker that ends a transaction. The [`PendingAck`] is ready when all in-sync replicas have it.
-    /// `transaction_version` is the transaction's `transaction.version`.
+    /// Writes the marker that ends a transaction. The [`PendingAck`] is ready when all in-sync replicas have
+    /// it. `transaction_version` is the transaction's `transaction.version`.
     ///
     /// # Errors
     /// - `INVALID_PRODUCER_EPOCH` if the transaction has ended before

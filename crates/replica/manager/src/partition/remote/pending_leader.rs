@@ -22,8 +22,8 @@ use crate::{DiskState, Replica, partition::ReplicaState};
 /// The outcome for a transaction that is still open after the last uploaded segment.
 const ABORT: TransactionEnd = TransactionEnd { marker: TransactionOutcome::Abort, coordinator_epoch: 0 };
 
-/// A pending leader: an elected replica that does not serve yet. [`release`](crate::ReplicaManager::release)
-/// lets it lead.
+/// A pending leader: an elected replica that does not serve yet.
+/// [`activate_pending_leader`](crate::ReplicaManager::activate_pending_leader) lets it lead.
 #[derive(Clone, Debug)]
 pub struct PendingLeader {
     /// The replica.
@@ -100,9 +100,9 @@ impl PendingLeader {
         changed.is_some() && self.replica.sync_log_start()
     }
 
-    /// Prepends the remote prefix `head` and the placeholder batches from [`placeholder_batches`] to the local log. Blocks
-    /// on the disk. `None` if the replica is no longer pending, the local log start offset has moved, or the
-    /// disk fails.
+    /// Prepends the remote prefix `head` and the placeholder batches from [`placeholder_batches`] to the
+    /// local log. Blocks on the disk. `None` if the replica is no longer pending, the local log start offset
+    /// has moved, or the disk fails.
     #[must_use]
     pub fn attach_head(&self, head: &RemotePrefix, placeholder_batches: &[StampedBatch]) -> Option<()> {
         let end = placeholder_batches.last().map_or(head.local_start, |last| last.header.next_offset());

@@ -141,7 +141,7 @@ impl Replica {
 struct UnthrottledReads;
 
 impl IoThrottle for UnthrottledReads {
-    type End = StorageError;
+    type Error = StorageError;
 
     fn next_bytes(&self) -> usize {
         STEP_BYTES

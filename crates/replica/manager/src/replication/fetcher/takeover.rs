@@ -1,8 +1,9 @@
 //! Lets the watchdog replace a fetcher task that is blocked on a stalled disk.
 //!
 //! A fetcher serves partitions in several log directories, so one blocked call would stop all of them, and
-//! that call cannot be canceled. The task therefore records in a [`TaskDiskUse`] which directory it is using. The
-//! watchdog can mark that task as replaced and start a new one, and the old task exits when its call returns.
+//! that call cannot be canceled. The task therefore records in a [`TaskDiskUse`] which directory it is using.
+//! The watchdog can mark that task as replaced and start a new one, and the old task exits when its call
+//! returns.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

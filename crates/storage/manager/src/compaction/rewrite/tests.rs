@@ -15,7 +15,7 @@ use crate::{CollectingLoader, DirOptions, Log, LogConfig, LogDir, MetaProperties
 struct NoPauses;
 
 impl IoThrottle for NoPauses {
-    type End = StorageError;
+    type Error = StorageError;
 
     fn next_bytes(&self) -> usize {
         1 << 20

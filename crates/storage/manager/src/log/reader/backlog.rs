@@ -27,8 +27,9 @@ const LOAD_STEP: u64 = 128 << 10;
 pub struct BacklogRead {
     /// Keep this value until the batches are sent.
     pub lease: Arc<Lease>,
-    /// Duration of the transfer, for [`BackgroundThrottle::pause_after`](crate::BackgroundThrottle::pause_after). `None` if
-    /// the page cache had all bytes.
+    /// Duration of the transfer, for
+    /// [`BackgroundThrottle::pause_after`](crate::BackgroundThrottle::pause_after). `None` if the page cache
+    /// had all bytes.
     pub busy: Option<Duration>,
 }
 

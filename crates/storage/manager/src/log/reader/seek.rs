@@ -47,8 +47,9 @@ impl LogReader {
     /// unless `at_least_one_batch` is set.
     ///
     /// # Errors
-    /// [`ReadError::OutOfRange`] if `from` is below the log start or beyond the log end; [`ReadError::StorageError`]
-    /// if the disk fails or the first batch is corrupt. If a later batch is corrupt, the read ends before it.
+    /// [`ReadError::OutOfRange`] if `from` is below the log start or beyond the log end;
+    /// [`ReadError::StorageError`] if the disk fails or the first batch is corrupt. If a later batch is
+    /// corrupt, the read ends before it.
     pub fn read(
         &self,
         from: Offset,
@@ -154,7 +155,7 @@ impl LogReader {
         if found.offset >= args.upper_bound {
             return Ok(LogSlice::default());
         }
-        self.note_miss(&found);
+        self.record_cache_miss(&found);
         if args.max_bytes == 0 && !args.at_least_one_batch {
             return Ok(LogSlice::default());
         }
@@ -187,7 +188,7 @@ impl LogReader {
 
     /// Counts a read from the active segment's file as a cache miss, because a larger tail cache could have
     /// served it.
-    fn note_miss(&self, found: &BatchLocation) {
+    fn record_cache_miss(&self, found: &BatchLocation) {
         let state = self.state.read();
         if Arc::ptr_eq(&state.active().handle, &found.view.handle) {
             self.shared.tail.demand.missed(state.active().size.saturating_sub(found.position));

@@ -71,7 +71,8 @@ impl LogSlice {
 }
 
 impl LogReader {
-    /// Returns the headers of the batches of a [`SliceChunk::File`]. The list ends early if the log was truncated.
+    /// Returns the headers of the batches of a [`SliceChunk::File`]. The list ends early if the log was
+    /// truncated.
     ///
     /// # Errors
     /// [`StorageError`] if the disk fails.

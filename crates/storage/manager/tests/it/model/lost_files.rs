@@ -15,8 +15,8 @@ use crate::support::{self, contents};
 
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    /// Each round stops the log, changes files, and opens the log again. The flag is true if the stop is a
-    /// kill.
+    /// Each round stops the log, changes files, and opens the log again. The flag is true if it is stopped by
+    /// a kill.
     rounds: Vec<(bool, Vec<Change>)>,
     /// True if the operator accepts the loss in the end. Otherwise all files are restored.
     gives_up: bool,

@@ -23,23 +23,23 @@ const PAGE: usize = 4096;
 
 /// How the frames are written.
 #[derive(Clone, Copy)]
-pub enum Way {
+pub enum WriteMode {
     Buffered,
     /// O_DIRECT from the receive buffer. No broker can do this, because record batches are not aligned.
     Direct,
     /// Buffered writes that overwrite existing blocks of a file. A log, in contrast, always writes new
     /// blocks.
-    Over,
+    Overwrite,
     /// As `Buffered`, with an fdatasync after each frame. This is the cost of acks=all with one frame at a
     /// time.
     Synced,
 }
 
-impl Way {
+impl WriteMode {
     pub const ALL: [(&str, Self); 4] = [
         ("buffered", Self::Buffered),
         ("O_DIRECT without a copy", Self::Direct),
-        ("buffered over written blocks", Self::Over),
+        ("buffered over written blocks", Self::Overwrite),
         ("buffered, fdatasync", Self::Synced),
     ];
 
@@ -50,7 +50,7 @@ impl Way {
             options.custom_flags(OFlags::DIRECT.bits().cast_signed());
         }
         let file = options.open(path)?;
-        if matches!(self, Self::Over) {
+        if matches!(self, Self::Overwrite) {
             let zeros = vec![0; FRAME];
             (0..TOTAL / FRAME).try_for_each(|n| file.write_all_at(&zeros, (n * FRAME) as u64))?;
             file.sync_all()?;
@@ -70,8 +70,8 @@ impl Way {
 
 /// Measures a thread that receives frames of 1 MiB over loopback, checks their CRC and writes them. Returns
 /// the thread's CPU seconds per GB.
-pub fn produce(way: Way, path: &Path) -> Result<f64> {
-    let file = way.open(path)?;
+pub fn produce(mode: WriteMode, path: &Path) -> Result<f64> {
+    let file = mode.open(path)?;
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let addr = listener.local_addr()?;
     let sender = std::thread::spawn(move || -> Result<()> {
@@ -90,7 +90,7 @@ pub fn produce(way: Way, path: &Path) -> Result<f64> {
         let frame = &mut buffer[aligned..aligned + FRAME];
         stream.read_exact(frame)?;
         black_box(crc32c::crc32c(frame));
-        way.write(&file, frame, (n * FRAME) as u64)?;
+        mode.write(&file, frame, (n * FRAME) as u64)?;
     }
     let used = thread_cpu() - before;
     sender.join().expect("the sender does not panic")?;
