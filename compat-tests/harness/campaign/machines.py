@@ -8,10 +8,10 @@ from harness import settings
 from harness.campaign.operations import INTERNAL_PARTITIONS
 from harness.campaign.plan import Plan
 from harness.checks import metrics
+from harness.disks.bit_rot import COMPACTING
 from harness.disks.client import Client
 from harness.disks.disk import Disk
 from harness.disks.machines import QUICK, Machines
-from harness.disks.bit_rot import COMPACTING
 from harness.nodes import retention
 from harness.nodes.cluster import HTTP_PORT, Node, parse_layout
 from harness.nodes.network import Network

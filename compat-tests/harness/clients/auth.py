@@ -73,9 +73,16 @@ class Librdkafka(RealClient):
     def config(self) -> dict:
         credentials = self.credentials
         tls = certificates.librdkafka(credentials.ca, credentials.certificate) if credentials.ca else {}
-        own = sasl.librdkafka(credentials.mechanism, credentials.user, credentials.secret) if credentials.mechanism else {}
+        own = (
+            sasl.librdkafka(credentials.mechanism, credentials.user, credentials.secret)
+            if credentials.mechanism
+            else {}
+        )
         if credentials.mechanism == "OAUTHBEARER":
-            own = {"sasl.mechanism": credentials.mechanism, "oauth_cb": lambda _: (credentials.secret, time.time() + 3600)}
+            own = {
+                "sasl.mechanism": credentials.mechanism,
+                "oauth_cb": lambda _: (credentials.secret, time.time() + 3600),
+            }
         if credentials.kdc:
             own = {
                 "sasl.mechanism": credentials.mechanism,
@@ -83,7 +90,13 @@ class Librdkafka(RealClient):
                 "sasl.kerberos.keytab": credentials.kdc.keytab(credentials.user),
                 "sasl.kerberos.principal": f"{credentials.user}@{REALM}",
             }
-        return {"bootstrap.servers": self.bootstrap, **rdkafka.QUICK, **tls, **own, "security.protocol": credentials.protocol}
+        return {
+            "bootstrap.servers": self.bootstrap,
+            **rdkafka.QUICK,
+            **tls,
+            **own,
+            "security.protocol": credentials.protocol,
+        }
 
     def exchange(self, topic: str) -> None:
         producer, reports = Producer(self.config()), rdkafka.Deliveries()
@@ -200,7 +213,10 @@ class KafkaPython(RealClient):
         if credentials.ca:
             config["ssl_cafile"] = str(credentials.ca.certificate)
         if credentials.certificate:
-            config |= {"ssl_certfile": str(credentials.certificate.certificate), "ssl_keyfile": str(credentials.certificate.key)}
+            config |= {
+                "ssl_certfile": str(credentials.certificate.certificate),
+                "ssl_keyfile": str(credentials.certificate.key),
+            }
         if credentials.mechanism:
             config |= {
                 "sasl_mechanism": credentials.mechanism,
@@ -258,7 +274,11 @@ class Kafkajs(RealClient):
             "NODE_NO_WARNINGS": "1",
         }
         if credentials.ca:
-            own = {"cert": credentials.certificate.certificate, "key": credentials.certificate.key} if credentials.certificate else {}
+            own = (
+                {"cert": credentials.certificate.certificate, "key": credentials.certificate.key}
+                if credentials.certificate
+                else {}
+            )
             files = {"ca": credentials.ca.certificate, **own}
             environment["KAFKAJS_SSL"] = json.dumps({key: path.read_text() for key, path in files.items()})
         if credentials.mechanism:

@@ -62,7 +62,9 @@ def write(connection: Connection, kind: str, target: str) -> None:
     (number, compress), value, empty = KINDS[kind]
     sized = lambda data: varint(len(data)) + data
     error_headers = {"topic": target, "partition": "0", "offset": "0", "group": kind}
-    named = b"".join(sized(f"__dlq.errors.{key}".encode()) + sized(text.encode()) for key, text in error_headers.items())
+    named = b"".join(
+        sized(f"__dlq.errors.{key}".encode()) + sized(text.encode()) for key, text in error_headers.items()
+    )
     record = bytes(3) + varint(-1) + sized(value()) + varint(empty + len(error_headers)) + bytes(2 * empty) + named
     batch = resealed(build_batch([b""], attributes=number)[:61] + compress(sized(record)))
     creation = requests.create_topic(4, kind, [[1]])

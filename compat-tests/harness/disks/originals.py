@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from harness.checks.replicas import partition_bytes
-from harness.disks import checks, bit_rot
+from harness.disks import bit_rot, checks
 from harness.disks.client import OFFSET_OUT_OF_RANGE, RETRIABLE, TRANSACTION, Client
 from harness.disks.logs import CONTROL, TRANSACTIONAL, Partition, records
 from harness.disks.machines import Machines

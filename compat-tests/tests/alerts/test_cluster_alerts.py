@@ -4,8 +4,8 @@ import pytest
 
 from harness import tiering
 from harness.checks.prometheus import Prometheus
-from harness.disks.client import Client
 from harness.disks.bit_rot import CorruptibleMachines
+from harness.disks.client import Client
 from harness.nodes import view
 
 pytestmark = [

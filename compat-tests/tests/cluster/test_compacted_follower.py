@@ -1,7 +1,7 @@
 """A follower copies a compacted log with its gaps, and serves it as the leader."""
 
 from harness.clients.rdkafka import read_all
-from harness.nodes.compaction import BUSY, COMPACTED, compacted, record_fields, last_per_key, produce, record
+from harness.nodes.compaction import BUSY, COMPACTED, compacted, last_per_key, produce, record, record_fields
 from harness.nodes.view import partitions, until_whole
 from harness.topics import make_topic
 from harness.waiting import until

@@ -7,7 +7,7 @@ import pytest
 
 from harness import settings
 from harness.clients import rdkafka
-from harness.disks import logs, bit_rot
+from harness.disks import bit_rot, logs
 from harness.disks.client import GROUP, error_in
 from harness.disks.originals import PLAIN, Originals, offsets
 from harness.wire import requests
@@ -18,7 +18,9 @@ pytestmark = pytest.mark.only("ottla", reason="Kafka's storage tool has no such 
 @pytest.fixture
 def originals(tmp_path):
     """A running node with two partitions of two segments each."""
-    with bit_rot.CorruptibleMachines(tmp_path, "1", bit_rot.NO_SCRUB | {"offsets.topic.num.partitions": "1"}) as machines:
+    with bit_rot.CorruptibleMachines(
+        tmp_path, "1", bit_rot.NO_SCRUB | {"offsets.topic.num.partitions": "1"}
+    ) as machines:
         originals = Originals(machines)
         originals.write(originals.create(PLAIN, [[1], [1]]), 40)
         yield originals

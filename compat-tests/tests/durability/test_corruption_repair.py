@@ -6,7 +6,7 @@ from itertools import product
 import pytest
 
 from harness.checks.replicas import partition_bytes
-from harness.disks import consent, logs, bit_rot
+from harness.disks import bit_rot, consent, logs
 from harness.disks.client import GROUP
 from harness.disks.originals import COMPACTED, PLAIN, Originals
 from harness.nodes import acls, sasl
@@ -51,7 +51,7 @@ def test_leader_leaves_the_isr_and_is_repaired_when_a_read_fails(tmp_path):
         machines.until("the metric to return to 0", lambda: machines.metric(leader, "ottla_replicas_corrupt") == 0)
         for metric in ("ottla_log_dir_corruption_found_total", "ottla_log_dir_corruption_repaired_total"):
             assert [machines.metric(node, metric) for node in machines.brokers] == [len(partitions), 0, 0]
-        assert not bit_rot.lines(leader, "resyncs from its leader")
+        assert not bit_rot.lines(leader, "resyncs from")
         originals.client.insist((), "ElectLeaders", 1, {"ElectionType": 0, "TopicPartitions": None})
         machines.until("node 1 to lead again", lambda: {originals.leader(one) for one in partitions} == {1})
 

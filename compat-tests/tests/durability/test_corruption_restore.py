@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from harness import settings
-from harness.disks import logs, bit_rot
+from harness.disks import bit_rot, logs
 from harness.disks.originals import PLAIN, Originals
 from harness.nodes.broker import STARTED
 

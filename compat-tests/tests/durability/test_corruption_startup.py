@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from harness.clients import rdkafka
-from harness.disks import checks, consent, bit_rot
+from harness.disks import bit_rot, checks, consent
 from harness.disks.client import Client
 from harness.disks.originals import PLAIN, Originals
 from harness.wire import markers

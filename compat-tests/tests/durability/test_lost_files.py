@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness import balancing, settings
-from harness.disks import checks, consent, logs, bit_rot
+from harness.disks import bit_rot, checks, consent, logs
 from harness.disks.client import Client
 from harness.disks.numbers import FIVE_PER_SEGMENT
 from harness.wire.raw import build_batch

@@ -8,7 +8,7 @@ import pytest
 
 from harness.checks.commands import MAIN
 from harness.clients import rdkafka
-from harness.disks import checks, consent, bit_rot
+from harness.disks import bit_rot, checks, consent
 from harness.disks.client import Client
 from harness.nodes.compaction import cleaned_to
 from harness.settings import PATIENCE

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from harness.checks import metrics
-from harness.disks.page_cache import never_dropped, still_cached
 from harness.disks.bit_rot import NO_SCRUB
+from harness.disks.page_cache import never_dropped, still_cached
 from harness.disks.slow import CLOUD, SlowDisk
 from harness.nodes.broker import Broker
 from harness.ports import free_port

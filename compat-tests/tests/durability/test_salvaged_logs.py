@@ -3,7 +3,7 @@
 import pytest
 
 from harness.clients import rdkafka
-from harness.disks import checks, logs, bit_rot
+from harness.disks import bit_rot, checks, logs
 from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import view
 from harness.topics import reassign
@@ -66,7 +66,9 @@ def test_followers_take_the_gap_when_they_return(tmp_path, policy):
 @pytest.mark.parametrize("outcomes", [("abort", "commit"), ("commit", "abort")], ids=lambda it: it[0])
 def test_keeps_the_outcome_when_a_marker_is_in_the_gap(tmp_path, outcomes):
     internal = {"transaction.state.log.replication.factor": "1", "transaction.state.log.min.isr": "1"}
-    with bit_rot.CorruptibleMachines(tmp_path, "1+2", SETTINGS | internal | {"transaction.state.log.num.partitions": "1"}) as machines:
+    with bit_rot.CorruptibleMachines(
+        tmp_path, "1+2", SETTINGS | internal | {"transaction.state.log.num.partitions": "1"}
+    ) as machines:
         (elected, whole), numbers = machines.brokers, Numbers(machines, [2, 3], FIVE_PER_SEGMENT)
         producer = rdkafka.producer(elected.bootstrap, transactional_id="one")
         producer.init_transactions()

@@ -18,7 +18,9 @@ ONE_SEGMENT = 1
 @pytest.fixture
 def machines(tmp_path):
     """A stopped node with one log of ten segments. The scrub verifies such a small segment in one step."""
-    with bit_rot.CorruptibleMachines(tmp_path, "1", bit_rot.NO_SCRUB | {"log.initial.task.delay.ms": "100"}) as machines:
+    with bit_rot.CorruptibleMachines(
+        tmp_path, "1", bit_rot.NO_SCRUB | {"log.initial.task.delay.ms": "100"}
+    ) as machines:
         originals = Originals(machines, size=4000)
         originals.write(originals.create(PLAIN, [[1]], segment_bytes=20_000), 20)
         machines.terminate(machines.nodes[1])

@@ -73,9 +73,7 @@ def test_obeys_bitnamis_address_id_users_and_volume(container, volume):
     variables = bitnami_with("SASL_PLAINTEXT") | users | {"KAFKA_KRAFT_CLUSTER_ID": "chosen"}
     data = volume(owner=1001)
     node = container(variables, {"/bitnami/kafka": data}, user=1001).start("/opt/bitnami/scripts/kafka/run.sh")
-    auth = (
-        LIST + " -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username={} -X sasl.password={}"
-    )
+    auth = LIST + " -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username={} -X sasl.password={}"
     assert "broker 1 at kafka:9092" in node.run(auth.format("app", "example"))
     # Kafka 4 refuses the SCRAM of this old kcat.
     for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):

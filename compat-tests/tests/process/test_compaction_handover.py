@@ -5,7 +5,17 @@ import shutil
 import pytest
 
 from harness.clients.rdkafka import create_topic, producer, read_all, until_stable
-from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, record_fields, last_per_key, produce, record, start
+from harness.nodes.compaction import (
+    BUSY,
+    COMPACTED,
+    cleaned_to,
+    compacted,
+    last_per_key,
+    produce,
+    record,
+    record_fields,
+    start,
+)
 from harness.settings import PATIENCE
 from harness.waiting import until
 

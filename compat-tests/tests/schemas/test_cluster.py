@@ -112,7 +112,7 @@ def test_loads_again_when_the_log_has_lost_its_records(new_cluster):
     until("the error line", lambda: f"ERROR {TOPIC} has lost records" in other.log)
     api.register("found", record("Found"))
     assert api.get("/subjects") == ["found"]
-    assert "schema registry" not in controller.log, "only brokers have a registry"
+    assert "schema registry" not in controller.log.lower(), "only brokers have a registry"
 
 
 @pytest.mark.long

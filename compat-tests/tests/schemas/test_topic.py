@@ -30,7 +30,7 @@ def refusal(api: Api, subject: str = "refused") -> str | None:
 def test_keeps_ids_when_it_takes_over_another_registry(new_broker):
     broker = new_broker({"ottla.http.address": f"127.0.0.1:{free_port()}"}).start()
     assert TOPIC not in rdkafka.admin(broker.bootstrap).list_topics(timeout=settings.PATIENCE).topics
-    assert "schema registry" not in broker.log and "schemas" not in str(list(metrics.of(broker)))
+    assert "schema registry" not in broker.log.lower() and "schemas" not in str(list(metrics.of(broker)))
     rdkafka.create_topic(broker.bootstrap, TOPIC, config={"cleanup.policy": "compact"})
     noop = {"key": '{"keytype":"NOOP","magic":0}', "value": None}
     gone = stored("gone-value", 1, 90, "Gone")

@@ -6,7 +6,7 @@ import pytest
 
 from harness import settings
 from harness.clients import rdkafka
-from harness.clients.auth import Librdkafka, Credentials
+from harness.clients.auth import Credentials, Librdkafka
 from harness.nodes import sasl
 from harness.nodes.broker import STARTED
 from harness.waiting import until

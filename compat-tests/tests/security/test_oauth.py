@@ -12,7 +12,7 @@ from confluent_kafka.admin import AdminClient
 
 from harness import settings
 from harness.clients import rdkafka
-from harness.clients.auth import Librdkafka, Credentials
+from harness.clients.auth import Credentials, Librdkafka
 from harness.nodes import sasl
 from harness.nodes.identity import CLIENT, PACKAGE, Provider
 from harness.waiting import until

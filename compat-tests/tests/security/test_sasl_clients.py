@@ -13,8 +13,8 @@ import pytest
 
 from harness import settings
 from harness.clients import rdkafka
+from harness.clients.auth import Credentials, Java, Kafkajs, KafkaPython, Kcat, Librdkafka, RealClient
 from harness.clients.jvm import Jvm
-from harness.clients.auth import Java, Kafkajs, KafkaPython, Kcat, Librdkafka, Credentials, RealClient
 from harness.nodes import sasl
 from harness.nodes.acls import PROPERTIES
 from harness.nodes.certificates import CA, key_store
@@ -91,7 +91,10 @@ class Secured:
         auth["OAUTHBEARER"] = Credentials("OAUTHBEARER", secret=token), Credentials("OAUTHBEARER", secret=forged)
         # The wrong ticket comes from the same server, but is for another service.
         self.kdc.keytab("other/localhost")
-        auth["GSSAPI"] = Credentials("GSSAPI", user, kdc=self.kdc), Credentials("GSSAPI", user, kdc=self.kdc, service="other")
+        auth["GSSAPI"] = (
+            Credentials("GSSAPI", user, kdc=self.kdc),
+            Credentials("GSSAPI", user, kdc=self.kdc, service="other"),
+        )
         owner = Java(self.broker.secure_bootstrap, auth["PLAIN"][0], self.jvm)
         created = owner.run("DelegationTokenCommand", "--create", "--max-life-time-period", "-1").ok().out
         identifier, hmac = re.search(r"^(\S+)\s+(\S+==)\s+User:", created, re.MULTILINE).groups()
@@ -110,7 +113,9 @@ class Secured:
 
     def client(self, kind: type[RealClient], protocol: str, credentials: Credentials) -> RealClient:
         """Returns a client of the listener with this protocol."""
-        return kind(self.addresses[protocol], replace(credentials, ca=self.ca if protocol == "SASL_SSL" else None), self.jvm)
+        return kind(
+            self.addresses[protocol], replace(credentials, ca=self.ca if protocol == "SASL_SSL" else None), self.jvm
+        )
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ import pytest
 
 from harness import tiering
 from harness.checks import metrics
-from harness.disks import logs, bit_rot
+from harness.disks import bit_rot, logs
 from harness.disks.client import error_in
 from harness.nodes import view
 from harness.ports import free_port

@@ -167,5 +167,5 @@ def test_replaced_series_stays_only_when_it_is_newer(node, store):
     tiering.fill(node.start(), "table", 5, key=b"key")
     until("the deletion of series 1", lambda: not list(store.glob("ottla-logs/*/0/1.1.*")))
     restores.until_compacted_backed_up(node)
-    assert any(bit_rot.lines(node, "Old chunks", refusal) for refusal in refusals)
+    assert any(bit_rot.lines(node, "Cannot delete old chunks", refusal) for refusal in refusals)
     assert {path: path.read_bytes() for path in chunks} == before

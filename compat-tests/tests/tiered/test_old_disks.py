@@ -147,7 +147,7 @@ def test_starts_untiered_topic_when_the_store_is_silent(new_broker):
         tiering.fill(node, tiering.create(node, "local", {"remote.storage.enable": None}), 5)
         node.kill()
         assert tiering.fill(node.start(), "local", 5) == 10
-        assert bit_rot.lines(node, "WARN", "Untiered topics start without a check")
+        assert bit_rot.lines(node, "WARN", "Untiered topics start without checking")
 
 
 def test_stores_batch_when_producer_id_is_handed_out_again(node):

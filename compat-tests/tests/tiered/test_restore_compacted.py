@@ -9,7 +9,7 @@ from confluent_kafka import TopicPartition
 from harness import restores, tiering
 from harness.clients import rdkafka
 from harness.clients.applications import FileSource, WordCount
-from harness.disks import consent, bit_rot
+from harness.disks import bit_rot, consent
 from harness.disks.client import error_in
 from harness.nodes import compaction, view
 from harness.nodes.broker import Broker

@@ -70,7 +70,7 @@ def test_keeps_retention_when_the_new_file_lacks_it(node, has_backup):
     lose(node) if has_backup else wipe(node)
 
     summary = restore(edit(node, {"log.retention.ms": None}))
-    assert "set on the topics: retention.ms=-1\n" in summary and "start:\n  no remote records" in summary, summary
+    assert "set on the topics: retention.ms=-1\n" in summary and "startup:\n  no remote records" in summary, summary
     assert ("has no backup" in summary) != has_backup
     tiering.let_tasks_run(node.start(), "ledger")
     assert view.config_by(node, view.TOPIC_CONFIGS, "ledger", "retention.ms") == "-1"

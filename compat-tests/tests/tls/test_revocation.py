@@ -87,7 +87,7 @@ def test_keeps_old_lists_until_the_file_is_usable(new_broker, tmp_path):
     secure = Secure(new_broker({KEY: str(file)}))
     file.write_bytes((chains.FILES / "der.crl").read_bytes()[:-1])
     until("the error in the metric", lambda: secure.metric("unusable") == 1)
-    until("the error in the log", lambda: f"{file} is damaged" in secure.broker.log)
+    until("the error in the log", lambda: f"{file} is corrupt" in secure.broker.log)
     assert secure.accepts("listed, revoked: usual") and not secure.accepts("usual")
     shutil.copy(chains.FILES / "current.crl", file)
     until("the refusal", lambda: not secure.accepts("listed, revoked: usual"))

@@ -9,7 +9,7 @@ from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 from harness import settings
-from harness.clients.auth import Java, Kafkajs, KafkaPython, Librdkafka, Credentials
+from harness.clients.auth import Credentials, Java, Kafkajs, KafkaPython, Librdkafka
 from harness.clients.rdkafka import QUICK, Deliveries, consumer, create_topic
 from harness.nodes.certificates import CA, key_store, librdkafka, trust_store
 from harness.ports import free_port

@@ -6,7 +6,17 @@ import threading
 from confluent_kafka import TopicPartition
 
 from harness.clients.rdkafka import consumer, create_topic, once_coordinated, producer, read, read_all, until_stable
-from harness.nodes.compaction import BUSY, COMPACTED, cleaned_to, compacted, record_fields, last_per_key, produce, record, start
+from harness.nodes.compaction import (
+    BUSY,
+    COMPACTED,
+    cleaned_to,
+    compacted,
+    last_per_key,
+    produce,
+    record,
+    record_fields,
+    start,
+)
 from harness.nodes.retention import configure
 from harness.settings import PATIENCE
 from harness.waiting import until

@@ -19,7 +19,7 @@ from harness import settings
 from harness.campaign import health
 from harness.campaign.failure import Extension, Failure, Form, Needs, Scene, unless_ottla, unless_static
 from harness.checks import metrics
-from harness.disks import checks, logs, bit_rot
+from harness.disks import bit_rot, checks, logs
 from harness.disks.logs import Partition
 from harness.disks.originals import COMPACTED, KAFKA_STORAGE_ERROR, PLAIN, TRANSACTIONS, Originals
 from harness.nodes import view
