@@ -219,6 +219,16 @@ impl Oracle {
         (!is_removed || !has_lost_later).then_some(last)
     }
 
+    /// Returns the last of the [`commits`](Self::commits) that a coordinator can still load. This is an
+    /// earlier commit, or none, if compaction has removed the last one in favor of a later commit, which an
+    /// allowed loss has then destroyed.
+    pub(crate) fn loadable_commit(&self, index: i32, disks: &Disks<'_>) -> Option<(u64, Offset)> {
+        let tp = self.id_of(OFFSETS_TOPIC, 0);
+        let replicas = &self.image.partition_by_id(tp.topic, tp.partition).expect("it exists").replicas;
+        let logs: Vec<_> = replicas.iter().filter_map(|node| disks.log(*node, tp)).collect();
+        self.commits(index).into_iter().rfind(|(content, _)| !is_compacted_away(&logs, *content, index))
+    }
+
     /// Returns the offset commits of the run's only group for partition `index`, in log order. Each consists
     /// of the content id of its batch and the committed offset.
     pub(crate) fn commits(&self, index: i32) -> Vec<(u64, Offset)> {
@@ -228,7 +238,7 @@ impl Oracle {
             let producer = batch.info.producer_id;
             outcomes.extend(batch.end().map(|end| (producer, end.marker)));
             if !batch.info.transactional || outcomes.get(&producer) == Some(&TransactionOutcome::Commit) {
-                commits.extend(offsets_in(batch, index).map(|offset| (batch.content_id, offset)));
+                commits.extend(offsets_in(batch, index).map(|(_, offset)| (batch.content_id, offset)));
             }
         }
         commits.reverse();
@@ -236,11 +246,82 @@ impl Oracle {
     }
 }
 
-/// Returns the offsets that a batch of `__consumer_offsets` commits for partition `index`.
-fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = Offset> {
+/// True if some of the `logs` have the batch `content`, and compaction has removed its commit for partition
+/// `index` from all of those. A single remaining copy counts, because its replica may become the coordinator.
+fn is_compacted_away(logs: &[&Log], content: u64, index: i32) -> bool {
+    let batches = logs.iter().flat_map(|log| log.read(log.start(), log.end(), usize::MAX));
+    let copies: Vec<_> = batches.filter(|batch| batch.content_id == content).collect();
+    let has_commit =
+        |batch: &Batch| offsets_in(batch, index).any(|(at, _)| batch.stored_offsets().contains(&at));
+    !copies.is_empty() && !copies.iter().any(has_commit)
+}
+
+/// Returns the commits for partition `index` that were written in a batch of `__consumer_offsets`, each as
+/// the offset of its record and the committed offset.
+fn offsets_in(batch: &Batch, index: i32) -> impl Iterator<Item = (Offset, Offset)> {
     let records = if let Payload::Records(records) = &*batch.payload { &records[..] } else { &[] };
-    records.iter().filter_map(move |(key, value)| match Record::decode(key, value.as_deref()) {
-        Ok(Some(Record::Offset { partition, value, .. })) if partition == index => Some(value.offset),
-        _ => None,
+    (batch.info.base_offset..).zip(records).filter_map(move |(at, (key, value))| {
+        match Record::decode(key, value.as_deref()) {
+            Ok(Some(Record::Offset { partition, value, .. })) if partition == index => {
+                Some((at, value.offset))
+            }
+            _ => None,
+        }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use ottla_groups::CommittedOffset;
+    use ottla_records::BatchBuilder;
+    use ottla_types::{Millis, TopicId};
+
+    use super::*;
+    use crate::log::{CompactionState, new_batch_info};
+
+    const CONTENT: u64 = 7;
+
+    /// Returns a log with one batch, which commits offsets for the partitions 0 and 1.
+    fn log(stored: CompactionState) -> Log {
+        let commit = |partition| {
+            let value = CommittedOffset {
+                offset: 75,
+                leader_epoch: -1,
+                metadata: "".into(),
+                commit_timestamp_ms: 0,
+                expire_timestamp_ms: None,
+                topic_id: TopicId::ZERO,
+                is_mirrored: false,
+            };
+            Record::Offset { group: "g".into(), topic: "t".into(), partition, value }
+                .encode()
+                .expect("encodes")
+        };
+        let payload = Arc::new(Payload::Records(vec![commit(0), commit(1)]));
+        let tp = TopicPartitionId { topic: TopicId::ZERO, partition: 0 };
+        let batch = Batch::new(new_batch_info((-1, -1, -1), 2, Millis(0)), tp, CONTENT, payload);
+        let mut log = Log::default();
+        log.append(Batch { leader_epoch: 0, stored, ..batch });
+        log
+    }
+
+    #[test]
+    fn ignores_a_commit_only_when_compaction_has_removed_every_copy() {
+        let intact = log(CompactionState::Whole);
+        let removed = log(CompactionState::Removed);
+        let empty = Log::default();
+        assert!(is_compacted_away(&[&removed, &empty], CONTENT, 0));
+        assert!(!is_compacted_away(&[&removed, &intact], CONTENT, 0));
+        assert!(!is_compacted_away(&[&removed], CONTENT + 1, 0));
+        assert!(!is_compacted_away(&[&empty], CONTENT, 0));
+        assert!(!is_compacted_away(&[], CONTENT, 0));
+
+        let mut second_record = BatchBuilder::new(1);
+        second_record.append(0, None, None, &[]);
+        let rewritten = log(CompactionState::Rewritten(second_record.build()));
+        assert!(is_compacted_away(&[&rewritten], CONTENT, 0));
+        assert!(!is_compacted_away(&[&rewritten], CONTENT, 1));
+    }
 }

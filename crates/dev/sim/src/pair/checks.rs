@@ -19,7 +19,7 @@ use crate::{
     env::Observation,
     log::{Batch, Log, RecordId},
     mirroring::{MirrorCounts, MirrorEvent, TOPICS},
-    oracle::{Oracle, Violation, fail_if_some, violation},
+    oracle::{Disks, Oracle, Violation, fail_if_some, violation},
     world::World,
 };
 
@@ -155,7 +155,7 @@ impl Checks {
                 let ended =
                     self.cutting_over.extract_if(.., |(side, name)| worlds[*side].oracle.is_writable(name.0));
                 for (side, name) in ended.collect::<Vec<_>>() {
-                    self.check_cutover(&worlds[1 - side].oracle, &worlds[side].oracle, name)?;
+                    self.check_cutover(worlds, side, name)?;
                 }
             }
             _ => {}
@@ -189,12 +189,9 @@ impl Checks {
     }
 
     /// Checks a partition at the moment at which it becomes writable.
-    fn check_cutover(
-        &mut self,
-        source: &Oracle,
-        copy: &Oracle,
-        name: PartitionName,
-    ) -> Result<(), Violation> {
+    fn check_cutover(&mut self, worlds: &[World], side: usize, name: PartitionName) -> Result<(), Violation> {
+        let source = &worlds[1 - side].oracle;
+        let copy = &worlds[side].oracle;
         let is_intact = |name: PartitionName| self.losses[&name] == copy.synced_losses(name.0, name.1);
         if !is_intact(name) {
             return Ok(());
@@ -210,15 +207,21 @@ impl Checks {
             )?;
         }
         if name.0 == INPUT && is_intact((OFFSETS_TOPIC, 0)) {
-            self.check_group(source, copy, name.1)?;
+            self.check_group(source, copy, &worlds[side].disks(), name.1)?;
         }
         Ok(())
     }
 
-    fn check_group(&mut self, source: &Oracle, copy: &Oracle, index: i32) -> Result<(), Violation> {
+    fn check_group(
+        &mut self,
+        source: &Oracle,
+        copy: &Oracle,
+        disks: &Disks<'_>,
+        index: i32,
+    ) -> Result<(), Violation> {
         let batches = copy.committed_batches(INPUT, index);
         let end = batches.last().map_or(0, |last| last.info.last_offset + 1);
-        let offset = copy.commits(index).pop().map_or(0, |(_, offset)| offset);
+        let offset = copy.loadable_commit(index, disks).map_or(0, |(_, offset)| offset);
         if offset > end {
             violation(
                 "groups-skip-nothing",
