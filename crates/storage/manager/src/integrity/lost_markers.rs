@@ -34,6 +34,15 @@ impl Log {
         stored_end: Offset,
     ) -> Result<GapBatches, StorageError> {
         let reader = &self.reader;
+        if let Some(gap) = gaps.iter().find(|gap| i32::try_from(gap.end - gap.start).is_err()) {
+            let what = format!(
+                "the lost offsets {} to {} are too many for one segment, so a salvage cannot fill them. \
+                 Restore the files, or also discard the earlier segments by moving them out of the directory",
+                gap.start,
+                gap.end - 1
+            );
+            return Err(StorageError::Corrupt { path: reader.path(), what });
+        }
         let at_start = reader.producers_at_start()?.and_then(|bytes| decode(&bytes));
         let mut lost = LostMarkers::new(&at_start.unwrap_or_default(), gaps.iter().cloned());
         let mut record = |header: &BatchHeader, control: Option<&Batch>| {

@@ -54,7 +54,7 @@ impl Log {
     ///
     /// # Errors
     /// [`StorageError`] if the disk fails or is full, or if a gap has too few offsets for the markers of its
-    /// transactions. The log then stays closed.
+    /// transactions or too many for one segment. The log then stays closed.
     pub fn salvage(
         &self,
         loader: Box<dyn PartitionLoader>,
@@ -112,7 +112,7 @@ impl Log {
     ///
     /// # Errors
     /// [`ReadError`] if the disk fails or has no space for a copy of the segment, or if a range has too few
-    /// offsets for the markers of its transactions.
+    /// offsets for the markers of its transactions or too many for one segment.
     pub fn discard_corrupt_ranges(
         &mut self,
         ranges: &[CorruptRange],

@@ -503,3 +503,31 @@ fn reports_no_loss_when_a_new_log_was_fully_truncated() {
     let (_dir, log) = reopen(&files);
     assert_eq!((log.log_start(), log.loss()), (5, None));
 }
+
+/// Creates a cleanly closed log with one batch at each of these offsets.
+fn closed_with(offsets: [Offset; 3]) -> TestDir {
+    let files = TestDir::new();
+    let dir = files.open(DirOptions::default());
+    let mut log = dir.create_log(&partition(), topic_id(), Arc::new(config())).expect("creates");
+    log.append(&offsets.map(|at| simple(at, 1000))).expect("appends");
+    stop((dir, log));
+    files
+}
+
+#[test]
+fn refuses_a_salvage_when_a_gap_is_too_wide() {
+    let files = closed_with([0, 1, 1 << 32]);
+    corrupt(&files, 0, Some(1500));
+    let before = files.log_files();
+    let (dir, log) = reopen(&files);
+    let loader = CollectingLoader::default().begin(&partition(), topic_id());
+    let error = log.salvage(loader, &mut |_| true).expect_err("refuses").to_string();
+    assert!(error.contains("too many"), "{error}");
+    assert!(log.is_closed() && files.log_files() == before);
+    stop((dir, log));
+
+    // The remedy that the error names.
+    corrupt(&files, 0, None);
+    let (_dir, log) = reopen(&files);
+    assert_eq!((log.is_closed(), log.log_start()), (false, 1 << 32));
+}
