@@ -13,8 +13,9 @@ use ottla_types::Offset;
 pub use loss::LogLoss;
 pub use markers::{KnownOutcomes, LostMarkers, SyntheticMarker, SyntheticMarkers, placeholder_batches};
 
-/// Gaps between segments of at least this many offsets are always legitimate. A segment can only hold offsets
-/// up to `i32::MAX` beyond its base offset, so a batch that is too far ahead starts a new segment.
+/// Gaps between segments of at least this many offsets are legitimate, unless a checkpoint shows
+/// otherwise. A segment can only hold offsets up to `i32::MAX` beyond its base offset, so a batch that is too
+/// far ahead starts a new segment.
 const FAR: Offset = i32::MAX as Offset / 2;
 
 /// What was known about a log before the restart.
@@ -133,7 +134,13 @@ fn usable(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usize, Vec<R
 }
 
 fn is_normal(expected: &ExpectedLog, from: Offset, to: Offset) -> bool {
-    to.saturating_sub(from) >= FAR || matches!(expected.gaps, GapPolicy::NormalUpTo(normal) if to <= normal)
+    let is_far = to.saturating_sub(from) >= FAR;
+    match expected.gaps {
+        // The checkpoint also lists the far gaps among the synced records, so any other one is a lost
+        // segment.
+        GapPolicy::Known => is_far && from >= expected.synced,
+        GapPolicy::NormalUpTo(normal) => is_far || to <= normal,
+    }
 }
 
 #[cfg(test)]

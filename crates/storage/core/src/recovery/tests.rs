@@ -97,3 +97,9 @@ fn lists_all_missing_offsets_when_several_files_are_lost() {
     assert_eq!(Vec::from_iter(judgement.missing().cloned()), [0..5, 14..20, 30..40, 50..60]);
     assert_eq!(judgement.salvaged(None, 50), LogLoss::Salvaged { former_start: Some(0), gap: 14 });
 }
+
+#[test]
+fn closes_the_log_when_a_far_gap_is_among_synced_records() {
+    let plan = plan_recovery(&known(4 << 30), &[whole(0, 10), whole(3 << 30, 4 << 30)]);
+    assert_eq!(plan.loss, closed(4 << 30, (3 << 30) - 10));
+}

@@ -82,6 +82,21 @@ fn begins_new_segment_after_a_large_gap() {
     }
 }
 
+#[test]
+fn closes_when_a_file_before_a_far_gap_is_gone() {
+    let files = TestDir::new();
+    let (dir, mut log) = create(&files);
+    log.append(&batches()).expect("appends");
+    log.flush().expect("syncs");
+    dir.checkpoint().expect("checkpoints");
+    let (dir, log) = again(&files, (dir, log));
+    assert_eq!(log.loss(), None);
+    drop((log, dir));
+    fs::remove_file(file(&files, FAR)).expect("removes");
+    let (_dir, log, _) = files.reopen(options(), &LogConfig::default());
+    assert!(log.is_closed());
+}
+
 /// The segment after the gap is removed as a whole, because its base offset is beyond the new log end.
 #[test]
 fn truncates_within_a_gap() {
