@@ -337,8 +337,9 @@ impl Hosting {
             return;
         }
         let future = replica.with(|owned| owned.future.clone());
-        // If the replica is already moving to the assigned directory, there is nothing to correct.
-        if future.is_none_or(|future| future.dir.id() != Some(assigned)) {
+        // If the replica is already moving to the assigned directory, there is nothing to correct, unless the
+        // replica must be ineligible.
+        if replica.is_ineligible() || future.is_none_or(|future| future.dir.id() != Some(assigned)) {
             self.parts.assignments.report(replica);
         }
     }

@@ -136,6 +136,14 @@ impl Assignments {
         }
     }
 
+    /// Requests the directory to which a replica is moving, unless that would make it eligible again.
+    pub(crate) fn request_move(&self, replica: &Replica, dir: Uuid) {
+        // The eligibility is read under the lock, so that the report of a concurrent change is queued later.
+        if self.update(|pending| !replica.is_ineligible() && pending.add(replica.id(), dir)) {
+            self.signal.notify_one();
+        }
+    }
+
     /// Reports the directory of a replica's log, or that the replica is ineligible.
     pub(crate) fn report(&self, replica: &Replica) {
         // The directory is read under the lock, so that the last report reflects the latest state.

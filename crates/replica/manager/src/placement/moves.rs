@@ -96,10 +96,10 @@ impl ReplicaMover {
         tracing::debug!("{}: the move to log dir {} is cancelled", replica.name, future.dir.path().display());
         // The controller may have assigned the new directory already, so report the current one.
         if future.assignment_requested.load(Ordering::Acquire) {
-            let place = replica.location();
-            let dir = if place.dir.is_offline() { Some(directory::LOST) } else { place.dir.id() };
-            if let Some(dir) = dir {
-                self.assignments.assign(replica.id(), dir);
+            if replica.location().dir.is_offline() {
+                self.assignments.assign(replica.id(), directory::LOST);
+            } else {
+                self.assignments.report(replica);
             }
         }
     }
@@ -183,7 +183,7 @@ impl ReplicaMover {
             return true;
         }
         future.assignment_requested.store(true, Ordering::Release);
-        self.assignments.assign(replica.id(), dir);
+        self.assignments.request_move(replica, dir);
         false
     }
 }

@@ -2,6 +2,7 @@
 
 mod closed;
 mod compacted;
+mod ineligible;
 mod many;
 
 use std::{
@@ -52,6 +53,7 @@ struct Node {
     temporary: tempfile::TempDir,
     clock: Arc<TestClock>,
     image: Mutex<Image>,
+    dir_options: DirOptions,
 }
 
 impl Node {
@@ -62,7 +64,12 @@ impl Node {
             let meta = MetaProperties { cluster_id: "test".into(), node_id: 1, directory_id: Some(id) };
             meta.format(&temporary.path().join(name)).expect("formats");
         }
-        let node = Self { temporary, clock: Arc::default(), image: Mutex::new(Image::new()) };
+        let node = Self {
+            temporary,
+            clock: Arc::default(),
+            image: Mutex::new(Image::new()),
+            dir_options: DirOptions::default(),
+        };
         node.change(
             FeatureLevelRecord::default()
                 .with_name("metadata.version".to_owned().into())
@@ -127,7 +134,7 @@ impl Node {
     fn open(&self, dirs: &[&str], set: impl FnOnce(&mut ReplicaOptions)) -> Arc<ReplicaManager> {
         let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
         let open = |name: &&str| {
-            LogDir::open(self.path(name), DirOptions::default(), Arc::clone(&clock)).expect("opens")
+            LogDir::open(self.path(name), self.dir_options.clone(), Arc::clone(&clock)).expect("opens")
         };
         let opened = dirs.iter().map(open).collect();
         let mut options = ReplicaOptions::new(1);
@@ -444,6 +451,8 @@ fn places_replicas_by_request_or_by_number_of_logs() {
 struct TestController {
     dirs: Arc<Mutex<Vec<(i32, Uuid)>>>,
     refuses: Arc<AtomicBool>,
+    /// The directories in the requests that it has refused.
+    refused: Arc<Mutex<Vec<Uuid>>>,
     /// Responses wait while a test holds this lock.
     responses: Arc<tokio::sync::Mutex<()>>,
 }
@@ -463,6 +472,7 @@ impl ControllerClient for TestController {
         Box::pin(async move {
             assert_eq!((request.broker_id.0, request.broker_epoch), (1, 5));
             if self.refuses.load(Ordering::Relaxed) {
+                self.refused.lock().extend(request.directories.iter().map(|dir| dir.id));
                 return Err(ErrorCode::NOT_CONTROLLER);
             }
             let mut answer = AssignReplicasToDirsResponse::default();
