@@ -3,7 +3,7 @@
 use std::{error::Error, io, time::Duration};
 
 use crate::{
-    symptom::{Symptom, symptoms},
+    symptom::{Symptom, symptoms, without_document},
     transport::Stalled,
 };
 
@@ -121,7 +121,8 @@ impl BucketError {
     /// Describes the failure of an action, such as `read s3://bucket/name`.
     pub(crate) fn new(action: &str, cause: &Cause, secrets: &[String]) -> Self {
         let text = describe(cause, secrets);
-        let symptoms = symptoms(&text);
+        // The description is truncated, so after a long object name it lacks the response.
+        let symptoms = symptoms(&with_sources(cause));
         let is_missing = match cause {
             Cause::Io(error) => error.kind() == io::ErrorKind::NotFound,
             Cause::Store(object_store::Error::NotFound { .. }) => !symptoms.contains(&Symptom::NoBucket),
@@ -151,8 +152,8 @@ impl BucketError {
     }
 }
 
-/// Formats an error and its sources as one line, with secrets removed.
-pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> String {
+/// Returns the full text of an error and its sources. It may contain secrets, and must not be shown.
+fn with_sources(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -162,6 +163,12 @@ pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> Str
         }
         source = cause.source();
     }
+    text
+}
+
+/// Formats an error and its sources as one line, with secrets removed.
+pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> String {
+    let mut text = with_sources(error);
     for secret in secrets {
         text = text.replace(secret, "[hidden]");
     }
@@ -177,15 +184,6 @@ pub(crate) fn describe(error: &(dyn Error + 'static), secrets: &[String]) -> Str
     let text = without_document(&text);
     let words: Vec<String> = text.split_whitespace().map(without_url_secrets).collect();
     words.join(" ").chars().take(MAX_CAUSE_CHARS).collect()
-}
-
-/// Reduces an XML error response to its code and message, because the other elements can echo the request,
-/// including its token.
-fn without_document(text: &str) -> String {
-    let Some((before, document)) = text.split_once('<') else { return text.to_owned() };
-    let element = |tag: &str| document.split_once(tag).and_then(|(_, rest)| rest.split('<').next());
-    let parts: Vec<&str> = [element("<Code>"), element("<Message>")].into_iter().flatten().collect();
-    format!("{before}{}", parts.join(": "))
 }
 
 /// Removes the user, the password and the query from a word that contains a URL.
@@ -222,5 +220,19 @@ mod tests {
         assert!(not_found("404: <Error><Code>NoSuchKey</Code></Error>").is_missing());
         let error = not_found("404: <Error><Code>NoSuchBucket</Code></Error>");
         assert!(!error.is_missing() && error.to_string().contains("Create the bucket"), "{error}");
+    }
+
+    #[test]
+    fn ignores_the_name_of_the_object() {
+        for name in ["NoSuchBucket", "ContainerNotFound", &"a".repeat(500)] {
+            let error = |code: &str| {
+                not_found(&format!(
+                    "Error performing GET http://h/{name} in 1ms - Server returned non-2xx status code: \
+                     404 Not Found: <Error><Code>{code}</Code><Key>{name}</Key></Error>"
+                ))
+            };
+            assert!(error("NoSuchKey").is_missing(), "{name}");
+            assert!(error("NoSuchBucket").to_string().contains("Create the bucket"), "{name}");
+        }
     }
 }

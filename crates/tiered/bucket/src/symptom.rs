@@ -30,18 +30,31 @@ pub(crate) fn symptoms(text: &str) -> Vec<Symptom> {
     // Look only at the response, because the text before it includes the object's name, which may contain any
     // word.
     let answer = text.split_once("status code: ").map_or("", |(_, answer)| answer);
+    // An XML response may repeat the name too, so only its error code counts. Any other response is searched
+    // as a whole, because a missing bucket must not be mistaken for a missing object.
+    let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next()).unwrap_or(answer);
+    let has_code = |codes: &[&str]| codes.iter().any(|known| code.contains(known));
     let checks = [
         (Symptom::NoCertificates, has_any(&["No CA certificates"])),
-        (Symptom::NoBucket, has_any(&["NoSuchBucket", "ContainerNotFound"])),
+        (Symptom::NoBucket, has_code(&["NoSuchBucket", "ContainerNotFound"])),
         (
             Symptom::Unsupported,
             has_any(&["501 Not Implemented", "Operation not supported", "Operation not permitted"]),
         ),
         (Symptom::InvalidRange, has_any(&["416 Range Not Satisfiable", "Requested range was invalid"])),
-        (Symptom::WrongDigest, has_any(&["BadDigest", "Md5Mismatch"])),
-        (Symptom::ChecksumRefused, answer.to_lowercase().contains("checksum")),
+        (Symptom::WrongDigest, has_code(&["BadDigest", "Md5Mismatch"])),
+        (Symptom::ChecksumRefused, without_document(answer).to_lowercase().contains("checksum")),
         (Symptom::AccessDenied, answer.starts_with("401") || answer.starts_with("403")),
-        (Symptom::LocalDirectory, has_any(&["LocalFileSystem"])),
+        (Symptom::LocalDirectory, has_any(&["LocalFileSystem error"])),
     ];
     checks.into_iter().filter_map(|(symptom, is_shown)| is_shown.then_some(symptom)).collect()
+}
+
+/// Reduces an XML error response to its code and message, because the other elements can echo the request,
+/// including its token.
+pub(crate) fn without_document(text: &str) -> String {
+    let Some((before, document)) = text.split_once('<') else { return text.to_owned() };
+    let element = |tag: &str| document.split_once(tag).and_then(|(_, rest)| rest.split('<').next());
+    let parts: Vec<&str> = [element("<Code>"), element("<Message>")].into_iter().flatten().collect();
+    format!("{before}{}", parts.join(": "))
 }
