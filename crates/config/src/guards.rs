@@ -5,7 +5,10 @@
 //! therefore stores a summary of these "guards", without secrets, and a restore refuses a configuration whose
 //! guards are weaker.
 
-use crate::{BrokerConfig, ClientAuth, REVOCATION_LISTS, SecurityProtocol, preserved_topic_configs::Values};
+use crate::{
+    BrokerConfig, ClientAuth, REVOCATION_LISTS, SecurityProtocol, preserved_topic_configs::Values,
+    sasl::prefixed,
+};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const WITHOUT_ACLS: &str = "allow.everyone.if.no.acl.found";
@@ -28,6 +31,16 @@ const MUST_STAY_SET: &[&str] = &[
     REVOCATION_LISTS,
 ];
 
+/// The settings in [`MUST_STAY_SET`] that can differ between listeners, each with the SASL mechanism that
+/// uses it. Those without a mechanism belong to TLS.
+const PER_LISTENER: &[(&str, &str)] = &[
+    ("sasl.kerberos.principal.to.local.rules", "GSSAPI"),
+    ("sasl.oauthbearer.expected.audience", "OAUTHBEARER"),
+    ("sasl.oauthbearer.expected.issuer", "OAUTHBEARER"),
+    ("ssl.principal.mapping.rules", ""),
+    (REVOCATION_LISTS, ""),
+];
+
 /// Returns the guards of a node's configuration.
 pub fn of(config: &BrokerConfig) -> Values {
     let BrokerConfig { authorizer, layers, listeners, .. } = config;
@@ -46,6 +59,18 @@ pub fn of(config: &BrokerConfig) -> Values {
         let needs_auth = protocol.sasl() && !accepts_unsigned_tokens(config, name);
         guards.insert(format!("{TLS}:{name}"), has_tls.to_string());
         guards.insert(format!("{AUTHENTICATION}:{name}"), (needs_certificate || needs_auth).to_string());
+        let sasl = config.sasl.listeners.get(name);
+        for &(key, mechanism) in PER_LISTENER {
+            let applies = match mechanism {
+                "" => has_tls,
+                _ => sasl.is_some_and(|sasl| sasl.mechanism(mechanism).is_some()),
+            };
+            if applies {
+                let names = [prefixed(name, mechanism, key), prefixed(name, "", key), key.to_owned()];
+                let is_set = names.iter().any(|name| layers.explicit_text(name).is_some());
+                guards.insert(format!("{key}:{name}"), is_set.to_string());
+            }
+        }
     }
     for key in MUST_STAY_SET {
         // The setting may have a listener prefix.

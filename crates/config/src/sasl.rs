@@ -302,7 +302,7 @@ fn find_module(
 }
 
 /// Returns the name of a key for one listener, and for one of its mechanisms if `mechanism` is not empty.
-fn prefixed(listener: &str, mechanism: &str, key: &str) -> String {
+pub(crate) fn prefixed(listener: &str, mechanism: &str, key: &str) -> String {
     let dot = if mechanism.is_empty() { "" } else { "." };
     format!("listener.name.{}.{}{dot}{key}", listener.to_lowercase(), mechanism.to_lowercase())
 }

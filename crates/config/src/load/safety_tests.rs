@@ -237,3 +237,33 @@ fn refuses_to_start_when_a_wait_is_negative() {
         assert!(start(&format!("{key}=-1"), &[]).is_err_and(|error| error.contains(key)), "{key}");
     }
 }
+
+#[test]
+fn notices_when_one_listener_drops_a_guard() {
+    let audience = "sasl.oauthbearer.expected.audience";
+    let oauth = signed().replace(&format!("{audience}=b"), "sasl.oauthbearer.allow.unverified.audience=true");
+    let oauth = format!("{oauth}{}", oauth.replace("listener.name.in.", "listener.name.out."));
+    for (base, protocol, setting) in
+        [("", "SSL", "ssl.principal.mapping.rules=DEFAULT"), (&oauth, "SASL_SSL", &format!("{audience}=b"))]
+    {
+        let guards = |prefixes: &[&str]| {
+            let settings: Vec<_> = prefixes.iter().map(|prefix| format!("{prefix}{setting}")).collect();
+            let text = format!(
+                "{base}listeners=IN://:9092,OUT://:9094,CONTROLLER://:9093\n\
+                 listener.security.protocol.map=IN:{protocol},OUT:{protocol},CONTROLLER:PLAINTEXT\n{}",
+                settings.join("\n")
+            );
+            crate::guards::of(&start(&text, &[]).unwrap().broker)
+        };
+        let both = guards(&["listener.name.in.", "listener.name.out."]);
+        let only_in = guards(&["listener.name.in."]);
+        let global = guards(&[""]);
+        for lost in [&both, &global] {
+            let found = crate::guards::weakened(lost, &only_in);
+            assert!(matches!(&found[..], [one] if one.starts_with("listener OUT ")), "{found:?}");
+        }
+        for new in [&both, &global] {
+            assert_eq!(crate::guards::weakened(&both, new), Vec::<String>::new());
+        }
+    }
+}
