@@ -133,8 +133,11 @@ impl OffsetMap {
         std::hint::black_box(keys.fold(0, read));
     }
 
-    /// Records that `key` has a record at `offset`. Offsets must be increasing. Returns false if the map is
-    /// full, or if `offset` is more than 2^32 beyond the first one.
+    /// Records that `key` has a record at `offset`. Returns false if the map is full, or if `offset` is
+    /// more than 2^32 beyond the first one.
+    ///
+    /// Offsets normally increase, but those within a mirrored batch are not validated. A lower offset is
+    /// either refused, or makes the cleaner keep more records.
     pub fn put(&mut self, key: KeyHash, offset: Offset) -> bool {
         if self.len == 0 {
             self.base = offset;
@@ -253,5 +256,15 @@ mod tests {
         let map = OffsetMap::new(RandomState::new(), 0, 10, 128 << 20, 0.9);
         assert!(map.slots.len() < 20);
         assert_eq!(OffsetMap::new(RandomState::new(), 0, 0, 0, 0.9).find(b""), None);
+    }
+
+    #[test]
+    fn survives_falling_offsets() {
+        let mut map = OffsetMap::new(RandomState::new(), 0, 10, 1000, 0.9);
+        assert!(map.note(b"a", 12) && map.note(b"b", 11));
+        assert!(!map.note(b"c", 10));
+        assert_eq!(map.find(b"b"), Some(11));
+        assert!(map.note(b"a", 14) && map.note(b"a", 13));
+        assert_eq!((map.find(b"a"), map.latest()), (Some(13), 14));
     }
 }
