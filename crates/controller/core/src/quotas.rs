@@ -209,6 +209,7 @@ fn check_value(is_address: bool, key: &str, value: f64) -> Result<(), ApiError> 
         "request_percentage" | "controller_mutation_rate" if !is_address => QuotaValueType::Any,
         _ => return Err(invalid(format!("Invalid configuration key {key}"))),
     };
+    // NaN passes these checks, as in Kafka, and means no limit.
     if value <= 0.0 {
         return Err(invalid(format!("Quota {key} must be greater than 0")));
     }
