@@ -61,6 +61,14 @@ pub enum StorageError {
         /// Name of the column family.
         family: String,
     },
+    /// `meta.properties` has a version that Ottla does not read.
+    #[error("cannot use {}: {what}", path.display())]
+    Unsupported {
+        /// The file.
+        path: PathBuf,
+        /// The version, and the remedy.
+        what: String,
+    },
     /// A metadata file in the log directory has invalid content.
     #[error("{} is corrupt: {what}", path.display())]
     Corrupt {

@@ -34,6 +34,7 @@ impl MetaProperties {
         let path = dir.join(FILE);
         let Some(text) = text::read_optional(&path)? else { return Ok(None) };
         let corrupt = |what: String| StorageError::Corrupt { path: path.clone(), what };
+        let unsupported = |what: String| StorageError::Unsupported { path: path.clone(), what };
         let values = parse_properties(&text);
         let value = |key: &str| {
             values.get(key).cloned().ok_or_else(|| corrupt(format!("it has no {key}. {RESTORE}")))
@@ -41,11 +42,18 @@ impl MetaProperties {
         match value("version")?.as_str() {
             "1" => {}
             "0" => {
-                return Err(corrupt(
-                    "version 0 belongs to a ZooKeeper cluster: migrate it with Kafka 3.9 first".into(),
+                return Err(unsupported(
+                    "version 0 belongs to a ZooKeeper cluster: migrate it with Kafka 3.9 first. If the file \
+                     keeps this version after the migration, set version=1 and rename broker.id to node.id"
+                        .into(),
                 ));
             }
-            other => return Err(corrupt(format!("version {other} is not supported"))),
+            other if other.parse::<u32>().is_ok() => {
+                return Err(unsupported(format!(
+                    "version {other} is not supported: start the program that last used the directory"
+                )));
+            }
+            other => return Err(corrupt(format!("version {other:?} is not a number. {RESTORE}"))),
         }
         let node_id = value("node.id")?;
         let node_id = node_id
@@ -136,6 +144,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         for (text, word, remedy) in [
             ("version=1\nnode.id=x\ncluster.id=c\n", "not a number", "Write version=1"),
+            ("version=x\n", "not a number", "Write version=1"),
             ("node.id=1\n", "it has no version", "storage format -g -t"),
             ("version=1\nnode.id=1\n", "it has no cluster.id", "from the other log dirs or nodes"),
             ("version=1\nnode.id=1\ncluster.id=c\ndirectory.id=?\n", "not an id", "Remove the line"),
@@ -145,6 +154,17 @@ mod tests {
             assert!(error.contains(word) && error.contains(remedy), "{error}");
             // Formatting over the file would lose the data, so the file must be moved away first.
             assert!(!error.contains("storage format") || error.contains("move the file away"), "{error}");
+        }
+    }
+
+    #[test]
+    fn names_another_version_without_calling_it_corrupt() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        for (text, remedy) in [("version=0\n", "set version=1"), ("version=2\n", "start the program")] {
+            std::fs::write(dir.path().join(FILE), text).expect("writes");
+            let error = MetaProperties::read(dir.path()).expect_err("refused");
+            assert!(matches!(error, StorageError::Unsupported { .. }), "{error}");
+            assert!(error.to_string().contains(remedy), "{error}");
         }
     }
 }
