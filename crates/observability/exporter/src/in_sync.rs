@@ -99,7 +99,8 @@ fn of_broker(
     }
     let sentences = [
         behind.sentence("Replicas that still catch up with their leaders"),
-        ineligible.sentence("Replicas that are being repaired"),
+        ineligible
+            .sentence("Replicas that are ineligible because of a repair, a resync, or a hung or full disk"),
         offline.sentence("Replicas in an offline log directory, which need a new disk or another broker"),
     ];
     sentences.into_iter().flatten().collect()
@@ -205,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn names_repairs_and_offline_log_dirs() {
+    fn names_ineligible_replicas_and_offline_log_dirs() {
         let [ineligible, lost] =
             [INELIGIBLE, LOST].map(|dir| Partition { directories: vec![dir; 3], ..lagging() });
         let expected = [
             BEHIND,
-            "Replicas that are being repaired: t-1.",
+            "Replicas that are ineligible because of a repair, a resync, or a hung or full disk: t-1.",
             "Replicas in an offline log directory, which need a new disk or another broker: t-2.",
         ];
         assert_eq!(waits(&[lagging(), ineligible, lost]), expected);
