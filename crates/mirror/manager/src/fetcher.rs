@@ -62,8 +62,6 @@ pub(crate) struct PartitionToMirror {
     pub(crate) source_epoch: LeaderEpoch,
 }
 
-impl PartitionToMirror {}
-
 impl PartialEq for PartitionToMirror {
     fn eq(&self, other: &Self) -> bool {
         // `complete_at` is ignored, because this leader has itself reported the later time, which needs no
