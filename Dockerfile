@@ -1,4 +1,4 @@
-# The image has the paths and start scripts of Kafka's four usual images (docs/containers.md).
+# The image has the paths and start scripts of Kafka's four common images (docs/containers.md).
 #
 #   docker build -t ottla .                             compiles Ottla, which takes some minutes
 #   docker build -t ottla --build-arg BINARY=IMAGE .    takes /ottla and /THIRD-PARTY-NOTICES.txt of another image
@@ -19,7 +19,7 @@ COPY crates crates
 COPY scripts/package/notices scripts/package/
 RUN scripts/package/notices --arch "$TARGETARCH" > /THIRD-PARTY-NOTICES.txt
 COPY scripts/build scripts/
-# The sources come without git, so the binary knows its commit only from this argument.
+# The build context has no git repository, so this argument is the only source of the commit id.
 ARG COMMIT
 RUN mv "$(OTTLA_COMMIT=$COMMIT scripts/build --arch "$TARGETARCH")" /ottla
 
@@ -32,7 +32,7 @@ RUN /image-root /root.fs
 FROM scratch
 COPY --from=root /root.fs /
 COPY --from=binary /ottla /usr/local/bin/
-# The pattern lets tests use an image that has only the binary.
+# The wildcard makes the file optional, so that tests can use an image that contains only the binary.
 COPY --from=binary /THIRD-PARTY-NOTICES.* /usr/share/doc/ottla/
 COPY scripts/image /etc/kafka/docker
 COPY scripts/image /etc/confluent/docker

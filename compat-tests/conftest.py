@@ -52,7 +52,7 @@ def broker(tmp_path_factory):
 
 @pytest.fixture
 def new_broker(tmp_path):
-    """Creates separate brokers for a test, without a start: `new_broker({"key": "value"}).start()`."""
+    """Creates separate brokers for a test, without starting them: `new_broker({"key": "value"}).start()`."""
     mine: list[Broker] = []
 
     def make(overrides: dict[str, str] | None = None, directory: Path | None = None, target: str = settings.TARGET):
@@ -98,7 +98,8 @@ def new_cluster(tmp_path):
 @pytest.fixture
 def slow_disk(new_broker, new_cluster):
     """Gives a broker or a node a disk of its own, before its first start: `slow_disk(broker).limit(ms=20)`. More
-    arguments are those of `SlowDisk`. The disks end before the brokers' fixtures, which would delete file by file."""
+    arguments are those of `SlowDisk`. The disks are torn down before the brokers' fixtures, which would delete file by
+    file."""
     with ExitStack() as stack:
         mine: list[SlowDisk] = []
 
@@ -196,7 +197,7 @@ def new_member():
 
 @pytest.fixture(scope="session")
 def bucket(tmp_path_factory):
-    """An S3-compatible server. Its start takes seconds, so its short tests have the xdist_group `s3`."""
+    """An S3-compatible server. Its startup takes seconds, so its short tests have the xdist_group `s3`."""
     try:
         server = S3(tmp_path_factory.mktemp("s3"))
     except NoStore as reason:
@@ -207,7 +208,7 @@ def bucket(tmp_path_factory):
 
 @pytest.fixture
 def proxy(bucket):
-    """The way from a test's brokers to `bucket`."""
+    """A proxy between a test's brokers and `bucket`, which can inject faults."""
     with Proxy(bucket.port) as made:
         yield made
 

@@ -1,4 +1,5 @@
-# The search for new bugs. The job fails if it has a finding, which then belongs into docs/known-issues.md.
+# The exploratory run, which searches for new bugs. The job fails if it finds one, which then belongs in
+# docs/known-issues.md.
 name: Nightly
 
 on:
@@ -16,7 +17,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    # GitHub ends a job after six hours. The builds and the last job of the search come on top of its own time.
+    # GitHub cancels a job after six hours. The builds and the run's last job take time beyond the run's time budget.
     timeout-minutes: 350
     # The tests need Debian's packages, mounts and networks. A container engine cannot keep its layers on an overlay.
     container:

@@ -1,4 +1,4 @@
-# Makes and tests the files for a tag, and attaches them to the draft of a release. A maintainer publishes the draft.
+# Builds and tests the release artifacts for a tag, and attaches them to a draft release, which a maintainer publishes.
 name: Release
 
 on:
@@ -17,7 +17,7 @@ jobs:
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
-    # The binaries must fit the C library of Debian 12. A container engine cannot keep its layers on an overlay.
+    # The binaries must run with the C library of Debian 12. A container engine cannot keep its layers on an overlay.
     container:
       image: buildpack-deps:bookworm-scm
       options: --init --privileged --volume /tmp --volume /var/tmp

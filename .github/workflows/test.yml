@@ -1,4 +1,4 @@
-# The short run. docs/releasing.md tells what has been tried of these workflows.
+# The short test run. docs/releasing.md says which parts of these workflows have been tried.
 name: Test
 
 on:
@@ -32,7 +32,7 @@ jobs:
       - uses: ./.github/actions/prepare
       - run: .ci/run
 
-  # A test counts only if it also passes on Kafka, so it runs there whenever it changes.
+  # A test is valid only if it also passes on Kafka, so changed tests also run against Kafka.
   kafka:
     if: github.event_name == 'pull_request'
     runs-on: ubuntu-24.04

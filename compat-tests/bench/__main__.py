@@ -1,20 +1,20 @@
 """Compares Ottla with Apache Kafka or with another Ottla. The same client measures each target in turn.
 
-  scripts/bench                              one node beside Kafka
+  scripts/bench                              one node, compared with Kafka
   scripts/bench cluster --publish            three nodes; writes the table into docs/benchmarks.md
-  scripts/bench --against OLD --scale 0.2    this checkout beside another binary, with a fifth of the load
-  scripts/bench --rows replication --targets ottla,always,kafka    the price of ottla.acks.all.fsync=always
+  scripts/bench --against OLD --scale 0.2    this checkout against another binary, with a fifth of the load
+  scripts/bench --rows replication --targets ottla,always,kafka    the cost of ottla.acks.all.fsync=always
   scripts/bench cloud                        network disks, and a delay between nodes; needs root
   scripts/bench cloud --variant KEY=VALUE    adds a column for Ottla with this setting
-  scripts/bench network --faults pause,kill  the time without writes in these faults; needs root
+  scripts/bench network --faults pause,kill  write downtime during these failures; needs root
   scripts/bench limits                       the limits of the machine
 
-Prints the median and the spread of each row, and the ratios to the last target. The environment can have:
+Prints the median and the spread of each row, and the ratios to the last target. Environment variables:
 
   OTTLA_BIN          a binary to measure, instead of a new build
   BENCH_SKIP_BUILD   if set, nothing is built or installed
-  BENCH_DIR          the place for data directories (default: TMPDIR)
-  KAFKA_VERSION      another Kafka than 4.4.0
+  BENCH_DIR          the parent of the data directories (default: TMPDIR)
+  KAFKA_VERSION      a Kafka version other than 4.4.0
 """
 
 import argparse
@@ -41,13 +41,13 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the amounts and durations of loads")
     parser.add_argument("--faults", type=some_of(network.KINDS), help=f"for network: {', '.join(network.KINDS)}")
-    parser.add_argument("--jobs", type=int, default=4, help="for network: clusters side by side (default: 4)")
+    parser.add_argument("--jobs", type=int, default=4, help="for network: clusters in parallel (default: 4)")
     parser.add_argument(
         "--variant", type=variant, action="append", default=[], metavar="'KEY=VALUE ...'", help="may be repeated"
     )
     others = parser.add_mutually_exclusive_group()
     others.add_argument("--targets", type=some_of(TARGETS), help=f"of {', '.join(TARGETS)} (default: ottla,kafka)")
-    others.add_argument("--against", type=Path, metavar="BINARY", help="another Ottla, in the place of Kafka")
+    others.add_argument("--against", type=Path, metavar="BINARY", help="compares with this Ottla instead of Kafka")
     others.add_argument("--publish", action="store_true", help="writes the table and the chart into docs/")
     args = parser.parse_args()
     if args.rounds < 1 or args.jobs < 1 or args.scale <= 0:
@@ -62,7 +62,7 @@ def parse() -> argparse.Namespace:
 
 
 def some_of(known: dict):
-    """Returns a parser of names with commas between them."""
+    """Returns an argument parser for a comma-separated list of known names."""
 
     def names(text: str) -> list[str]:
         if unknown := set(text.split(",")) - set(known):
@@ -73,7 +73,7 @@ def some_of(known: dict):
 
 
 def variant(text: str) -> Target:
-    """Returns Ottla with the settings of the text, which have spaces between them."""
+    """Returns an Ottla target with the space-separated settings in `text`."""
     pairs = [setting.split("=", 1) for setting in text.split()]
     if not pairs or any(len(pair) != 2 for pair in pairs):
         raise argparse.ArgumentTypeError(f"{text!r} is not a list of settings. Write KEY=VALUE")
@@ -85,7 +85,7 @@ def measure(groups: list[str], targets: list[Target], args: argparse.Namespace, 
     failures = []
     for number in range(1, args.rounds + 1):
         for group in groups:
-            # The order changes, because a target can leave work for the disk to the next one.
+            # The order alternates, because a target can leave pending disk work that slows down the next one.
             for target in targets if number % 2 else reversed(targets):
                 step = f"round {number}/{args.rounds}: {group}, {target.name}"
                 say(step)
@@ -110,7 +110,7 @@ def main() -> None:
         targets = [TARGETS[name] for name in args.targets or ("ottla", "kafka")]
     targets[1:1] = args.variant
     origin, seen = publish.origin(), {}
-    # A stopped run still ends its brokers, and prints its results.
+    # An interrupted run still stops its brokers and prints its results.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     try:
         failures = measure(args.rows or SUITES[args.suite], targets, args, seen)

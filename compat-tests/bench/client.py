@@ -27,5 +27,5 @@ def command(name: str, arguments: dict) -> list[str]:
 
 
 def result(line: list[str], env: dict[str, str] | None = None) -> dict:
-    """Runs a command line of the client, and returns its figures."""
+    """Runs a command line of the client, and returns its measurements."""
     return json.loads(subprocess.run(line, stdout=subprocess.PIPE, check=True, env=env).stdout.splitlines()[-1])

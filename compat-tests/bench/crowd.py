@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from harness import settings
 from harness.wire.connection import Place, Request
 
-#: The errors of a coordinator that is not ready. A member repeats its heartbeat after them.
+#: The errors of a coordinator that is not ready, after which a member retries its heartbeat.
 _NOT_READY = (14, 15, 16)
 
 

@@ -1,6 +1,7 @@
-"""A distant store: the files of a directory over S3's GET, each after a delay. A bare program reads from it, too.
+"""Simulates remote object storage with high latency by serving a directory through S3's GET, with a delay per request.
+Also has a minimal downloader, whose throughput is the baseline.
 
-A real S3 server would take both processors of a small machine. This one only calls sendfile.
+A real S3 server would use both CPUs of a small machine, whereas this one only calls sendfile.
 """
 
 import http.client
@@ -20,7 +21,7 @@ from harness.stores.s3 import BUCKET
 
 #: The seconds that each request waits.
 DELAY = 0.05
-#: The bare program has this many requests in flight, each for this many bytes.
+#: The baseline downloader has this many requests in flight, each for this many bytes.
 PARALLEL, RANGE_BYTES = 16, 2 << 20
 
 
@@ -91,7 +92,7 @@ def serving(directory: Path) -> Iterator[int]:
 
 
 def bare_rate(port: int, sizes: dict[str, int]) -> float:
-    """Downloads the objects with these names and sizes, and drops their bytes. Returns MB/s."""
+    """Measures the baseline: downloads and discards the objects with these names and sizes. Returns MB/s."""
     ranges = iter([(name, start) for name, size in sizes.items() for start in range(0, size, RANGE_BYTES)])
 
     def download(_) -> int:

@@ -23,7 +23,7 @@ _INTERNAL_TOPICS = (
 _PROPERTIES = {
     "clusters": "old,new",
     "old->new.enabled": "true",
-    # These heartbeats would start a second worker, whose CPU time is no part of the copy.
+    # These heartbeats would start a second worker, whose CPU time has nothing to do with mirroring.
     "new->old.emit.heartbeats.enabled": "false",
     "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy",
     "replication.factor": "1",

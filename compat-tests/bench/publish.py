@@ -17,7 +17,7 @@ RESULTS = settings.CHECKOUT / "compat-tests/bench/results.md"
 
 
 def commit() -> str | None:
-    """Returns the commit of the measured binary. None if the binary can have other code."""
+    """Returns the commit of the measured binary, or None if the binary may have been built from other code."""
     if os.environ.get("OTTLA_BIN") or os.environ.get("BENCH_SKIP_BUILD"):
         return None
     git = lambda *words: subprocess.run(["git", *words], cwd=settings.CHECKOUT, capture_output=True, text=True).stdout

@@ -80,7 +80,7 @@ class Brokers:
         return (self.cpu() - before) / seconds * 100
 
     def load(self, command: str, **arguments) -> dict:
-        """Runs a command of the client. Adds the nodes' CPU seconds to its figures, also per GB."""
+        """Runs a command of the client. Adds the nodes' CPU seconds to its measurements, also per GB."""
         before = self.cpu()
         result = client.result(client.command(command, self.access | arguments))
         result["cpu"] = self.cpu() - before
@@ -114,7 +114,7 @@ class Single(Brokers):
 
     @contextmanager
     def restarted(self, topic: str) -> Iterator[dict]:
-        """Kills the broker and starts it again. Yields the figures of `first_ack`."""
+        """Kills the broker and starts it again. Yields the measurements of `first_ack`."""
         self.broker.kill()
         result = self.first_ack(topic, keep=True)
         try:
@@ -131,9 +131,9 @@ class Run:
     scale: float
     round: int
     seen: Values
-    #: The kinds of network faults. None stands for all.
+    #: The kinds of network failures, or None for all.
     faults: list[str] | None = None
-    #: The number of clusters that get network faults side by side.
+    #: The number of clusters that get network failures in parallel.
     jobs: int = 1
 
     @property

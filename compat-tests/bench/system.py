@@ -1,4 +1,4 @@
-"""Reads figures of processes and of the machine from Linux."""
+"""Reads statistics about processes and the machine from Linux."""
 
 import os
 import platform
@@ -21,7 +21,8 @@ def cpu(pid: int) -> float:
 
 
 def read_from_disks(pid: int) -> int:
-    """Returns the bytes that a process has read from disks, also ahead. Reads from the page cache do not count."""
+    """Returns the bytes that a process has read from disks, including readahead. Reads from the page cache do not
+    count."""
     return int(re.search(r"^read_bytes: (\d+)", Path(f"/proc/{pid}/io").read_text(), re.MULTILINE)[1])
 
 
@@ -34,7 +35,7 @@ def kill(pid: int, number: int = signal.SIGKILL) -> None:
 
 
 def stolen() -> float:
-    """Returns the processor time in seconds that the host gave to other virtual machines."""
+    """Returns the CPU steal time in seconds, which the host has given to other virtual machines."""
     return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
 
 

@@ -57,7 +57,8 @@ class Tickers:
 
     @contextmanager
     def writing(self, topic: str) -> Iterator[dict[str, Acks]]:
-        """Yields the acknowledgements by client. The producers are new, so they have no backoff from earlier faults."""
+        """Yields the acknowledgements by client. The producers are new, so they have no backoff from earlier
+        failures."""
         acks = {"librdkafka": Acks(self._partitions), "Java": Acks(self._partitions)}
         self._of_java[topic] = acks["Java"]
         self._tell_java(topic)

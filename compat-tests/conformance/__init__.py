@@ -1,1 +1,1 @@
-"""Runs the tests that Kafka publishes against Ottla. README.md tells how."""
+"""Runs the tests that Kafka publishes against Ottla. README.md explains how."""

@@ -26,7 +26,7 @@ def parse_arguments() -> argparse.Namespace:
     choose("patterns", nargs="*", default=[], type=pattern, metavar="PATTERN", help="run the tests that match")
     choose("--short", action="store_true", help="run the tests of short.txt")
     choose("--release", action="store_true", help="run the tests of release.txt")
-    choose("--slice", type=part, metavar="I/N", help="split all tests into N parts, and run part I (from 1)")
+    choose("--slice", type=part, metavar="I/N", help="split all tests into N slices, and run slice I (from 1)")
     choose("--publish", action="store_true", help="run all tests, then write docs/compatibility.md and README's counts")
     add = parser.add_argument
     add("--list", action="store_true", help="print the selected tests instead of running them")
@@ -67,7 +67,7 @@ def select(tests: list[str], arguments: argparse.Namespace) -> list[str]:
 
 
 def prepare(tests: list[str], arguments: argparse.Namespace) -> Outcome:
-    """Returns the selected tests with the lists that judge them, and no results yet."""
+    """Returns the selected tests with the exclusions and the quarantine that apply to them, and no results yet."""
     exclusions = read_exclusions((suite.HERE / "excluded.toml").read_text(), settings.TARGET)
     if unknown := sorted(set(exclusions) - set(tests)):
         raise ValueError(f"excluded.toml lists tests that never run: {', '.join(unknown)}")
@@ -75,7 +75,7 @@ def prepare(tests: list[str], arguments: argparse.Namespace) -> Outcome:
 
 
 def find_binary(arguments: argparse.Namespace) -> tuple[Path | None, str]:
-    """Returns the binary and its commit, which is empty if it is unknown. The control has no binary."""
+    """Returns the binary and its commit, which is empty if it is unknown. A control run against Kafka has no binary."""
     if settings.TARGET == "kafka":
         return None, ""
     if os.environ.get("OTTLA_BIN"):

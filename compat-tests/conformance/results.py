@@ -1,4 +1,4 @@
-"""Judges the results of one run by `excluded.toml` and the quarantine."""
+"""Evaluates the results of one run against `excluded.toml` and the quarantine list."""
 
 import re
 import tomllib
@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from pathlib import Path
 
-#: The kinds of reasons for which a test may fail. A bug in Ottla is none of them.
+#: The accepted kinds of reasons for a test to fail. A bug in Ottla is never one of them.
 KINDS = {
     "internals": "The test needs the internals of Kafka's JVM",
     "plug-in": "The test needs a plug-in in Java",
@@ -17,7 +17,7 @@ KINDS = {
 #: The errors of `java/Node.java` for a crash. No exclusion covers them.
 CRASH = re.compile(r"node \d+ (has ended|did not stop)|panicked")
 
-#: The largest share of tests that may start no node. With more, the run fails, because the agent may be broken.
+#: The largest fraction of tests that may start no node. Above it the run fails, because the agent may be broken.
 EMPTY_SHARE = 0.02
 
 

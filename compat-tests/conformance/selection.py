@@ -29,7 +29,7 @@ def matching(tests: list[str], patterns: list[str]) -> list[str]:
 def slice_of(tests: list[str], number: int, count: int) -> list[str]:
     """Returns one of `count` parts with similar numbers of tests. `number` counts from 1.
 
-    Classes stay whole. From the largest to the smallest, each class joins the part that has the fewest tests so far.
+    Classes are not split. From the largest to the smallest, each class joins the part that has the fewest tests so far.
     """
     sizes = Counter(map(suite.class_of, tests))
     totals = [0] * count

@@ -21,7 +21,7 @@ from harness.ports import own_share
 #: The most tests in one job. A larger class is spread over several workers.
 JOB_SIZE = 12
 
-#: The seconds in which a worker must finish a case. After them, it is killed. Kafka's longest timeout is 600 s.
+#: The timeout for one test case in seconds, after which the worker is killed. Kafka's longest timeout is 600 s.
 SILENCE = 660
 
 
@@ -88,7 +88,7 @@ class Pool:
             try:
                 yield worker
             finally:
-                # The group also has the worker's nodes.
+                # The process group also contains the worker's nodes.
                 with contextlib.suppress(ProcessLookupError):
                     os.killpg(worker.pid, signal.SIGKILL)
                 await worker.wait()
@@ -131,6 +131,7 @@ async def _next_line(worker: asyncio.subprocess.Process) -> str:
 
 @functools.cache
 def _own_network() -> list[str]:
-    """Returns the words that give a command its own network, if that is allowed. Some tests listen on all addresses."""
+    """Returns the command prefix that creates a network namespace, if that is allowed. Some tests listen on all
+    addresses."""
     words = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
     return words if subprocess.run([*words, "true"], capture_output=True).returncode == 0 else []

@@ -1,4 +1,4 @@
-"""Fixtures for tests with a container engine, and figures that are printed at the end."""
+"""Fixtures for tests with a container engine, and measurements that are printed at the end."""
 
 import os
 
@@ -33,7 +33,7 @@ def network():
 
 @pytest.fixture
 def figure():
-    """Adds a line to the figures at the end. Tests never compare times."""
+    """Adds a line to the measurements that are printed at the end. Tests never assert on times."""
     return _figures.append
 
 

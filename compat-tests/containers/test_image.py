@@ -1,4 +1,4 @@
-"""The image in a real container engine."""
+"""Tests the image in a real container engine."""
 
 import re
 import subprocess

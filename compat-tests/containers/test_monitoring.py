@@ -1,4 +1,4 @@
-"""The dashboard: Prometheus finds the series of each panel, and Grafana's types fit."""
+"""Tests the Grafana dashboard: Prometheus has the series of each panel, and the JSON matches Grafana's types."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""The packages install and start: on Debian, and without an operating system."""
+"""Tests that the packages install and start, on Debian and in an image without an operating system."""
 
 import hashlib
 import json

@@ -1,4 +1,4 @@
-"""Testcontainers, unmodified, starts the image in each language, writes a record and reads it."""
+"""Tests that unmodified Testcontainers can start the image, and write and read a record, in each language."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""The compose file for tiered storage: Docker Compose starts it, and a topic's segments reach the bucket."""
+"""Tests the compose file for tiered storage: Docker Compose starts it, and a topic's segments are uploaded."""
 
 import json
 import os

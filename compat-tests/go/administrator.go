@@ -1,4 +1,4 @@
-// An administrator with franz-go. harness/clients/administrator.py describes its arguments, commands and answers.
+// An admin client with franz-go. harness/clients/administrator.py describes its arguments, commands and responses.
 
 package main
 

@@ -81,7 +81,7 @@ func commitRecords(ending context.Context, client *kgo.Client, name string) {
 	}
 }
 
-// endTransaction repeats the commit or abort until its outcome is known, and returns true if it has succeeded.
+// endTransaction retries the commit or abort until its outcome is known, and returns true if it has succeeded.
 func endTransaction(ending context.Context, client *kgo.Client, name string, how kgo.TransactionEndTry) bool {
 	for {
 		err := client.EndTransaction(context.Background(), how)

@@ -1,4 +1,4 @@
-"""Clusters that need balancing, and `ottla cluster` as a process. `checks/balance.py` judges the results.
+"""Clusters that need balancing, and `ottla cluster` as a process. `checks/balance.py` checks the results.
 
 cluster = balancing.lopsided(new_cluster("3", overrides=balancing.PROPERTIES).start())
 assert balancing.run(cluster, "balance", *balancing.AGREED).status == 0
@@ -26,7 +26,8 @@ TOPIC, PARTITIONS = "orders", 6
 BATCHES, VALUE_BYTES = 32, 16_000
 #: A fetch has only one batch, so that throttles work on small logs. Only the balancer moves leaders back.
 PROPERTIES = SESSIONS | {"replica.fetch.max.bytes": "16384", "auto.leader.rebalance.enable": "false"}
-#: Options that skip the question. They also ignore the use of the disk, which all nodes share with other programs.
+#: Options that skip the confirmation prompt and ignore disk usage, because all nodes share the disk with other
+#: programs.
 AGREED = ("--yes", "--disk-limit", "100")
 #: With this throttle, a move takes minutes.
 CRAWL = ("--throttle", "2KB")
@@ -78,13 +79,13 @@ def spread(cluster: Cluster, nodes: list[Node]) -> Cluster:
 
 
 def configure(cluster: Cluster, **values: str) -> None:
-    """Sets keys below `ottla.balance` for all brokers. Their names have `_` instead of a dot."""
+    """Sets `ottla.balance.*` configs for all brokers. The names have `_` instead of a dot."""
     config = {f"ottla.balance.{key.replace('_', '.')}": value for key, value in values.items()}
     view.configure(view.askable(cluster)[0], view.BROKER_CONFIGS, "", config)
 
 
 def in_racks(cluster: Cluster, racks: str) -> Cluster:
-    """Gives each broker one letter as its rack, before the start."""
+    """Assigns each broker one letter of `racks` as its rack. Call this before the cluster starts."""
     for node, rack in zip(cluster.brokers, racks, strict=True):
         node.overrides["broker.rack"] = rack
         node.configure()

@@ -24,7 +24,7 @@ from harness.wire.raw import Batch, batches, build_batch
 POLICY_VIOLATION = 44
 #: Exit codes of the tool.
 ERROR, NEEDS_ATTENTION = 1, 3
-#: Settings of a mirror that looks at its source all the time.
+#: Settings of a mirror that polls its source continuously.
 QUICK = {"refresh.topics.interval.ms": "200", "refresh.offsets.interval.ms": "200", "fetch.wait.max.ms": "100"}
 #: Settings of brokers with small internal topics.
 SMALL = {"offsets.topic.num.partitions": "2", "transaction.state.log.num.partitions": "2"}

@@ -1,4 +1,4 @@
-"""The owner of a bucket: its claims and its heartbeats."""
+"""Helpers for tests of bucket ownership, which a cluster establishes with claims and heartbeats."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""The loss of all disks, and `ottla storage restore`."""
+"""Helpers for tests that lose all disks and recover with `ottla storage restore`."""
 
 import shutil
 import time
@@ -9,12 +9,12 @@ from harness.ports import free_port
 from harness.waiting import until
 
 BACKUPS = {"ottla.remote.backup.interval.ms": "100", "offsets.topic.num.partitions": "2"}
-#: By default, a lost position looks like a restored one at the log start. Tests must tell them apart.
+#: By default, a lost committed offset looks like a restored one at the log start. Tests must tell them apart.
 UNKNOWN_GROUPS = ("--unknown-groups", "reset")
 
 
 def with_metrics() -> dict[str, str]:
-    """Returns the setting for a page of metrics on a free port."""
+    """Returns the setting for a metrics endpoint on a free port."""
     return {"ottla.http.address": f"127.0.0.1:{free_port()}"}
 
 
@@ -45,7 +45,7 @@ def lose(*brokers: Broker) -> None:
 
 
 def restore(broker: Broker, *options: str, choice: tuple[str, ...] = UNKNOWN_GROUPS) -> str:
-    """Returns the summary."""
+    """Runs `ottla storage restore`, and returns its summary."""
     done = broker.storage("restore", "-c", str(broker.config), *choice, *options)
     assert done.returncode == 0, done.stderr
     return done.stdout

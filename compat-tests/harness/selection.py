@@ -1,7 +1,7 @@
 """A plugin of pytest that chooses the tests of a run, and makes sure that none is left out silently.
 
-Each test is in exactly one tier. The release run takes the tiers `short` and `long`, and the search takes `explore`, so
-a test that one of them leaves out is always a part of the other.
+Each test is in exactly one tier. The release run takes the tiers `short` and `long`, and the exploratory run takes
+`explore`, so a test that one of them leaves out is always a part of the other.
 """
 
 import functools
@@ -14,7 +14,8 @@ import pytest
 from harness import quarantine, settings
 
 NOT_APPLICABLE = "not applicable: "
-#: The reason of a test for another broker or processor. No installation or permission would let it run here.
+#: Matches the skip reason of a test for another broker or CPU architecture, which no installation or permission would
+#: let run here.
 _FOR_OTHERS = re.compile(NOT_APPLICABLE + r"\w+ only: ")
 #: The tiers that each option selects.
 _TIERS = {"long": {"long"}, "release": {"short", "long"}, "explore": {"explore"}, "all": {"short", "long", "explore"}}

@@ -43,7 +43,7 @@ TIERED = {
     "local.retention.bytes": "1",
     "retention.ms": "-1",
 }
-#: Brokers copy and delete all the time.
+#: Brokers upload and delete continuously.
 QUICK = BUSY | {
     "ottla.remote.delete.grace.ms": "0",
     "remote.log.manager.task.interval.ms": "100",
@@ -368,5 +368,6 @@ def until_segments(store: Path, topic: str, expected: list[int]) -> None:
 
 
 def let_tasks_run(leader, topic: str) -> None:
-    """Creates and offloads another topic. So the broker had time for each copy and deletion that was due before."""
+    """Creates and offloads another topic, so that the broker has had time for each upload and deletion that was due
+    before."""
     offloaded(leader, f"{topic}.witness{next(_witnesses)}")

@@ -1,4 +1,4 @@
-"""Waits for conditions, with a timeout that only a faulty broker reaches."""
+"""Waits for conditions, with a timeout that only a broken broker reaches."""
 
 import time
 from typing import Callable, TypeVar

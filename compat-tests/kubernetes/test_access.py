@@ -1,4 +1,4 @@
-"""TLS, SASL, clients outside of Kubernetes, and separate controllers."""
+"""Tests the chart with TLS, SASL, clients outside of Kubernetes, and separate controllers."""
 
 import json
 import socket

@@ -1,4 +1,4 @@
-"""The life of a cluster on Kubernetes, under load from another namespace."""
+"""Tests day-to-day operations on a cluster on Kubernetes, under load from another namespace."""
 
 import pytest
 

@@ -5,11 +5,11 @@ const { CompressionTypes, Kafka, logLevel } = require('kafkajs')
 
 const [scenario, bootstrap, topic, group] = process.argv.slice(2)
 const ssl = process.env.KAFKAJS_SSL && JSON.parse(process.env.KAFKAJS_SSL)
-// The login for SASL as JSON, if the broker needs one.
+// The SASL credentials as JSON, if the broker needs one.
 const sasl = process.env.KAFKAJS_SASL && JSON.parse(process.env.KAFKAJS_SASL)
 if (sasl?.token) sasl.oauthBearerProvider = async () => ({ value: sasl.token })
 const retries = scenario === 'connect' ? 0 : 20
-// By default, kafkajs gives up a connection and its TLS handshake after one second.
+// By default, kafkajs times out a connection and its TLS handshake after one second.
 const timeouts = { connectionTimeout: 60000, authenticationTimeout: 60000 }
 const kafka = new Kafka({ clientId: 'kafkajs', brokers: [bootstrap], ssl, sasl, ...timeouts, logLevel: logLevel.ERROR, retry: { initialRetryTime: 50, retries } })
 
@@ -33,7 +33,7 @@ const member = async () => {
 }
 
 const scenarios = {
-  // One try to connect, for logins that the broker must refuse.
+  // One connection attempt, for credentials that the broker must reject.
   async connect () {
     const admin = kafka.admin()
     await admin.connect()

@@ -1,4 +1,4 @@
-// Takes a subject through its life with franz-go's client of the registry, and prints what it has seen as JSON.
+// Exercises the lifecycle of a subject with franz-go's client of the registry, and prints what it has seen as JSON.
 // Usage: registry URL SUBJECT FORMAT SCHEMA
 package main
 

@@ -1,4 +1,5 @@
-"""The groups of rows. Each is a function that gets a `Run`, starts brokers and records values."""
+"""The registry of benchmarks. Each group of result rows is a function that takes a `Run`, starts brokers and records
+values."""
 
 from functools import partial
 

@@ -1,4 +1,4 @@
-"""Rows of three nodes in a cloud: each has a network disk, and packets between them are delayed.
+"""Benchmarks of three nodes in a simulated cloud: each has a network disk, and packets between them are delayed.
 
 Topics have three replicas. CPU time, memory and the bytes from disks are the sums of all nodes.
 """
@@ -17,7 +17,7 @@ from harness.nodes import view
 from harness.nodes.cluster import Cluster
 
 _PARTITIONS = 100
-#: The backlog has so many records of 1 KiB.
+#: The number of 1 KiB records in the backlog.
 _BACKLOG = 1_000_000
 _LZ4 = {"compression.type": "lz4", "enable.idempotence": "true", "acks": "all", "size": 1024}
 _TABLE_SEGMENT = 16 << 20
@@ -33,7 +33,7 @@ def mix(run: Run) -> None:
         _produce(run, nodes, "backlog", _BACKLOG // 2)
         run.record_throughput("produce at full speed", _produce(run, nodes, "backlog", _BACKLOG // 2))
         # A JVM compiles the code that is called often, so the warm-up has more and smaller batches. It also lasts until
-        # Ottla verifies the backlog again.
+        # Ottla has to verify the backlog again before it serves it.
         nodes.load("mix", **_paced(rate=100, batch=10, seconds=run.scaled(VERIFY_INTERVAL - 5), warm=0, late=1))
         for disk in nodes.disks:
             disk.forget("backlog-*/*.log")
@@ -47,7 +47,7 @@ def _create(nodes: Brokers, cluster: Cluster, topic: str, count: int, config: di
 
 
 def _produce(run: Run, nodes: Brokers, topic: str, count: int) -> dict:
-    """Begins with clean pages, so that no load pays for the writes of the one before."""
+    """Begins without dirty pages, so that no load pays for the writes of the previous one."""
     for disk in nodes.disks:
         disk.sync()
     return nodes.load("produce", topic=topic, partitions=_PARTITIONS, count=run.scaled(count), linger=100, **_LZ4)
@@ -68,7 +68,8 @@ def _paced(**arguments) -> dict:
 
 
 def _measure_mix(run: Run, nodes: Brokers) -> None:
-    """The backlog reader and the compaction begin with the window. CPU time counts until the last part has ended."""
+    """The backlog reader and the compaction start with the measurement window. CPU time counts until the last load has
+    ended."""
     load = _paced(rate=50, batch=200, seconds=run.scaled(20), warm=run.scaled(4), late=run.scaled(10))
     command = client.command("mix", nodes.access | load)
     with subprocess.Popen(command, stdout=subprocess.PIPE) as mixed, ThreadPoolExecutor() as pool:

@@ -1,4 +1,4 @@
-"""Rows of three nodes with replication factor 3. CPU time and memory are the sums of all nodes."""
+"""Benchmarks of three nodes with replication factor 3. CPU time and memory are the sums of all nodes."""
 
 import os
 import time
@@ -70,7 +70,7 @@ def _warm_up(run: Run, nodes: Brokers, cluster: Cluster) -> None:
 
 def many_partitions(run: Run) -> None:
     """Measures 10,000 partitions: their creation and cost, the loss of the active controller, and a restart."""
-    # Kafka creates at most 10,000 records per request, so there are two topics.
+    # One request creates at most 10,000 metadata records in Kafka, so there are two topics.
     topics, each = ["many-0", "many-1"], run.scaled(5000)
     count = len(topics) * each
 

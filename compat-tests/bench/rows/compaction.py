@@ -1,4 +1,4 @@
-"""Rows of log compaction."""
+"""Benchmarks of log compaction."""
 
 import statistics
 import time
@@ -8,7 +8,7 @@ from bench import system
 from bench.run import Brokers, Run, Single, say
 from harness.nodes.compaction import cleaned_to
 
-#: The processor seconds that other machines may take from a window. Beyond that, the window does not count.
+#: The CPU steal time in seconds above which a measurement window is discarded.
 _CALM = 0.1
 
 
@@ -39,7 +39,7 @@ def compacted(segment_bytes: int, dirty_ratio: int) -> dict:
 
 
 def compact(nodes: Brokers, topic: str, segment_bytes: int) -> int:
-    """Compacts the sealed segments of a topic on all nodes, and returns their greatest RSS meanwhile in bytes."""
+    """Compacts the sealed segments of a topic on all nodes, and returns their peak RSS in bytes."""
     active = {node: int(node.segments(topic)[-1].stem) for node in nodes.nodes}
     nodes.load("configure", topic=topic, **compacted(segment_bytes, dirty_ratio=0))
     memory = 0
@@ -77,7 +77,7 @@ def _beside_producer(run: Run, node: Single) -> None:
 
 
 def _typical(windows: list[tuple[float, float]]) -> float:
-    """Returns the median of the windows that other machines have hardly disturbed."""
+    """Returns the median of the measurement windows with little CPU steal time."""
     calm = [p99 for p99, lost in windows if lost <= _CALM]
     if not calm:
         say("other machines disturbed every window, so the p99 says little")

@@ -1,4 +1,4 @@
-"""Rows of consumer groups with `group.protocol=consumer` (KIP-848)."""
+"""Benchmarks of consumer groups with `group.protocol=consumer` (KIP-848)."""
 
 import asyncio
 import multiprocessing
@@ -16,7 +16,7 @@ from harness.clients.member import Member, until_balanced
 from harness.waiting import until
 from harness.wire.connection import Connection, Place
 
-#: Group ids with the same hash code in Java. So they are on the same partition of `__consumer_offsets`.
+#: These group ids have the same Java hash code, so they map to the same partition of `__consumer_offsets`.
 _LARGE, _NEIGHBOUR = "group-Aa", "group-BB"
 #: Kafka's heartbeat interval in seconds. A random pause up to this length gives each change a random phase.
 _INTERVAL = 5
@@ -53,7 +53,7 @@ def _toggle(node: Single, client: str, repeats: int) -> dict[str, list[float]]:
 
 
 def large_group(run: Run) -> None:
-    """Measures 1000 members on 10,000 partitions: rebalances, idle heartbeats, and a neighbour's latency."""
+    """Measures 1000 members on 10,000 partitions: rebalances, idle heartbeats, and another group's latency."""
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     with run.single() as node:

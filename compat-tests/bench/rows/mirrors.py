@@ -1,4 +1,4 @@
-"""Rows of mirrors. Each cluster has one node, and the source is the same Ottla for all targets."""
+"""Benchmarks of mirrors. Each cluster has one node, and the source is the same Ottla for all targets."""
 
 import os
 import random
@@ -27,11 +27,11 @@ _GROUP = "readers"
 _VALUE = random.Random(0).randbytes(1024)
 #: The number of records in a batch of a backlog.
 _BATCH = 100
-#: The least size of a backlog in bytes, at any scale. A smaller copy could end between two polls.
+#: The minimum size of a backlog in bytes, at any scale. A smaller one could be mirrored between two polls.
 _LEAST = 200_000_000
 #: The pause in seconds between two polls of the destination. Each poll costs the destination CPU time.
 _POLL = 0.05
-#: The share of a copy that does not count. It warms up the JVMs and TCP.
+#: The initial fraction of a transfer that is not measured, because it warms up the JVMs and TCP.
 _WARM_UP = 0.5
 #: The time of a round trip between distant clusters, in ms.
 _ROUND_TRIP = 80
@@ -42,7 +42,7 @@ _DESTINATION = 2
 
 @dataclass
 class _Sample:
-    """The progress of a copy: the time, the payload bytes, and the CPU seconds of each watched process."""
+    """The progress of mirroring: the time, the payload bytes, and the CPU seconds of each watched process."""
 
     seconds: float
     copied: int
@@ -50,7 +50,8 @@ class _Sample:
 
 
 def cost(run: Run) -> None:
-    """Measures the copy of a backlog of 2 GB. For Kafka, the CPU time is that of MirrorMaker and the destination."""
+    """Measures the mirroring of a backlog of 2 GB. For Kafka, the CPU time is that of MirrorMaker and the
+    destination."""
     with _pair(run) as (source, destination), ExitStack() as stack:
         ends = _backlog(source, 10, _size(run, 2000e6))
         pids = [destination.pid]
@@ -95,7 +96,7 @@ def cutover(run: Run) -> None:
     with _pair(run) as (source, destination):
         ends = _fill(source, partitions, batches=1, records=2)
         mirroring.commit(source, _GROUP, _TOPIC, 1)
-        # After this, the switch must write and sync a marker in each partition.
+        # After this, the cutover must write and sync a marker in each partition.
         mirroring.producer_id(destination)
         mirror = _create_mirror(source, destination)
         _watch(destination, ends, [])
@@ -148,12 +149,12 @@ def _size(run: Run, size: float) -> int:
 
 
 def _backlog(source: Broker, partitions: int, size: int) -> list[int]:
-    """Creates the topic with about `size` bytes, and returns its log ends."""
+    """Creates the topic with about `size` bytes, and returns its log end offsets."""
     return _fill(source, partitions, size // (partitions * _BATCH * len(_VALUE)), _BATCH)
 
 
 def _fill(source: Broker, partitions: int, batches: int, records: int) -> list[int]:
-    """Creates the topic, and returns its log ends. A real producer would form other batches in each run."""
+    """Creates the topic, and returns its log end offsets. A real producer would form different batches in each run."""
     mirroring.filled(source, _TOPIC, 0, partitions=partitions)
     batch = build_batch([_VALUE] * records)
     with Connection(source) as connection:
@@ -181,7 +182,8 @@ def _ends(connection: Connection, partitions: int) -> list[int]:
 
 
 def _watch(destination: Broker, ends: list[int], pids: list[int]) -> list[_Sample]:
-    """Waits until the copy is complete, and checks its last records. Returns a sample for each poll with progress."""
+    """Waits until the mirror has caught up, and checks its last records. Returns a sample for each poll with
+    progress."""
     sample = lambda copied: _Sample(time.monotonic(), copied, [system.cpu(pid) for pid in pids])
     samples = [sample(0)]
     seen = []
@@ -200,7 +202,7 @@ def _watch(destination: Broker, ends: list[int], pids: list[int]) -> list[_Sampl
 
 
 def _window(samples: list[_Sample], skipped: float) -> tuple[_Sample, _Sample]:
-    """Returns the sample that is nearest to the `skipped` share of the copy, and the last sample."""
+    """Returns the sample that is nearest to the `skipped` fraction of the transfer, and the last sample."""
     _, *between, last = samples
     assert between, "the copy has ended between two polls. Raise --scale"
     return min(between, key=lambda sample: abs(sample.copied - last.copied * skipped)), last

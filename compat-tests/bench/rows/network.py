@@ -1,6 +1,6 @@
-"""Rows with the time without writes, for each fault of `scripts/chaos --failures network`.
+"""Benchmarks of the write downtime during each failure of `scripts/chaos --failures network`.
 
-A fault is mostly waiting. So several clusters run side by side, each in a process with its own network.
+These benchmarks mostly wait, so several clusters run in parallel, each in a process with its own network.
 """
 
 import multiprocessing
@@ -28,13 +28,14 @@ KINDS = {failure.name: failure for failure in FAMILIES["network"]}
 KINDS["none"] = replace(KINDS["isolate"], name="none", inject=lambda scene: None)
 #: Each node leads one partition.
 _REPLICAS = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
-#: The fewest seconds that a fault is watched. Some faults do harm only after a broker's session has expired.
+#: The minimum time in seconds for which a failure is observed. Some failures have an effect only after a broker's
+#: session has expired.
 _SHORTEST = 15
-#: The most seconds that a fault is watched. A producer that still waits then gets this value.
+#: The maximum time in seconds for which a failure is observed. A producer that is still blocked then gets this value.
 _LONGEST = 45
-#: The seconds after which a fault ends if it may leave no connected majority.
+#: The seconds after which a failure ends if it may leave no connected majority.
 _WITHOUT_MAJORITY = 10
-#: Writes flow if no gap within so many seconds has lasted for half of them.
+#: Writes count as recovered if, within this many seconds, no gap has lasted for half of that time.
 _CALM = 3
 
 #: Seconds without writes, by client.
@@ -42,7 +43,7 @@ Outages = dict[str, float]
 
 
 class _Middle(random.Random):
-    """Chooses the middle strength of each fault, so that all rounds and targets get the same one."""
+    """Chooses the medium severity of each failure, so that all rounds and targets get the same one."""
 
     def choice(self, seq):
         return seq[(len(seq) - 1) // 2]
@@ -70,7 +71,7 @@ def outages(run: Run) -> None:
 
 
 def _measure_share(run: Run, kinds: list[str]) -> dict[str, Outages]:
-    """Replaces a cluster that does not recover from a fault. Gives up if a new cluster yields no value."""
+    """Replaces a cluster that does not recover from a failure. Gives up if a new cluster yields no value."""
     measured: dict[str, Outages] = {}
     while left := kinds[len(measured) :]:
         try:
@@ -85,7 +86,7 @@ def _measure_share(run: Run, kinds: list[str]) -> dict[str, Outages]:
 
 
 def _on_one_cluster(run: Run, kinds: list[str]) -> Iterator[tuple[str, Outages]]:
-    # Kafka gets the tests' flags for a quick start. The optimising compilers of so many JVMs would delay its failovers.
+    # Kafka gets the tests' flags for a quick start. The optimizing compilers of so many JVMs would delay its failovers.
     with run.three(hosts="ipv4", jvm={}) as (_, cluster), closing(Tickers(cluster)) as tickers:
         for kind in kinds:
             writes.create(cluster, kind, _REPLICAS)
@@ -103,11 +104,11 @@ def _flows(acks: dict[str, Acks]) -> bool:
 
 
 def _watch(cluster: Cluster, fault: Failure, acks: dict[str, Acks], limit: int) -> Outages:
-    """Hits the active controller, and waits until writes flow or `limit` seconds are over."""
+    """Injects the failure at the active controller, and waits until writes recover or `limit` seconds have passed."""
     victim = until("an active controller", lambda: view.active_controller(cluster))
     began = time.monotonic()
     fault.inject(Scene(cluster, _Middle(), cluster.nodes[victim], cluster.nodes[victim % len(cluster.nodes) + 1]))
-    # The beginning of a fault can take a while, as with a clean stop.
+    # Injecting a failure can take a while, as with a clean shutdown.
     earliest = time.monotonic() + _SHORTEST
     if not fault.single:
         time.sleep(_WITHOUT_MAJORITY)
@@ -121,7 +122,7 @@ def _watch(cluster: Cluster, fault: Failure, acks: dict[str, Acks], limit: int) 
 
 
 def _recover(cluster: Cluster, topic: str) -> None:
-    """Prepares the cluster for the next fault. New connections save the wait for TCP's retransmissions."""
+    """Prepares the cluster for the next failure. New connections save the wait for TCP's retransmissions."""
     cluster.network.heal()
     for node in cluster.brokers:
         node.resume()

@@ -1,4 +1,4 @@
-"""Rows of one node: start, idle cost, throughput and latency."""
+"""Benchmarks of one node: startup time, idle cost, throughput and latency."""
 
 import subprocess
 import time
@@ -9,14 +9,14 @@ from bench.run import Run, Single
 
 #: The seconds between two syncs of rolled segments by Ottla's flusher.
 FLUSH_INTERVAL = 30
-#: The seconds for which Ottla serves written or verified records without a check.
+#: The time in seconds for which Ottla serves newly written or verified records without verifying them again.
 VERIFY_INTERVAL = 30
-#: By default, librdkafka rests for a second whenever its queue is full.
+#: By default, librdkafka pauses for a second whenever its queue is full.
 EAGER = {"fetch.queue.backoff.ms": 10}
 
 
 def start(run: Run) -> None:
-    """Measures the first start. Only Ottla's time includes the format of the directory."""
+    """Measures the first startup. Only Ottla's time includes formatting the log directory."""
     with run.single(start=False) as node:
         if run.is_kafka:
             node.broker.format()

@@ -1,4 +1,4 @@
-"""Rows of one node with many partitions."""
+"""Benchmarks of one node with many partitions."""
 
 import time
 
@@ -24,7 +24,7 @@ def thousand(run: Run) -> None:
 
 def hundred_thousand(run: Run) -> None:
     """Measures 100,000 partitions: their creation and memory, retention checks, and a restart."""
-    # Kafka creates at most 10,000 records per request, so there are several topics.
+    # One request creates at most 10,000 metadata records in Kafka, so there are several topics.
     topics, each = [f"many-{number}" for number in range(20)], run.scaled(5000)
     count = len(topics) * each
     with run.single({"log.retention.check.interval.ms": "1000", "log.initial.task.delay.ms": "1000"}) as node:

@@ -1,4 +1,4 @@
-"""Rows of share groups (KIP-932)."""
+"""Benchmarks of share groups (KIP-932)."""
 
 import itertools
 import subprocess
@@ -20,9 +20,10 @@ _ONE_RECORD = "share.acquire.mode=record_limit max.poll.records=1"
 _EXPLICIT = "share.acknowledgement.mode=explicit"
 _BACKOFF = {"share.release.backoff.mode": "exponential"}
 _ORDER = _BACKOFF | {"ottla.share.key.order.enable": "true"}
-#: With the default waits, a job's last attempt comes after 30 s. These waits bring all attempts into a short run.
+#: With the default backoff, a job's last attempt comes after 30 s. This one fits all attempts into a short run.
 _SHORT_BACKOFF = _BACKOFF | {"share.release.backoff.ms": "10"}
-#: Each feature with its topic of good jobs and its group configs. Each of its faults has a topic and configs, too.
+#: Each feature, with its topic of good jobs and its group configs, and a topic and configs for each of its failure
+#: cases.
 _FAULTS = [
     (
         "back-off",

@@ -1,4 +1,5 @@
-"""Rows of the schema registry: its cost while it is off, its load, its lookups, and the checks of records."""
+"""Benchmarks of the schema registry: its cost while it is disabled, its loading time, lookups, and record
+validation."""
 
 import base64
 import io
@@ -47,7 +48,7 @@ def off(run: Run) -> None:
     """Measures an idle node without a registry. Compare it with a binary that lacks the feature."""
     with run.single(start=False) as node:
         pid = node.broker.start().pid
-        # Blocking threads of the start end after 10 s.
+        # The blocking threads that startup has used exit after 10 s.
         time.sleep(15)
         run.record("registry off: threads", len(os.listdir(f"/proc/{pid}/task")))
         run.record("registry off: ports", _listening_ports(pid))
@@ -63,7 +64,8 @@ def _listening_ports(pid: int) -> int:
 
 
 def lookups(run: Run) -> None:
-    """Measures the load of many versions, and then lookups by id. A start without the registry is subtracted."""
+    """Measures the time to load many schema versions, less the startup time without a registry, and then lookups by
+    id."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     count = run.scaled(100_000)
@@ -82,7 +84,7 @@ def lookups(run: Run) -> None:
 
 
 def _restart(node: Single, properties: dict[str, str]) -> float:
-    """Returns the seconds of the start."""
+    """Returns the startup time in seconds."""
     assert node.broker.terminate() == 0
     node.broker.properties |= properties
     node.broker.write_config()
@@ -129,7 +131,7 @@ def _ask_at_once(node: Single, links: list[HTTPConnection], ids: int) -> None:
 
 
 def checks(run: Run) -> None:
-    """Writes the same batches to topics with different checks. The differences of CPU time are the checks' costs."""
+    """Writes the same batches to topics with different schema validation. The differences in CPU time are its cost."""
     with run.single(address(), start=False) as node:
         node.broker.start()
         for name, of_format in {"Avro": _avro, "Protobuf": _protobuf}.items() if _has_registry(node) else ():

@@ -1,4 +1,4 @@
-"""Rows of TLS, ACLs and hostile connections."""
+"""Benchmarks of TLS, ACLs and hostile connections."""
 
 import statistics
 import time

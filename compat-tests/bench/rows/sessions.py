@@ -1,4 +1,4 @@
-"""Rows of a fetch session with many idle partitions."""
+"""Benchmarks of a fetch session with many idle partitions."""
 
 import time
 
@@ -45,7 +45,7 @@ def idle_partitions(run: Run) -> None:
     if run.is_kafka:
         # Kafka needs over a minute to create the partitions, and the row compares Ottla with itself.
         return
-    # A request creates at most 10,000 records, so there are two topics.
+    # A request creates at most 10,000 metadata records, so there are two topics.
     each = run.scaled(5000)
     idle = {f"idle-{number}": range(each) for number in range(2)}
     with run.single() as node:

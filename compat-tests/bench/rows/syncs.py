@@ -1,4 +1,5 @@
-"""Rows in which many partitions wait for a cloud disk. Each has a floor: one `syncfs` of the same changed files."""
+"""Benchmarks in which many partitions wait for syncs of a cloud disk. The baseline of each is one `syncfs` of the same
+files."""
 
 import signal
 import statistics
@@ -19,7 +20,7 @@ _TOPIC = "many"
 _VALUE = bytes(200)
 #: The value of the records that a failover must remove.
 _LOST = b"never acknowledged with acks=all"
-#: The seconds before each measurement, in which the disk regains its burst.
+#: The seconds before each measurement, in which the disk regains its burst allowance.
 _PAUSE = 0.05
 
 
@@ -69,7 +70,8 @@ def _record(run: Run, name: str, seconds: float, floor: float) -> None:
 
 
 def one_node(run: Run) -> None:
-    """Measures requests with acks=all to 200 partitions, and a clean stop while all of them have unsynced records."""
+    """Measures requests with acks=all to 200 partitions, and a clean shutdown while all of them have unsynced
+    records."""
     count = 200
     with run.single(cloud=True) as node:
         node.load("partitions", topic=_TOPIC, partitions=count)

@@ -1,4 +1,4 @@
-"""Rows of tiered storage. Kafka has Aiven's plug-in, so both brokers write the same objects into a directory."""
+"""Benchmarks of tiered storage. Kafka has Aiven's plug-in, so both brokers write the same objects into a directory."""
 
 import os
 import tempfile
@@ -21,9 +21,9 @@ from harness.wire.connection import Connection
 KAFKA_VERSION = settings.KAFKA_TOOLS_VERSION
 #: The size of a record in bytes. With small records, the client would be slower than the store.
 _RECORD = 16 << 10
-#: The maximum time in seconds for the copy of a topic.
+#: The maximum time in seconds for the upload of a topic.
 _PATIENCE = 600
-#: Copies and deletions begin within a second.
+#: Uploads and deletions begin within a second.
 _PROMPT = {"remote.log.manager.task.interval.ms": "1000", "log.retention.check.interval.ms": "1000"}
 #: The plug-in has no cache by default. It would then read a whole chunk for each Fetch.
 _PLUG_IN = {
@@ -117,7 +117,7 @@ def _upload(
     *sealed, active = broker.segments(topic)
     used, count = node.cpu(), int(active.stem)
     view.configure(broker, view.TOPIC_CONFIGS, topic, {"remote.storage.enable": "true"})
-    # Requests would cost the broker time, so this looks at the store.
+    # Requests would cost the broker CPU time, so this lists the objects instead.
     copied = lambda: sum(name.endswith(".rsm-manifest") for name in names(topic)) >= len(sealed)
     until(f"the copy of {topic}", copied, _PATIENCE)
     used = node.cpu() - used
@@ -128,7 +128,8 @@ def _upload(
 
 
 def _read_far(run: Run, node: Single, store: Path, topic: str, count: int) -> None:
-    """Starts the broker again with the same objects behind a delay, and compares a consumer with a bare program."""
+    """Restarts the broker with the same objects behind a delay, and compares a consumer with the baseline
+    downloader."""
     files = [file for file in tiering.objects(store, topic) if file.suffix == ".log"]
     with far_store.serving(store) as port:
         node.broker.terminate()

@@ -1,4 +1,4 @@
-"""Rows of transactions."""
+"""Benchmarks of transactions."""
 
 from bench.run import Run
 

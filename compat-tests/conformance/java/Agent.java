@@ -17,17 +17,17 @@ import org.objectweb.asm.commons.ClassRemapper;
 import org.objectweb.asm.commons.GeneratorAdapter;
 import org.objectweb.asm.commons.SimpleRemapper;
 
-/** Changes a few of Kafka's classes while they load, so that the clusters of tests consist of Ottla's processes. */
+/** Changes a few of Kafka's classes while they load, so that test clusters consist of Ottla processes. */
 public final class Agent implements ClassFileTransformer {
 
-    /** The path of Ottla. If it is empty, Kafka's own servers run. That is the control. */
+    /** The path of the Ottla binary. If it is empty, Kafka's own servers run, as a control. */
     static final String BINARY = System.getProperty("conformance.binary", "");
 
-    /** All clusters of tests end in these classes. Their methods become calls of a {@link ServerView}. */
+    /** Every test cluster uses these server classes. Their methods are rewritten to call a {@link ServerView}. */
     private static final Set<String> SERVERS =
         Set.of("kafka/server/BrokerServer", "kafka/server/ControllerServer", "kafka/server/SharedServer");
 
-    /** Final classes that need a stand-in. */
+    /** Final classes that must be subclassed by a {@link StandIn}. */
     private static final Set<String> OPENED =
         Set.of("KafkaRaftClient", "QuorumController", "KafkaRaftLog", "Metrics", "QuotaFactory$QuotaManagers");
 

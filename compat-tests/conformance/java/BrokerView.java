@@ -8,7 +8,7 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.coordinator.group.GroupConfig;
 import org.apache.kafka.metadata.BrokerState;
 
-/** Stands in for `BrokerServer`, its handler of requests and its coordinators. */
+/** Emulates `BrokerServer`, its request handler and its coordinators. */
 final class BrokerView extends ServerView {
 
     BrokerView(Node node, Object sharedServer) {
@@ -19,7 +19,10 @@ final class BrokerView extends ServerView {
         node.start(true);
     }
 
-    /** Stops the broker. Tests can stop the broker of a combined node alone, so that process returns as a controller. */
+    /**
+     * Stops the broker. Tests can stop the broker of a combined node alone, in which case the process restarts as a
+     * controller only.
+     */
     void shutdown() throws Exception {
         if (isClosing()) {
             node.kill();
@@ -47,7 +50,7 @@ final class BrokerView extends ServerView {
         return this;
     }
 
-    /** Returns a finished future, because `startup` has waited for more. */
+    /** Returns a completed future, because `startup` has already waited beyond this point. */
     Object initialCatchUpFuture() {
         return CompletableFuture.completedFuture(null);
     }
@@ -81,7 +84,7 @@ final class BrokerView extends ServerView {
         return this;
     }
 
-    /** Returns the configs with which tests create the topic of groups. */
+    /** Returns the configs with which tests create `__consumer_offsets`. */
     Object groupMetadataTopicConfigs() {
         String segmentBytes = node.config.getInt("offsets.topic.segment.bytes").toString();
         return Map.of("cleanup.policy", "compact", "compression.type", "producer", "segment.bytes", segmentBytes);

@@ -20,7 +20,7 @@ import org.objectweb.asm.ClassReader;
 /** Prints each test of the given jars that uses a cluster: its name, and `on`, or `off` if Kafka's own build leaves it out. */
 public final class Catalog {
 
-    /** A class that names one of these types starts its clusters itself. */
+    /** A class that refers to one of these types starts its own clusters. */
     private static final List<String> CLUSTERS = List.of("/QuorumTestHarness", "/KafkaClusterTestKit", "/EmbeddedKafkaCluster");
 
     /** The package of the annotations that give a cluster to one method. */
@@ -43,7 +43,7 @@ public final class Catalog {
     private static void read(String path) throws IOException {
         try (var jar = new JarFile(path)) {
             for (var entry : Collections.list(jar.entries())) {
-                // The rig draws charts, and is no test.
+                // The test rig only draws charts, and is not a test.
                 if (entry.getName().endsWith(".class") && !entry.getName().contains("TestRig")) {
                     CLASSES.put(entry.getName().replace(".class", ""), jar.getInputStream(entry).readAllBytes());
                 }

@@ -19,7 +19,7 @@ import org.apache.kafka.controller.QuorumController;
 import org.apache.kafka.controller.ResultOrError;
 import org.apache.kafka.metadata.BrokerRegistrationReply;
 
-/** Stands in for `ControllerServer` and its controller. */
+/** Emulates `ControllerServer` and its controller. */
 final class ControllerView extends ServerView {
 
     ControllerView(Node node, Object sharedServer) {

@@ -24,7 +24,7 @@ import org.apache.kafka.storage.internals.log.UnifiedLog;
 import org.apache.mina.core.session.IoSession;
 import scala.jdk.javaapi.CollectionConverters;
 
-/** Changes of the code around the tests. They apply to Ottla and to the control alike. */
+/** Patches of Kafka's test infrastructure. They apply both to Ottla and to the control run against Kafka. */
 public final class Hooks {
 
     /** Methods whose body becomes a call of the method with the same name here. */

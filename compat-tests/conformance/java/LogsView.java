@@ -9,7 +9,7 @@ import org.apache.kafka.common.protocol.Errors;
 import org.apache.kafka.server.HostedPartition;
 import org.apache.kafka.storage.internals.log.LogConfig;
 
-/** Stands in for a broker's managers of replicas and of logs. A replica exists if its directory exists. */
+/** Emulates a broker's replica manager and log manager. A replica exists if its directory exists. */
 record LogsView(BrokerView broker) {
 
     Object logManager() {

@@ -10,13 +10,13 @@ import java.util.stream.DoubleStream;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.utils.Utils;
 
-/** Answers questions about a server's metrics from the node's page for Prometheus. */
+/** Reads a server's metrics from the node's Prometheus endpoint. */
 public final class MetricsView {
 
     /** Methods with which tests read a metric. Each becomes a call of the static method with the same name here. */
     static final Set<String> REPLACED = Set.of("TestUtils$.totalMetricValue");
 
-    /** The most reads of a replica's missing metric. After them, the test fails. */
+    /** The maximum number of attempts to read a replica's missing metric, after which the test fails. */
     private static final int ATTEMPTS = 50;
 
     private final Node node;
@@ -34,7 +34,7 @@ public final class MetricsView {
             .orElseThrow(() -> new AssertionError("the node has no metric " + ownName));
     }
 
-    /** Returns a metric of the whole node, or -1 for an unknown state, as during a start. */
+    /** Returns a metric of the whole node, or -1 for an unknown state, as during startup. */
     long ofNode(String name) {
         return (long) samples(name, Map.of()).findFirst().orElse(-1);
     }

@@ -30,7 +30,7 @@ final class Node {
     /** The nodes that have run during the present test. */
     static final Set<Node> STARTED = new CopyOnWriteArraySet<>();
 
-    /** The longest start or stop. After it, the process is killed and the test fails. */
+    /** The timeout for startup and shutdown, after which the process is killed and the test fails. */
     private static final Duration PATIENCE = Duration.ofSeconds(90);
 
     /** The longest wait for a controller that listens. It may need other voters, which the test starts later. */

@@ -3,7 +3,7 @@ package conformance;
 import java.io.IOException;
 import java.net.ServerSocket;
 
-/** Hands out the ports of this worker in turn, so that a stopped node finds its port free again. */
+/** Writes the ids that the test has passed to the server, because the test's formatter has generated different ones. */
 final class Ports {
 
     private static final int FIRST = Integer.getInteger("conformance.ports.first");

@@ -13,7 +13,7 @@ import org.apache.kafka.snapshot.FileRawSnapshotReader;
 import org.apache.kafka.snapshot.SnapshotPath;
 import org.apache.kafka.snapshot.Snapshots;
 
-/** Stands in for a node's raft manager, with its client and its log. */
+/** Emulates a node's Raft manager, with its client and its log. */
 record QuorumView(Node node) {
 
     Object client() {
@@ -34,7 +34,7 @@ record QuorumView(Node node) {
         return new LogOffsetMetadata(node.metadata.image().offset() + 1);
     }
 
-    /** Takes the node out of the quorum. A process cannot do that and go on. */
+    /** Takes the node out of the quorum by stopping it, because the process cannot continue without Raft. */
     Object shutdown() throws IOException {
         node.stop();
         return CompletableFuture.completedFuture(null);

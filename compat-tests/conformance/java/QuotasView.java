@@ -18,7 +18,7 @@ import org.apache.kafka.common.utils.Time;
 import org.apache.kafka.common.utils.internals.Sanitizer;
 import org.apache.kafka.image.ClientQuotaImage;
 
-/** Stands in for a broker's managers of client quotas, and for their metrics. */
+/** Emulates a broker's client quota managers and their metrics. */
 record QuotasView(Node node) {
 
     Object produce() {

@@ -15,7 +15,7 @@ import com.yammer.metrics.core.MetricName;
 import com.yammer.metrics.core.MetricPredicate;
 import com.yammer.metrics.core.MetricsRegistry;
 
-/** Stands in for the registry of metrics that all servers of a JVM share. */
+/** Emulates the metrics registry that all servers in a JVM share. */
 public final class RegistryView {
 
     /** The classes that read only the metrics below. Other tests could pass just because a metric is missing. */

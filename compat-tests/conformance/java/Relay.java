@@ -21,7 +21,10 @@ import org.apache.kafka.common.requests.RequestHeader;
 import org.apache.kafka.common.requests.RequestUtils;
 import org.apache.kafka.common.utils.Utils;
 
-/** Replaces a test's principal builder: forwards plain connections to a node, after a login as the builder's user. */
+/**
+ * Replaces a test's principal builder: forwards plaintext connections to a node after authenticating as the builder's
+ * user.
+ */
 final class Relay implements Closeable {
 
     private interface Transfer {

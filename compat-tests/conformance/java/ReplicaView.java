@@ -23,7 +23,7 @@ import org.apache.kafka.storage.internals.log.LogConfig;
 import org.apache.kafka.storage.internals.log.LogFileUtils;
 import org.apache.kafka.storage.internals.log.LogSegment;
 
-/** Stands in for a partition on one broker, and for its log. */
+/** Emulates a partition on one broker, and its log. */
 record ReplicaView(BrokerView broker, TopicPartition topicPartition) {
 
     /** Returns the replica's directory, or null. */

@@ -108,7 +108,7 @@ final class Reporter implements TestExecutionListener {
             .limit(4)
             .map(Throwable::toString)
             .forEach(text -> messages.add(text.substring(0, Math.min(text.length(), MESSAGE_LENGTH))));
-        // The place tells apart assertions without a message.
+        // The source location distinguishes assertions without a message.
         thrown.stream()
             .flatMap(error -> Stream.of(error.getStackTrace()))
             .filter(frame -> frame.getClassName().equals(testClass))

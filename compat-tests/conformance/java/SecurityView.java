@@ -24,7 +24,7 @@ import org.apache.kafka.security.CredentialProvider;
 import org.apache.kafka.server.authorizer.AclCreateResult;
 import org.apache.kafka.server.authorizer.AclDeleteResult;
 
-/** Stands in for a node's authorizer, and for its caches of credentials and delegation tokens. */
+/** Emulates a node's authorizer, and its caches of credentials and delegation tokens. */
 record SecurityView(Node node) {
 
     List<AclBinding> acls(AclBindingFilter filter) {

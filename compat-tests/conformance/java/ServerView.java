@@ -20,7 +20,7 @@ import org.apache.kafka.metadata.properties.MetaPropertiesEnsemble;
 import org.apache.kafka.server.ServerSocketFactory;
 import org.apache.kafka.server.common.KRaftVersion;
 
-/** Stands in for `SharedServer`, and for the parts that brokers and controllers both have. The names are Kafka's. */
+/** Emulates `SharedServer`, and the components that brokers and controllers have in common. The names are Kafka's. */
 class ServerView {
 
     final Node node;
@@ -46,7 +46,9 @@ class ServerView {
         return server instanceof BrokerServer ? new BrokerView(node, shared) : new ControllerView(node, shared);
     }
 
-    /** True if the test is over, and its cluster closes. A kill is then enough, and is quicker than a stop. */
+    /**
+     * True if the test is over, and its cluster closes. A kill is then enough, and is quicker than a clean shutdown.
+     */
     static boolean isClosing() {
         return Thread.currentThread().getName().startsWith("kafka-cluster-test-kit") || Worker.isCleaningUp();
     }

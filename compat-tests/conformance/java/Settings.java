@@ -174,7 +174,7 @@ final class Settings {
             String module = ScramLoginModule.class.getName() + " required;";
             values.put("listener.name.external.scram-sha-256.sasl.jaas.config", module);
         }
-        // These brokers have no token for each other, which Ottla refuses at the start. They get one that is useless, too.
+        // These brokers have no token for each other, so Ottla would refuse to start. They get a dummy token instead.
         if (Reporter.testClass().endsWith(".ClientOAuthIntegrationTest")) {
             String module = OAuthBearerLoginModule.class.getName() + " required unsecuredLoginStringClaim_sub=\"broker\";";
             values.replace("listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config", module);

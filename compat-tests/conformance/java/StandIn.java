@@ -26,7 +26,7 @@ import org.objenesis.ObjenesisStd;
 import scala.jdk.javaapi.CollectionConverters;
 
 /**
- * Lets a small object, the view, stand in for one of Kafka's objects.
+ * A proxy for one of Kafka's objects, which delegates to a small object, the view.
  *
  * A call goes to the view's method with the same name, which may leave out the last arguments. The result is converted to
  * the type that Kafka declares, so it may be another view. Any other call fails the test with the word "internals".
@@ -45,10 +45,10 @@ public final class StandIn {
     private StandIn() {
     }
 
-    /** Returns the error for a look into a server that no view can answer. The test fails even if it catches the error. */
+    /** Returns the error for an access to server internals that no view emulates. The test fails even if it catches it. */
     static Error internals(String subject) {
         Reporter.fault("internals: " + subject);
-        // Kafka's loops repeat after exceptions and failed assertions, but not after this error.
+        // Kafka's loops retry after exceptions and failed assertions, but not after this error.
         return new LinkageError("internals: " + subject);
     }
 

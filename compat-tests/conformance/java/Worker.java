@@ -89,7 +89,7 @@ public final class Worker implements AfterTestExecutionCallback, BeforeEachCallb
             .build();
     }
 
-    /** Removes the remains of a job. True if this JVM can take another one. */
+    /** Cleans up after a job. Returns true if this JVM can run another one. */
     private static boolean cleanUp() throws IOException {
         for (Node node : Node.STARTED) {
             node.kill();

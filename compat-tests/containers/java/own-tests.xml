@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Runs the own tests of Testcontainers for Java (../own-tests). The libraries are those of its build.gradle. -->
+<!-- Runs the test suite of Testcontainers for Java (../own-tests). The libraries are those of its build.gradle. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla.compat</groupId>

@@ -3,22 +3,22 @@
 examples:
   scripts/chaos                                                 kills, pauses and restarts; needs no root
   scripts/chaos --failures disk,network,bucket --rounds 50      three families, often at the same time
-  scripts/chaos --failures disk --nodes 1 --fs xfs --cuts 200   200 power cuts
+  scripts/chaos --failures disk --nodes 1 --fs xfs --cuts 200   200 power failures
   scripts/chaos --failures network --rounds 52                  the time without a leader for each failure
   scripts/chaos --failures noise --seconds 600 --tls            1 % loss and 50 ms of jitter must cause no election
   scripts/chaos --failures kill-leader,restart --target kafka   the same workload and checks on Apache Kafka
   scripts/chaos --failures power-cut --nodes 1 --fsync never    the control, which must lose records
 
-The report has these times in seconds, as far as the failures measure them:
-  no leader   the longest time for which a partition took no write from a direct connection, in steps of 0.25 s
-  librdkafka  the longest time without an acknowledgement for librdkafka, with its own waits before it reconnects
-  writable    the time from a kill or a clean stop until a fresh connection can write, in steps of 10 ms
+The report has these times in seconds, where the failure measures them:
+  no leader   the longest time for which a partition accepted no write from a direct connection, in steps of 0.25 s
+  librdkafka  the longest time without an acknowledgement for librdkafka, including its reconnect backoff
+  writable    the time from a kill or a clean shutdown until a fresh connection can write, in steps of 10 ms
   metadata    the time until metadata can be changed again, if a process failure has hit the active controller
   recovery    the time from the end of the failure until all replicas, voters and alarms are back to normal
 
 The first anomaly ends the campaign, and its directory then keeps evidence.txt and the output and files of each node.
-The exit status is 0 without anomalies, 1 with one, 2 for wrong options, and 3 if this machine lacks root or a tool.
-OTTLA_BIN names a binary to use instead of a new build. Campaigns that run side by side need different ranges of ports,
+The exit status is 0 without anomalies, 1 with one, 2 for invalid options, and 3 if this machine lacks root or a tool.
+OTTLA_BIN names a binary to use instead of a new build. Campaigns that run in parallel need different ranges of ports,
 for example COMPAT_PORTS=27000-27099.
 """
 
@@ -42,7 +42,7 @@ from harness.nodes.host import FAMILIES as ADDRESS_FAMILIES
 from harness.nodes.namespaces import NoNetwork
 from harness.stores.server import NoStore
 
-#: The errors that say that this machine cannot build a site.
+#: The errors that mean that this machine cannot provide the test environment.
 UNAVAILABLE = (NoDisks, NoNetwork, NoStore)
 
 
@@ -68,15 +68,15 @@ def _parser() -> argparse.ArgumentParser:
     add("--failures", default="process", metavar="A,B", help=f"failures or families: {families} (default: process)")
     add("--seed", type=int, default=int(time.time()) % 1_000_000, help="default: from the clock")
     add("--rounds", type=_positive, help="default: until each failure has had its turn")
-    add("--cuts", type=_positive, help="ends after this many power cuts; a cut of all nodes counts once")
+    add("--cuts", type=_positive, help="ends after this many power failures; one of all nodes counts once")
     add("--in-order", action="store_true", help="takes the failures in the given order, instead of shuffling them")
-    add("--overlap", type=float, metavar="SHARE", help="the share of rounds with several families (default: 0.5)")
+    add("--overlap", type=float, metavar="SHARE", help="the fraction of rounds with several families (default: 0.5)")
     add("--seconds", type=float, help="the duration of kills, pauses and network failures (default: random)")
     add("--victim", choices=ROLES, help="the node that each failure hits (default: depends on the failure)")
     add("--rest", type=float, metavar="SECONDS", help="a pause before each round; 11 resets librdkafka's backoff")
     add("--budget", type=float, default=15, metavar="SECONDS", help="the longest time without a leader (default: 15)")
     add("--width", type=_positive, help="the number of partitions that a round corrupts, at least 6 (default: 54)")
-    add("--aim", choices=list(mirror.AIMS), help="where failures interrupt a mirror's switches (default: mixed)")
+    add("--aim", choices=list(mirror.AIMS), help="where failures interrupt a mirror's cutovers (default: mixed)")
     add = parser.add_argument_group("cluster").add_argument
     add("--target", type=_target, help="ottla (default), kafka, kafka:VERSION, or mixed: the last node runs Kafka")
     add("--nodes", metavar="N[+M]", help="3 (default) for nodes with both roles, or 3+2 for controllers and brokers")
@@ -86,7 +86,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--tls", action="store_true", help="TLS, SASL and ACLs on all listeners")
     add("--fs", choices=list(FILE_SYSTEMS), help="the file system of the nodes' own disks (default: ext4)")
     add("--fsync", choices=["alone", "always", "never"], help="ottla.acks.all.fsync (default: alone)")
-    add("--tiered", action="store_true", help="tiers the topics to a directory, which loses power with all nodes")
+    add("--tiered", action="store_true", help="enables tiered storage in a directory, which loses power with all nodes")
     return parser
 
 

@@ -1,4 +1,4 @@
-"""Runs the threads of the workload, and lets the runner hurry, slow down and hold them."""
+"""Runs the threads of the workload, and lets the runner speed them up, slow them down and suspend them."""
 
 import random
 import threading
@@ -9,19 +9,19 @@ from collections.abc import Callable
 from harness.campaign.operations import Steps
 from harness.disks.machines import Machines
 
-#: The longest pauses in seconds between two operations of a thread that hurries, and of one that does not.
+#: The longest pause in seconds between two operations of a thread, at the fast pace and at the slow pace.
 HURRIED, RELAXED = 0.01, 1.0
 
 
 class Crew:
-    """Threads that each make one operation at a time. They begin on hold."""
+    """Threads that each run one operation at a time. They are initially suspended."""
 
     def __init__(self, cluster: Machines):
         self._cluster = cluster
         self.counts: Counter[str] = Counter()
         #: The errors that have ended threads, by the name of the thread.
         self.errors: dict[str, Exception] = {}
-        #: The time at which each running thread has last achieved something.
+        #: The time at which each running thread last made progress.
         self._progress: dict[str, float] = {}
         self._changed = threading.Condition()
         self._hurry = threading.Event()
@@ -33,7 +33,8 @@ class Crew:
         threading.Thread(target=self._run, args=(name, steps), daemon=True).start()
 
     def flow(self, operations: int, unless: Callable[[], bool] = lambda: False) -> None:
-        """Hurries the threads, and returns after that many operations. They go on, so a failure meets requests."""
+        """Speeds up the threads, and returns after that many operations. The threads keep running, so that a failure
+        hits requests in flight."""
         enough = self._done + operations
         self._release(hurry=True)
         is_over = lambda: self._done >= enough or self.errors or not self._progress or unless()
@@ -44,7 +45,7 @@ class Crew:
         self._release(hurry=False)
 
     def hold(self) -> None:
-        """Lets no thread begin another operation."""
+        """Suspends the threads: none starts another operation."""
         with self._changed:
             self._open = False
         self._hurry.set()
@@ -66,7 +67,7 @@ class Crew:
         time.sleep(random.uniform(0, HURRIED))
 
     def idle_since(self, moment: float) -> list[str]:
-        """Returns the running threads that have achieved nothing after this time."""
+        """Returns the running threads that have made no progress since this time."""
         return [name for name, at in self._progress.items() if at < moment and name not in self.errors]
 
     def _release(self, hurry: bool) -> None:

@@ -1,4 +1,5 @@
-"""The interface between the runner and the failures. Each file in `failures/` defines one family with it."""
+"""The interface between the runner and the failures. Each file in `failures/` defines one family of failures with
+it."""
 
 import enum
 import random
@@ -14,7 +15,8 @@ if TYPE_CHECKING:
     from harness.campaign.plan import Plan
     from harness.campaign.site import Site
 
-#: The ways to choose a victim. `any` prefers the active controller and brokers, and `next` takes the brokers in turn.
+#: The ways to choose the node that a failure hits. `any` prefers the active controller and brokers, and `next` takes
+#: the brokers in turn.
 ROLES = ("any", "leader", "coordinator", "controller", "voter", "first-broker", "next")
 
 
@@ -30,12 +32,13 @@ class Form(enum.Enum):
 
 
 class Loss(enum.Enum):
-    """The acknowledged data that a failure may lose without breaking a promise of docs/durability.md."""
+    """The acknowledged data that a failure may lose without breaking a guarantee of docs/durability.md."""
 
     NONE = enum.auto()
-    #: Records that no disk has, and committed offsets. This applies only to several nodes that do not always sync.
+    #: Records that are on no disk, and committed offsets. This applies only to clusters of several nodes that do not
+    #: sync every write.
     UNSYNCED = enum.auto()
-    #: Everything that has not reached the bucket.
+    #: Everything that has not been uploaded to object storage.
     UNCOPIED = enum.auto()
 
 
@@ -65,7 +68,7 @@ class Extension:
 
 @dataclass(frozen=True)
 class Needs:
-    """The parts of a site. A site has only those that one of its failures needs."""
+    """What a failure requires of the test environment. A site provides only what one of its failures needs."""
 
     #: Each node has its own host. This needs root.
     hosts: bool = False
@@ -77,7 +80,8 @@ class Needs:
     standby: bool = False
     #: The nodes keep their default timeouts, librdkafka's clients join the workload, and outages are measured.
     timed: bool = False
-    #: Clients give up a silent connection after a few seconds, and the balancer moves replicas during the failures.
+    #: Clients close an unresponsive connection after a few seconds, and the balancer moves replicas during the
+    #: failures.
     unreliable_network: bool = False
     #: One node does not compact, so the replicas of a compacted log have different bytes.
     uneven_compaction: bool = False
@@ -93,13 +97,13 @@ class Needs:
 
 @dataclass
 class Scene:
-    """The place of one failure. `other` is a second node, for failures that need one."""
+    """The context of one injected failure. `other` is a second node, for failures that need one."""
 
     cluster: Cluster
     dice: random.Random
     victim: Node
     other: Node
-    #: None in the benchmarks, which inject the failures of networks into a plain cluster.
+    #: None in the benchmarks, which inject network failures into a plain cluster.
     site: "Site | None" = None
     #: The id of the active controller when the victim was chosen.
     active: int | None = None
@@ -141,7 +145,7 @@ class Failure:
     single: bool = False
     #: False if the failure must not even cause an election of the controllers.
     may_elect: bool = True
-    #: False if a node of Kafka would cause anomalies as the victim.
+    #: False if the failure would cause anomalies when it hits a Kafka node.
     hits_kafka: bool = True
     #: False if the failure's steps need a cluster without other failures, as the commands of an operator do.
     overlaps: bool = True

@@ -1,4 +1,4 @@
-"""Compares the files of a mirror's two clusters, and finds what an emergency switch may lose."""
+"""Compares the files of a mirror's two clusters, and finds what an emergency cutover may lose."""
 
 import shutil
 
@@ -35,7 +35,8 @@ def log(cluster: Machines, partition: Partition) -> list[Batch]:
 
 
 def split(source: list[Batch], copy: list[Batch], partition: Partition) -> tuple[list[Batch], list[Batch]]:
-    """Returns the source's copied batches, and its other ones. Checks that the copy has only added abort markers."""
+    """Returns the source's batches that were mirrored, and those that were not. Checks that the mirror has added only
+    abort markers."""
     count = next((at for at, (a, b) in enumerate(zip(source, copy)) if a != b), min(len(source), len(copy)))
     added = [one for batch in copy[count:] for one in records(batch) if not (one.flags & CONTROL and one.key == _ABORT)]
     assert not added, f"the copy of {partition} is no prefix of the source: {added[0]}"
@@ -43,7 +44,8 @@ def split(source: list[Batch], copy: list[Batch], partition: Partition) -> tuple
 
 
 def accept_loss(history: History, partition: Partition, copied: list[Batch], seen_end: int) -> None:
-    """Removes all that an emergency switch may lose from the history. Consumers of the copy have seen `seen_end`."""
+    """Removes from the history all that an emergency cutover may lose. Consumers of the mirror topic have seen
+    `seen_end`."""
     end = copied[-1].base_offset + copied[-1].count if copied else 0
     assert end >= seen_end, f"the copy of {partition} had reached {seen_end}, but ends at {end}"
     # Only one transaction is open at a time.

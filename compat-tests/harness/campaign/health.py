@@ -1,4 +1,4 @@
-"""Finds the remains of a failure in a cluster. Each check yields descriptions, and nothing if all is well."""
+"""Checks that a cluster has recovered from a failure. Each check yields descriptions of the remaining problems."""
 
 import re
 import time
@@ -13,7 +13,7 @@ from harness.nodes.cluster import Cluster, Node
 
 #: The metrics that must return to 0 after a failure.
 _ALARMS = ("ottla_peer_unreachable", "ottla_broker_self_fenced", "ottla_clock_expiry_paused")
-#: The longest pause in seconds between two looks at a cluster that has a problem.
+#: The longest pause in seconds between two checks of a cluster that has a problem.
 _LONGEST_PAUSE = 0.4
 
 
@@ -47,7 +47,7 @@ def of_cluster(cluster: Cluster) -> Iterator[str]:
 
 
 def of_nodes(cluster: Cluster) -> Iterator[str]:
-    """Each node of Ottla must be ready, and must have ended its alarms."""
+    """Each Ottla node must be ready, and its alarm metrics must be back to 0."""
     for node in cluster.nodes.values():
         if node.target != "ottla":
             continue

@@ -1,4 +1,4 @@
-"""One cluster of a site, with the properties that its plan asks for."""
+"""One cluster of a campaign's test environment, with the properties that the plan requires."""
 
 import random
 from contextlib import ExitStack
@@ -18,7 +18,7 @@ from harness.nodes.network import Network
 from harness.nodes.secure_cluster import SecureCluster
 from harness.ports import free_port
 
-#: On an unreliable network, a client gives up a connection after this many seconds, and repeats its request on another.
+#: On an unreliable network, a client closes a connection after this many seconds, and retries its request on another.
 TIMEOUT = 4
 #: Compaction, retention, expiry, snapshots and the pruning of share state happen all the time.
 _BUSY = retention.BUSY | {
@@ -34,7 +34,7 @@ _BUSY = retention.BUSY | {
     "share.coordinator.state.topic.prune.interval.ms": "500",
     "transaction.state.log.num.partitions": str(INTERNAL_PARTITIONS),
 }
-#: The beginnings of the keys that the file of a controller without the broker role has.
+#: The prefixes of the settings that a controller without the broker role has in its file.
 _CONTROLLER_KEYS = (
     *("process.roles", "node.id", "log.dirs", "controller.", "listeners", "listener.security", "ottla.http"),
     *("ssl.", "sasl.mechanism.controller", "listener.name.controller", "authorizer", "allow.", "super.users"),
@@ -55,7 +55,7 @@ class SiteCluster(Machines):
         quorum = "dynamic" if plan.is_dynamic else "static"
         options = {"hosts": network, **_kinds(plan)}
         super().__init__(directory, plan.nodes, self._file_system, overrides, quorum, plan.tiered, **options)
-        #: The login of librdkafka's clients, which has ACLs. The rest of the workload needs all permissions.
+        #: The credentials of librdkafka's clients, which has ACLs. The rest of the workload needs all permissions.
         self.application_auth = self.login
         self.login = self.controller_auth
         self._timeout = TIMEOUT if plan.needs.unreliable_network and not plan.has_standby else settings.PATIENCE
@@ -107,7 +107,7 @@ class SiteCluster(Machines):
         return node
 
     def follow(self, *nodes: Node) -> None:
-        """Notes that a failure may have stopped, started or replaced these nodes without calling the cluster."""
+        """Records that a failure may have stopped, started or replaced these nodes without calling the cluster."""
         self._running -= set(nodes)
         self._running |= {self.nodes[node.number] for node in nodes if self.nodes[node.number].alive()}
 
@@ -128,7 +128,8 @@ class SiteCluster(Machines):
         return dice.sample([node.number for node in self.brokers], self.copies)
 
     def page(self, node: Node, path: str) -> tuple[int | None, str]:
-        """Returns the status and the body of one of Ottla's pages. Without an answer, the status is None."""
+        """Returns the status and the body of one of Ottla's HTTP endpoints. The status is None if there is no
+        response."""
         if self.network:
             return node.page(path)
         try:

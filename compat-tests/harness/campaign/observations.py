@@ -1,4 +1,4 @@
-"""Completes a history with what a cluster and its bucket hold. Nothing here judges, except that replicas must agree."""
+"""Adds the contents of a cluster and its bucket to a history. The only check here is that the replicas agree."""
 
 import re
 

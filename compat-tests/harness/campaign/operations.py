@@ -1,7 +1,7 @@
-"""The operations of the workload's clients, which speak the wire protocol and note everything in the history.
+"""The operations of the workload's clients, which speak the wire protocol and record everything in the history.
 
 Each kind of work is a generator that makes one operation per step, and yields the counts of what it has achieved. An
-operation repeats its requests through every outage, so its outcome is known when it ends.
+operation retries its requests through every outage, so its outcome is known when it ends.
 """
 
 import itertools
@@ -111,7 +111,7 @@ class Producer:
 
     def bump_epoch(self) -> None:
         """Asks for the next epoch (KIP-360)."""
-        # Kafka neither writes nor reads the previous epoch, so a new coordinator refuses a repeated request.
+        # Kafka neither writes nor reads the previous epoch, so a new coordinator refuses a retried request.
         accepted = (_PRODUCER_FENCED,) if self.client.cluster.has_kafka else ()
         answer = self._ask("InitProducerId", 4, self.ids | {"TransactionTimeoutMs": 900_000}, accepted)
         self.initialize() if answer["ErrorCode"] else self._adopt(answer)
@@ -122,7 +122,8 @@ class Producer:
 
 @dataclass
 class Worker:
-    """The means of one thread. `name` is unique in the campaign, and names its groups, topics and transactions."""
+    """The state of one workload thread. `name` is unique in the campaign, and names its groups, topics and
+    transactions."""
 
     name: str
     client: Client
@@ -145,8 +146,8 @@ class Worker:
     def transactions(self, partitions: list[Partition], implicit: bool, has_late_requests: bool) -> Steps:
         """With `implicit`, the brokers add the partitions to the transaction (KIP-890).
 
-        A late copy of InitProducerId would fence the producer with any broker. Before KIP-890, a late copy of EndTxn
-        would also end the next transaction. With `has_late_requests`, the producer avoids both."""
+        A delayed duplicate of InitProducerId would fence the producer with any broker. Before KIP-890, a delayed
+        duplicate of EndTxn would also end the next transaction. With `has_late_requests`, the producer avoids both."""
         producer = Producer(self.client, self.history, self.name)
         self.history.offsets[self.name, self.consumed] = -1
         for number in itertools.count():
@@ -155,7 +156,7 @@ class Worker:
             version = 12 if implicit else 8
             acked = [one for to in partitions for one in producer.send(to, self.dice.randint(1, 4), version=version)]
             producer.commit_offset(self.name, self.consumed, number, implicit)
-            # Most failures shall meet an open transaction.
+            # Most failures should hit an open transaction.
             self.pause()
             ending = self.dice.choice(
                 ["commit", "commit", "commit", "abort", "abort" if has_late_requests else "fence"]
@@ -170,8 +171,8 @@ class Worker:
             yield {"records": len(acked), "commits" if ending == "commit" else "aborts": 1}
 
     def commits(self) -> Steps:
-        """Commits offsets from outside the groups. A late copy of a repeated commit would overwrite a later one with
-        any broker, so new groups take over after each repetition."""
+        """Commits offsets from outside the groups. With any broker, a delayed duplicate of a retried commit would
+        overwrite a later commit, so new groups take over after each retry."""
         for number in itertools.count():
             group = f"{self.name}-{self.client.repeats}-{number % GROUPS}"
             self.client.insist((GROUP, group), *self._commit(7, group, number))
@@ -194,8 +195,8 @@ class Worker:
             yield {"commits of members": epoch > 0 and not error_in(self.client.insist(route, *commit, _REJOIN))}
 
     def passing_topics(self, topics: set[str]) -> Steps:
-        """Creates and deletes topics, and keeps `topics` up to date. A topic whose creation was repeated stays, because
-        a late copy of that request could create it again."""
+        """Creates and deletes topics, and keeps `topics` up to date. A topic whose creation was retried stays, because
+        a delayed duplicate of that request could create it again."""
         mine: list[str] = []
         for number in itertools.count():
             if len(mine) > self.dice.randrange(3):
@@ -230,8 +231,9 @@ def _joining(protocol: str, topic: str) -> dict:
 
 
 class Applications:
-    """The workload of a mirror's source, which the steps of a switch drive one call at a time. An idempotent and a
-    transactional producer both commit the end of their last batch, because a mirror lowers offsets beyond its copy."""
+    """The workload of a mirror's source, which the steps of a cutover drive one call at a time. An idempotent and a
+    transactional producer both commit the end of their last batch, because a mirror lowers offsets beyond the mirrored
+    records."""
 
     def __init__(self, client: Client, history: History, topics: list[list[Partition]], seed: float):
         self.client = client
@@ -248,7 +250,7 @@ class Applications:
         return "readers-{}-{}".format(*partition)
 
     def restart(self) -> None:
-        """Begins as new processes would. That aborts the open transaction."""
+        """Reinitializes the producers as new processes would, which aborts the open transaction."""
         self._transactional.initialize()
         self._idempotent.initialize()
         self._open = []

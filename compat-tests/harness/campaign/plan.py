@@ -16,12 +16,12 @@ _POWER_CUTS = {failure.name for failure in FAMILIES["disk"]}
 
 
 class Impossible(ValueError):
-    """The options of a plan do not fit together. The text has the reason."""
+    """The options of a plan are incompatible. The message gives the reason."""
 
 
 @dataclass(frozen=True)
 class Plan:
-    """A campaign. `command.py` explains each field as an option. The seed decides the failures, their strengths and the
+    """A campaign. `command.py` explains each field as an option. The seed decides the failures, their severity and the
     workload, but not the timing."""
 
     #: Names of families and of single failures, separated by commas.
@@ -59,7 +59,7 @@ class Plan:
 
     @cached_property
     def requested(self) -> list[Failure]:
-        """Returns the failures that the names stand for, with those that this plan makes impossible."""
+        """Returns the failures that the names stand for, including those that this plan makes impossible."""
         known = FAMILIES | {name: [failure] for name, failure in BY_NAME.items()}
         names = self.failures.split(",")
         if unknown := [name for name in names if name not in known]:
@@ -72,7 +72,7 @@ class Plan:
         return [failure for failure in self.requested if not self._obstacle(failure)]
 
     def validate(self) -> None:
-        """Raises Impossible unless the options fit together."""
+        """Raises Impossible unless the options are compatible."""
         try:
             parse_layout(self.nodes)
         except ValueError as error:
@@ -129,7 +129,7 @@ class Plan:
         """Yields the rounds: a failure, followed by the conditions of other families that last while it happens.
 
         The failures come from a deck that is shuffled whenever it is empty, so each one has its turn. With a mirror,
-        the rounds are its switches, and the other failures interrupt their steps."""
+        the rounds are its cutovers, and the other failures interrupt their steps."""
         dice = random.Random(self.seed)
         deck = [failure for failure in self.deck if failure.needs.standby == self.has_standby]
         decks = (deck if self.in_order else dice.sample(deck, len(deck)) for _ in itertools.count())

@@ -14,7 +14,8 @@ from harness.wire.raw import batches
 #: Errors that an acknowledgement gets after a restart or a change of leader: the record or the session is gone.
 GONE = (share.INVALID_RECORD_STATE, share.SHARE_SESSION_NOT_FOUND, share.INVALID_SHARE_SESSION_EPOCH)
 TYPES = {ACCEPT: share.ACCEPT, RELEASE: share.RELEASE, REJECT: share.REJECT}
-#: The answers of the workload's consumers, as often as they occur. None leaves the record to the end of the session.
+#: The acknowledgements of the workload's consumers, repeated according to their frequency. None leaves the record
+#: unacknowledged until the session ends.
 MIXED = (*[ACCEPT] * 6, RELEASE, RELEASE, REJECT, None)
 
 
@@ -45,7 +46,8 @@ class Consumers:
         return topic_id
 
     def work(self, client: Client, member: str, partition: Partition, answers: list[str | None]) -> list[Delivery]:
-        """Opens a session and fetches at most one record per answer. Then sends the answers, and closes the session."""
+        """Opens a session and fetches at most one record per entry of `answers`. Then sends these acknowledgements, and
+        closes the session."""
 
         def ask(api: str, accept: tuple[int, ...], acknowledgements: list[dict], **body) -> dict:
             entry = {"PartitionIndex": partition[1], "AcknowledgementBatches": acknowledgements}
@@ -54,7 +56,7 @@ class Consumers:
             return client.insist(partition, api, 2, body, accept)
 
         began, most = time.monotonic(), {"MaxRecords": len(answers), "BatchSize": len(answers)}
-        # A paused broker still serves a fetch that this client has given up. Its closed connection ends the session.
+        # A paused broker still serves a fetch that this client has abandoned. Its closed connection ends the session.
         # If it opens the session after this fetch has, it supersedes this one. Real clients then open a new session.
         ended = (share.SHARE_SESSION_NOT_FOUND, *([share.INVALID_SHARE_SESSION_EPOCH] if client.repeats else []))
         fetched = ask("ShareFetch", ended, [], MaxWaitMs=20, MinBytes=1, ShareAcquireMode=share.RECORD_LIMIT, **most)

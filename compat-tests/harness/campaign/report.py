@@ -1,4 +1,4 @@
-"""The results of a campaign, and their text."""
+"""The results of a campaign, and the formatting of its report."""
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field

@@ -1,4 +1,4 @@
-"""Plays the rounds of a plan: failures under the workload, the recovery, the observations, and the verdict."""
+"""Executes the rounds of a plan: injects failures under the workload, waits for recovery, and checks the history."""
 
 import os
 import random
@@ -20,11 +20,11 @@ from harness.campaign.site import Site
 from harness.campaign.verdict import Verdict
 from harness.checks.history import Anomaly
 
-#: The share of failures that end early, often in the middle of a failover.
+#: The fraction of failures that end early, often in the middle of a failover.
 BRIEF = 0.3
 #: The shortest and the longest time in seconds for which a condition overlaps another failure.
 OVERLAP = (5, 15)
-#: A recovery of more seconds is printed with its cause.
+#: A recovery that takes more than this many seconds is printed with its cause.
 SLOW = 8
 
 
@@ -68,11 +68,11 @@ class Campaign:
 
     @property
     def can_continue(self) -> bool:
-        """True if the campaign can go on. A late leader is the only anomaly that leaves the cluster usable."""
+        """True if the campaign can continue. A late leader is the only anomaly that leaves the cluster usable."""
         return self.outcome.kinds <= {"late"}
 
     def play(self, failure: Failure, *conditions: Failure) -> Round:
-        """Plays one round. The conditions begin first, and last while the failure happens."""
+        """Executes one round. The conditions begin first, and last while the failure happens."""
         number = len(self.outcome.rounds) + 1
         one = Round([each.name for each in (failure, *conditions)], time.monotonic(), description=failure.name)
         self.site.notes = [f"round {number}"]
@@ -93,7 +93,7 @@ class Campaign:
         return one
 
     def finish(self) -> None:
-        """Plays the last rounds that the extensions ask for, and judges the rest of the workload."""
+        """Executes the final rounds that the extensions request, and checks the rest of the workload's history."""
         for extension in self.site.extensions.values():
             if self.can_continue and (failure := extension.last_round()):
                 self.play(failure)
@@ -108,7 +108,7 @@ class Campaign:
         if self.verdict.prepare(self.plan.permitted_loss(failure), self.patience):
             self._until_working("with a new workload")
         if self.plan.needs.timed and site.workload.name:
-            # The previous victim leads nothing, and the balancer rests for up to 10 s after a failure.
+            # The previous victim leads nothing, and the balancer pauses for up to 10 s after a failure.
             topics.elect_preferred(site.cluster)
             if self.verdict.has_balancer:
                 site.workload.occupy_balancer(number)
@@ -139,7 +139,8 @@ class Campaign:
 
     @contextmanager
     def _overlapping(self, conditions: tuple[Failure, ...], scenes: list[Scene]) -> Iterator[list[str]]:
-        """Lets conditions last for the block, but not beyond their time, because the block may wait for their end."""
+        """Keeps the conditions in effect during the block, but not beyond their duration, because the block may wait
+        for them to end."""
         with ExitStack() as stack:
             descriptions = []
             for condition, scene in zip(conditions, scenes):
@@ -154,7 +155,8 @@ class Campaign:
             yield descriptions
 
     def _let_last(self, one: Round, failure: Failure, scene: Scene) -> None:
-        """Unless it is brief, a single failure also goes on until each partition has a working leader."""
+        """Keeps the failure in effect for its duration. Unless it is brief, a failure that leaves a majority also lasts
+        until each partition has a working leader."""
         is_brief = self.plan.seconds is None and scene.dice.random() < BRIEF
         seconds = scene.dice.uniform(0, failure.seconds[0]) if is_brief else scene.dice.uniform(*failure.seconds)
         if not failure.seconds[1]:
@@ -179,7 +181,7 @@ class Campaign:
         return failure.single and is_alone and is_redundant and hands_over and self.site.workload.leaders is not None
 
     def _recover(self, one: Round) -> None:
-        """Waits until nothing is left of the failures."""
+        """Waits until the cluster has fully recovered from the failures."""
         problems = Counter({"the start of the nodes": time.monotonic() - one.ended})
         for cluster in self.site.clusters:
             problems += self._wait(f"after {one.description}", lambda: health.of_cluster(cluster))
@@ -202,7 +204,8 @@ class Campaign:
             self.outcome.found.append(Anomaly("late", None, f"{outage:.1f} s without a leader: {details}"))
 
     def _judge_data(self, one: Round) -> None:
-        """The verdict comes before more work, because a new commit would hide the loss of an earlier one."""
+        """Checks the history before the workload resumes, because a new commit would hide the loss of an earlier
+        one."""
         self.site.workload.finish()
         for extension in self.site.extensions.values():
             extension.after_round()

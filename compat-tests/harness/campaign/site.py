@@ -1,4 +1,5 @@
-"""The place of a campaign: its clusters, network, disks and bucket, and the state that the failures share."""
+"""The test environment of a campaign: its clusters, network, disks and bucket, and the state that the failures
+share."""
 
 import random
 from collections import Counter
@@ -27,7 +28,7 @@ _HOSTS_PER_CLUSTER = 20
 
 
 class Site:
-    """Running clusters. They end with `parts`. Only the thread that creates the site may use it."""
+    """The running clusters, which are torn down with `parts`. Only the thread that creates the site may use it."""
 
     def __init__(self, plan: Plan, directory: Path, parts: ExitStack, say: Callable[[str], None]):
         self.plan = plan
@@ -44,7 +45,7 @@ class Site:
         self.permitted = Loss.NONE
         #: The records that must have survived, once the current round has made use of Loss.UNSYNCED.
         self.kept: set[RecordId] | None = None
-        #: The duration of the last start of nodes in seconds.
+        #: The duration of the most recent node startup in seconds.
         self.start_time = 1.0
         self.bucket: Bucket | None = None
         self.proxy: Proxy | None = None
@@ -61,7 +62,7 @@ class Site:
         network = parts.enter_context(closing(Network(directory / "hosts", self.plan.hosts))) if needs.hosts else None
         if needs.disks:
             parts.enter_context(disk.private_mounts())
-            # An unmount after a power cut must reach the mount namespaces of the other nodes' hosts.
+            # An unmount after a power failure must reach the mount namespaces of the other nodes' hosts.
             disk.run("mount", "--make-rshared", "/")
         if needs.bucket:
             (directory / "s3").mkdir()
@@ -104,7 +105,7 @@ class Site:
         """Chooses the nodes of a failure."""
         nodes = [node for node in cluster.nodes.values() if failure.hits_kafka or node.target != "kafka"]
         role = role or self.plan.victim or failure.role or "first-broker"
-        # The number of tries depends on the timing, so they must not use the dice of the failure.
+        # The number of tries depends on the timing, so they must not use the failure's random number generator.
         tries = random.Random(dice.random())
         victim = cluster.until(f"a victim as {role}", lambda: self._node_with(role, cluster, nodes, tries))
         other = tries.choice([node for node in nodes if node is not victim] or nodes)

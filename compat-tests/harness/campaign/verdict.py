@@ -1,4 +1,5 @@
-"""Judges the workload after each round, and replaces it when its history is long or a failure may invalidate it."""
+"""Checks the workload's history after each round, and replaces the workload when its history is long or a failure may
+invalidate it."""
 
 import random
 
@@ -12,7 +13,8 @@ from harness.checks.history import Anomaly, History, anomalies, outages
 from harness.disks import checks
 from harness.disks.client import Refused
 
-#: The most rounds of one workload. librdkafka's clients get more, because they take seconds to start and to end.
+#: The maximum number of rounds of one workload. librdkafka's clients get more, because they take seconds to start and
+#: to end.
 ROUNDS_PER_WORKLOAD, ROUNDS_WITH_LIBRDKAFKA = 6, 14
 
 
@@ -28,10 +30,11 @@ class Verdict:
         self._first_round = self._workloads = 0
 
     def prepare(self, loss: Loss, patience: float = settings.PATIENCE) -> bool:
-        """Provides a workload that can be judged after a failure with this permitted loss. True if it is a new one.
+        """Provides a workload that can be checked after a failure with this permitted loss. True if it is a new one.
 
-        librdkafka's clients are judged only when they end, and cannot go on after a loss, so they end before a failure
-        that permits one. If a failure may lose all that is not in the bucket, the other clients also end before it."""
+        librdkafka's clients are checked only when they end, and cannot continue after a loss, so they end before a
+        failure that permits one. If a failure may lose all that is not in the bucket, the other clients also end before
+        it."""
         site = self.site
         workload = site.workload
         age = len(self.outcome.rounds) - self._first_round
@@ -84,7 +87,7 @@ class Verdict:
         return [anomaly for anomaly in found if anomaly not in self.outcome.found]
 
     def retire(self, patience: float, is_last: bool = False) -> None:
-        """Ends and judges librdkafka's clients. Unless the workload is the last one, removes its topics and history."""
+        """Ends and checks librdkafka's clients. Unless the workload is the last one, removes its topics and history."""
         site = self.site
         workload = site.workload
         workload.finish()

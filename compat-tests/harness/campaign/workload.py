@@ -30,9 +30,9 @@ SMALL = {"internal.segment.bytes": "4096"}
 LARGER = {"internal.segment.bytes": "16384"}
 COMPACTED = SMALL | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
 RETAINED = SMALL | {"retention.bytes": "8192"}
-#: Only the active segment of such a topic stays on the nodes.
+#: Topic configs with which only the active segment stays on the local disks.
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "1"}
-#: With its defaults, librdkafka needs minutes to leave a silent connection. `scripts/bench` measures that.
+#: With its defaults, librdkafka needs minutes to abandon an unresponsive connection. `scripts/bench` measures that.
 _IMPATIENT = {
     "socket.timeout.ms": "5000",
     "socket.connection.setup.timeout.ms": "3000",
@@ -54,7 +54,7 @@ class Workload(Crew):
         self.name: str | None = None
         #: The topics that the workload has created and not deleted.
         self.topics: set[str] = set()
-        #: The topics that are written even while the threads are on hold.
+        #: The topics that are written even while the threads are suspended.
         self.restless: set[str] = set()
         #: A failure that aims at a leader or a coordinator chooses among these partitions and groups.
         self.busiest: list[Partition] = []
@@ -86,7 +86,7 @@ class Workload(Crew):
             self._work(f"{producer}-producer", Worker.records, partitions)
         self._work("expiring-producer", Worker.records, retained, True)
         is_unreliable = self._plan.needs.unreliable_network
-        # A broker of Kafka that is cut off can refuse a transaction fatally, because it asks an outdated coordinator.
+        # An isolated Kafka broker can reject a transaction with a fatal error, because it contacts a stale coordinator.
         if not (is_unreliable and self._plan.target.startswith("kafka")):
             self._work("old-transactions", Worker.transactions, transactional, False, is_unreliable)
             self._work("new-transactions", Worker.transactions, transactional, True, is_unreliable)
@@ -105,7 +105,7 @@ class Workload(Crew):
             self._start_librdkafka()
 
     def until_offloaded(self) -> None:
-        """Hurries the threads until one more segment of a tiered partition exists only in the bucket."""
+        """Speeds up the threads until one more segment of a tiered partition exists only in the bucket."""
         local_start = lambda: self._cluster.client.list_offset(self.busiest[0], tiering.EARLIEST_LOCAL)
         before = local_start()
         self.flow(0)
@@ -147,7 +147,8 @@ class Workload(Crew):
         return partitions
 
     def occupy_balancer(self, number: int) -> None:
-        """Replaces a topic by one that is on only two brokers, so that the next failure may meet running moves."""
+        """Replaces a topic by one that is on only two brokers, so that the next failure may hit running
+        reassignments."""
         for topic in [topic for topic in list(self.topics) if topic.startswith("lopsided")]:
             self._cluster.client.delete(topic)
             self.topics.remove(topic)
@@ -196,11 +197,11 @@ class Workload(Crew):
     # ---- the end
 
     def drain_queue(self, patience: float) -> list[Anomaly]:
-        """Finishes all records of the share group, and judges its deliveries. The threads must have finished."""
+        """Finishes all records of the share group, and checks its deliveries. The threads must have finished."""
         client = self._cluster.client
         producer = Producer(client, self.history)
         for partition in self.queue.partitions:
-            # Records that return by mistake come before this one.
+            # Records that are redelivered by mistake arrive before this one.
             producer.send(partition, 1)
             self.queue.history.produced |= {text(value_of(record)) for record in self.history.sent[partition]}
         try:

@@ -1,7 +1,7 @@
-"""Works on a queue with share consumers under load, while consumers and brokers are killed.
+"""Checks the at-least-once delivery of a share group under load, while consumers and brokers are killed.
 
-Each record must be accepted or get a dead letter. No record may return after its acknowledgement was confirmed.
-Each round kills a consumer, a broker or both, and waits until all replicas are in sync and the work goes on.
+Each record must be accepted or dead-lettered, and none may be redelivered after its acknowledgement was confirmed. Each
+round kills a consumer, a broker or both, and waits until all replicas are in sync and consumption resumes.
 """
 
 import argparse
@@ -117,11 +117,11 @@ class AtLeastOnce:
     # ---- result
 
     def check(self) -> Counter:
-        """Ends the load, lets the workers finish, and judges the history. Returns its figures."""
+        """Stops the load, lets the workers finish, and checks the history. Returns its statistics."""
         self._stop.set()
         self._feeder.join()
         self._reports.wait(self._producer)
-        # Records that return by mistake come before these.
+        # Records that are redelivered by mistake arrive before these.
         last = [{"value": f"last-{partition}", "partition": partition} for partition in range(PARTITIONS)]
         messages = self._reports.messages + produce(self.cluster.bootstrap, TOPIC, last)
         history = History({message.value().decode() for message in messages})

@@ -1,4 +1,4 @@
-"""Judges the balancer with Kafka's admin requests: places of replicas, running moves, throttles and copied bytes.
+"""Checks the balancer with Kafka's admin requests: replica placement, reassignments, throttles and copied bytes.
 
 A partition is named by its topic and its index: `("orders", 0)`.
 """
@@ -149,7 +149,7 @@ class Watch:
         self._thread = threading.Thread(target=self._run)
         #: Each replica that was added, as partition and broker. Replicas that left again are included.
         self.copies: set[tuple[Name, int]] = set()
-        #: The smallest in-sync set that any partition had.
+        #: The smallest ISR that any partition had.
         self.fewest_in_sync = min(len(brokers) for brokers in self._before.values())
 
     def __enter__(self) -> "Watch":

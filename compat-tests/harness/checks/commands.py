@@ -7,7 +7,8 @@
     2> the standard error
     [0]                                                 the exit status
 
-Words replace values that differ between runs: BROKER, TOPIC-ID, MEMBER-ID and so on. `DIR` is a directory for files.
+Placeholders replace values that differ between runs: BROKER, TOPIC-ID, MEMBER-ID and so on. `DIR` is a directory for
+files.
 """
 
 import difflib
@@ -74,7 +75,8 @@ def running(name: str, bootstrap: str, *arguments: str, **streams) -> Iterator[s
 
 
 class BuiltIn:
-    """Stands in for a `Jvm`. It runs Ottla's tool for one of Kafka's main classes, and Kafka's for the others."""
+    """A replacement for a `Jvm` that runs Ottla's tool for a main class of Kafka if there is one, and Kafka's
+    otherwise."""
 
     def __init__(self, name: str, jvm: Jvm):
         self.name, self.jvm = name, jvm
@@ -93,7 +95,7 @@ def _finished(command: list, stdin: str) -> Outcome:
     return Outcome(done.returncode, done.stdout, done.stderr)
 
 
-#: Begin of the lines on standard error that only Ottla's tools print: hints, and a word while they wait.
+#: The prefixes of the lines on standard error that only Ottla's tools print: hints, and a message while they wait.
 HELP = r"Hint: |(WARN )?Waiting up to \d+ s more"
 #: Commands with these options only read. They are repeated until the broker has applied an earlier change.
 READS = ("--describe", "--list", "--export")
@@ -170,7 +172,7 @@ class Shell:
             text = text.replace(value, word)
         # In ToolHost, `System.exit` is an exception, which these tools report on standard output.
         text = re.sub(r"\nError: Executing (share|streams) group command failed due to null\n", "", text)
-        # Some tools print stack traces on standard output. Ottla's have no places in the code.
+        # Some tools print stack traces on standard output. Ottla's print no stack frames.
         text = re.sub(r"^\t(at \S+\(.*\)|\.\.\. \d+ more)\n", "", text, flags=re.MULTILINE)
         text = re.sub(r"Error while executing ACL command: null\nToolHost\$Ended\n\n", "", text)
         text = re.sub(r"(TopicId: )[\w-]{22}", r"\1TOPIC-ID", text)
@@ -229,8 +231,8 @@ class Shell:
 
 
 def errors(text: str) -> list[str]:
-    """Returns the standard error without the parts that depend on Java: places in the code, and the heads of log lines.
-    The list of options has other texts in Ottla."""
+    """Returns the standard error without what is specific to Java: stack frames and the prefixes of log lines. The
+    option list has different descriptions in Ottla."""
     lines = []
     for line in text.splitlines():
         if re.match(r"Option( .*| )Description", line):

@@ -1,4 +1,4 @@
-"""The history of a share group as its clients saw it, and the rules that judge it.
+"""The history of a share group as its clients saw it, and the rules that it must satisfy.
 
 Each value is produced only once. Times are those of `time.monotonic`, which all processes of a machine share. This
 module uses no files, sockets or clock.
@@ -13,7 +13,7 @@ ACCEPT, RELEASE, REJECT = "accept", "release", "reject"
 
 @dataclass
 class Delivery:
-    """A record in the hands of a consumer."""
+    """One delivery of a record to a consumer."""
 
     value: str
     #: The broker's delivery count.
@@ -23,7 +23,7 @@ class Delivery:
     #: The fetch began at this time or later.
     began: float
     arrived: float
-    #: The broker had confirmed the answer at this time. Without a confirmation, the answer may have had its effect.
+    #: The time at which the broker had confirmed the acknowledgement. An unconfirmed one may still have taken effect.
     confirmed: float | None = None
 
 
@@ -40,7 +40,7 @@ class History:
         return self.produced - {one.value for one in self.deliveries if one.answer == ACCEPT} - self.dead_letters
 
     def anomalies(self) -> list[Anomaly]:
-        """Judges the history after the consumers have had time for all records."""
+        """Checks the history after the consumers have had time for all records."""
         finished: dict[str, float] = {}
         for one in self.deliveries:
             if one.answer in (ACCEPT, REJECT) and one.confirmed is not None:

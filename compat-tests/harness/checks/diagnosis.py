@@ -9,13 +9,13 @@ from urllib.parse import urlencode
 from harness import balancing, settings
 from harness.clients.browser import request
 
-#: The colour of each severity. The first three are problems.
+#: The color of each severity. The first three are problems.
 TONES = {"critical": "bad", "warning": "warn", "unknown": "warn", "note": "plain", "good": "good"}
 PROBLEMS = ("critical", "warning", "unknown")
 
 
 def alerts(node, path: str, **query: str) -> list[tuple[str, str]]:
-    """Returns the colour and the text of each box on a page."""
+    """Returns the color and the text of each box on a page."""
     boxes = re.findall(r'<div class="alert (\w+)" role="\w+">(.*?)</div>', page(node, path, **query), re.S)
     return [(tone, html.unescape(re.sub("<.*?>", "", text))) for tone, text in boxes]
 
@@ -39,7 +39,8 @@ def eventually(check: Callable[[], dict]) -> dict:
 
 
 def _status(node, severity: str) -> dict:
-    """Returns the command's object. After a problem, neither the command nor the overview may be green."""
+    """Returns the command's JSON output. If there is a problem, neither the command nor the overview may report good
+    health."""
     done = balancing.run(node, "status", "--json")
     assert "error" not in done.json
     if severity in PROBLEMS:
@@ -54,7 +55,8 @@ def _ageless(text: str) -> str:
 
 
 def check_verdict(node, group: str, severity: str, kind: str, words: str = "") -> dict:
-    """Checks a verdict in the command, the group's page, the list and the overview. Returns the command's group."""
+    """Checks a group's diagnosis in the command, the group's page, the list and the overview. Returns the command's
+    group."""
     found = [one for one in _status(node, severity)["groups"] if one["id"] == group]
     assert found, f"the command lacks {group}"
     verdict, tone = found[0]["findings"][0], TONES[severity]
@@ -74,7 +76,7 @@ def until_verdict(node, group: str, severity: str, kind: str, words: str = "") -
 
 
 def until_findings(node, *expected: tuple[str, str, str], paths: tuple[str, ...] = ("/", "/brokers")) -> dict:
-    """Waits for findings on the cluster, each as severity, kind and words. Returns the command's object."""
+    """Waits for findings on the cluster, each as severity, kind and words. Returns the command's JSON output."""
 
     def check() -> dict:
         status = _status(node, expected[0][0])

@@ -1,6 +1,7 @@
-"""Counts the harm that applications have suffered, and compares the counts with those of recorded runs on Kafka.
+"""Counts the errors, stalls, duplicates and losses that applications see, and compares them with recorded runs on
+Kafka.
 
-The counts come from the applications' own reports and from one reading of the topic at the end. No metric, log line or
+The counts come from the applications' own reports and from reading the topic once at the end. No metric, log line or
 admin request of the broker contributes to them.
 """
 

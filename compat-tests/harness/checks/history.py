@@ -98,7 +98,7 @@ class Gap:
     producer_epoch: int
     #: The sequence number of the batch's first record.
     sequence: int
-    #: The last error in that partition before, with librdkafka's name, and the last sequence number of that batch.
+    #: The previous error in that partition, by librdkafka's name, and the last sequence number of that batch.
     before: str
     before_last: int
     #: The broker that reported the gap, and the time in seconds since 1970.
@@ -108,7 +108,7 @@ class Gap:
     @property
     def explained(self) -> bool:
         """True if the client's log explains the gap. There are two explanations. A broker that did not lead refused an
-        earlier batch, or the client withdrew a batch before sending it, because of such a refusal or a new leader.
+        earlier batch, or the client canceled a batch before sending it, because of such a refusal or a new leader.
 
         If the earlier batch had been accepted, its response would be in the log. A broker that lost a producer's
         state reports a gap without a missing batch. librdkafka then fails permanently, which is a separate anomaly."""
@@ -151,7 +151,7 @@ class History:
     failed: list[tuple[int, int, int, str]] = field(default_factory=list)
     #: reader -> (partition, offset, producer, number)
     read: dict[str, list[tuple[int, int, int, int]]] = field(default_factory=dict)
-    #: Readers whose client had a deadlock. Only the records that they read are checked.
+    #: Readers whose client deadlocked. Only the records that they read are checked.
     locked_up: set[str] = field(default_factory=set)
     #: (group, partition, offset, "committed" or "resumed"): acknowledged commits, and offsets where members continued.
     commits: list[tuple[str, int, int, str]] = field(default_factory=list)

@@ -1,6 +1,6 @@
-"""Judges requests that missed a change which their node had forwarded (ADR 0017).
+"""Checks requests that did not see a change that their node had just forwarded to the controller (ADR 0017).
 
-A node waits a second for such a change. After that it responds without the change, and counts a timeout.
+A node waits one second for such a change. After that it responds without the change, and counts a timeout.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ EXCUSES = 2
 
 
 class Lag:
-    """The excused misses of one test. Create it before the cluster starts, because the nodes need a metrics port."""
+    """The tolerated misses of one test. Create it before the cluster starts, because the nodes need a metrics port."""
 
     def __init__(self, cluster: Cluster):
         self.ports = {node: free_port() for node in cluster.brokers}
@@ -26,7 +26,7 @@ class Lag:
             node.configure()
 
     def check(self, node: Node, what: str, sees: Callable[[], bool]) -> None:
-        """Fails unless the node sees a new change. A miss is repeated only if the node has counted a new timeout."""
+        """Fails unless the node sees a new change. A miss is retried only if the node has counted a new timeout."""
         while not sees():
             before, self.timeouts[node] = self.timeouts[node], parse(get(self.ports[node], "/metrics")[1])[TIMEOUTS]
             assert self.timeouts[node] > before, f"{node} missed a change without a timeout: {what}"

@@ -1,4 +1,4 @@
-"""Reads the metrics of a broker under their names in Prometheus: Ottla's page, or Kafka's MBeans.
+"""Reads the metrics of a broker under their names in Prometheus: Ottla's metrics endpoint, or Kafka's MBeans.
 
 `named` does for Kafka's MBeans what the usual rules of jmx_exporter do."""
 
@@ -37,7 +37,7 @@ class Monitored:
         broker.start()
 
     def get(self, path: str) -> tuple[int, str]:
-        """Returns the status and the body of one of Ottla's pages."""
+        """Returns the status and the body of one of Ottla's HTTP endpoints."""
         return get(self.port, path)
 
     def pushed(self) -> set[tuple[str, str]]:

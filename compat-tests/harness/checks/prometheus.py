@@ -1,4 +1,4 @@
-"""A real Prometheus with the files of deploy/monitoring. Its alerts wait a second for each minute.
+"""A real Prometheus with the files of deploy/monitoring. Each minute in an alert rule takes one second.
 
 with Prometheus(directory, brokers) as prometheus:
     prometheus.until_silent("BrokerDown")
@@ -128,5 +128,5 @@ class Prometheus:
 
 
 def _poll(what: str, probe: Callable):
-    """Waits like `until`, with longer pauses. Prometheus has news only twice a second."""
+    """Waits like `until`, with longer pauses. Prometheus has new results only twice a second."""
     return until(what, lambda: probe() or time.sleep(0.1))

@@ -1,4 +1,4 @@
-"""Clients that register schemas on all nodes at once, and the proof that no id names two schemas."""
+"""Clients that register schemas on all nodes at once, and the check that no id is assigned to two schemas."""
 
 import http.client
 import itertools
@@ -11,17 +11,17 @@ from concurrent.futures import ThreadPoolExecutor
 from harness.clients.registry import Api, record
 from harness.waiting import until
 
-#: Seconds after which a client gives up a request. The node may still store the schema.
+#: The request timeout in seconds. The node may still store the schema.
 TIMEOUT = 5
 
 
 class Registrations:
     """Two clients for each node, during a `with` block. Each schema is an Avro record with a subject of its own.
-    Neighbouring clients register the same schemas, so nodes compete for ids and for subjects."""
+    Neighboring clients register the same schemas, so nodes compete for ids and for subjects."""
 
     def __init__(self, nodes: list):
         self.apis = [Api(node, timeout=TIMEOUT) for node in nodes]
-        #: All pairs of id and record name that any node has told a client.
+        #: All pairs of id and record name that any node has returned to a client.
         self.told: list[tuple[int, str]] = []
         #: Acknowledged ids that a node has not known afterwards.
         self.unknown: list[tuple[int, str]] = []

@@ -1,4 +1,4 @@
-"""The contents of a cluster that changes between Kafka 3 and Ottla. Each turn checks all of them, and adds more."""
+"""The contents of a cluster that alternates between Kafka 3 and Ottla. Each turn checks all of them, and adds more."""
 
 from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -23,7 +23,7 @@ PROPERTIES = {
     "log.cleaner.backoff.ms": "500",
     "log.cleaner.min.cleanable.ratio": "0.01",
     "log.cleaner.dedupe.buffer.size": str(4 << 20),
-    # Each kind reads the other's snapshots.
+    # Kafka and Ottla read each other's snapshots.
     "metadata.log.max.record.bytes.between.snapshots": "2048",
 }
 #: Values that Kafka 3 accepts and Kafka 4 refuses, of the topic `outdated` and of all brokers.
@@ -112,7 +112,7 @@ class Contents:
         assert rdkafka.values(bootstrap, "outdated", 1) == {0: expected}
 
     def _compaction(self) -> None:
-        """The cleaner removes a record that the other kind has written, and keeps the others."""
+        """The cleaner removes a record that the other implementation has written, and keeps the others."""
         bootstrap = self.cluster.bootstrap
         pairs = [("shared", "replaced"), ("shared", str(self.turns)), (f"own {self.turns}", "kept")]
         writer = rdkafka.producer(bootstrap)
@@ -145,7 +145,7 @@ class Contents:
         return client
 
     def _transactions(self) -> None:
-        """Commits the transaction that the other kind has begun, aborts one, and leaves one open."""
+        """Commits the transaction that the other implementation has begun, aborts one, and leaves one open."""
         bootstrap = self.cluster.bootstrap
         if self.open is not None:
             assert rdkafka.values(bootstrap, "outcomes", 1) == {0: self.committed}
@@ -210,7 +210,7 @@ class Contents:
                 until(f"user-{turn} and secret-{turn}", lambda: self._hidden(node, turn) == [False, True])
 
     def _hidden(self, node, turn: int) -> list[bool] | None:
-        """Tells whether ACLs hide `plain` and a turn's secret from the turn's user. None if the login fails."""
+        """Tells whether ACLs hide `plain` and a turn's secret from the turn's user. None if authentication fails."""
         auth = sasl.librdkafka(MECHANISM, f"user-{turn}", f"password of user-{turn}")
         address = f"{node.host}:{self.sasl_ports[node.number]}"
         client = rdkafka.admin(address, auth | {"allow.auto.create.topics": "false"})

@@ -3,7 +3,7 @@
 `Administrator` is the handle for tests. Each client has a program: this module, java/client/Administrator.java and
 go/administrator.go.
 
-- The arguments are topics with commas between them, `bootstrap.servers=...` and `administrator=CLIENT`.
+- The arguments are topics separated by commas, `bootstrap.servers=...` and `administrator=CLIENT`.
 - Each line of the standard input is a command. `describe` reads the configs of all the topics, and `revoke` deletes the
   ACLs of the first one. The program ends with its input.
 - The program answers each command with one line, which is `ok` or the client's error.
@@ -35,7 +35,7 @@ class Administrator:
         print(command, file=self._process.stdin, flush=True)
 
     def answer(self) -> str:
-        """Waits for the answer to the oldest command."""
+        """Waits for the response to the oldest command."""
         return self._process.stdout.readline().strip()
 
 

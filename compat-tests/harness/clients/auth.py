@@ -1,4 +1,4 @@
-"""Real clients with the same login: each can write and read a topic, or report why it cannot connect."""
+"""Real clients with the same credentials. Each can write and read a topic, or report why it cannot connect."""
 
 import json
 import logging
@@ -63,7 +63,7 @@ class RealClient:
         raise NotImplementedError
 
     def refusal(self) -> str:
-        """Returns the client's errors about its login. Fails if the broker accepts the client."""
+        """Returns the client's authentication errors. Fails if the broker accepts the client."""
         raise NotImplementedError
 
 
@@ -167,7 +167,7 @@ class Java(RealClient):
         return config | {"sasl.mechanism": credentials.mechanism, "sasl.jaas.config": module}
 
     def run(self, tool: str, *arguments: str, stdin: str = "") -> Outcome:
-        """Runs a tool with the login."""
+        """Runs a tool with the credentials."""
         with tempfile.NamedTemporaryFile("w") as file:
             file.write("".join(f"{key}={value}\n" for key, value in self.config().items()))
             file.flush()
@@ -238,7 +238,8 @@ class KafkaPython(RealClient):
         consumer.close()
 
     def refusal(self) -> str:
-        """The client only logs a refusal, and tries again until its timeout. So the timeout starts short and grows."""
+        """The client only logs an authentication failure and retries until its timeout, so the timeout starts short and
+        grows."""
         logger, log, timeout = logging.getLogger("kafka.net.manager"), BufferingHandler(10_000), 150
 
         def texts() -> str:

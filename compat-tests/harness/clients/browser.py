@@ -58,12 +58,12 @@ def request(node, path: str, form: dict | None = None, **headers: str) -> tuple[
 
 
 def token(page: str) -> str:
-    """Returns the secret of a form."""
+    """Returns the CSRF token of a form."""
     return re.search(r'name="token" value="(\w+)"', page)[1]
 
 
 def log_in(node, user: str, password: str, path: str = "/login") -> tuple[int, dict[str, str], str]:
-    """Sends the form of a login without a browser."""
+    """Submits the login form without a browser."""
     path = node.properties.get("ottla.console.path.prefix", "").rstrip("/") + path
     form = {"token": token(request(node, path)[2]), "user": user, "password": password}
     return request(node, path, form, Origin=f"http://{node.properties[ADDRESS]}")
@@ -157,7 +157,7 @@ class Tab:
         expect(self.main).to_contain_text(words, use_inner_text=True)
 
     def inspect(self, name: str) -> None:
-        """Checks the page with axe-core, in light and dark colours, and checks that it fits a telephone."""
+        """Checks the page with axe-core, in light and dark mode, and checks that it fits a phone screen."""
         self.page.evaluate(_AXE.read_text() + "; null")
         for scheme, width, rules in (("dark", 390, ["color-contrast"]), ("light", 1280, None)):
             self.page.emulate_media(color_scheme=scheme)

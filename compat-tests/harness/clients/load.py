@@ -109,7 +109,7 @@ class Load:
         return seen
 
     def words(self, most: int = 150) -> str:
-        """Returns the last lines of the clients' logs about producer epochs, drained partitions and connections."""
+        """Returns the last lines that the clients logged about producer epochs, drained partitions and connections."""
         lines = self.errors.read_text(errors="replace").splitlines()
         return "\n".join([f"the last of {len(lines)} lines in {self.errors}:", *(line[:400] for line in lines[-most:])])
 
@@ -231,7 +231,7 @@ class _Worker:
         number, due = 0, time.monotonic() + me / self.plan.producers / plan.rate
         while not self.stopping.is_set():
             # This limits the records in flight during a long outage. The producer continues with the next number when
-            # there is room.
+            # the queue has capacity again.
             if len(client) < 4000:
                 for partition in range(plan.partitions):
                     client.produce(
@@ -304,7 +304,7 @@ class _Worker:
         client.close()
 
     def watch(self) -> None:
-        """Reads the ends of the logs repeatedly."""
+        """Reads the log end offsets repeatedly."""
         from confluent_kafka import Consumer, KafkaException, TopicPartition
 
         client = Consumer({**self.common, "group.id": "unused"})
@@ -356,7 +356,7 @@ class _Worker:
         self.ending.set()
         for thread in others:
             thread.join(LOCKED_UP)
-        # librdkafka 2.16 can have a deadlock if a consumer asks for the end of a leader epoch (KIP-320) while it loses
+        # librdkafka 2.16 can deadlock if a consumer asks for the end of a leader epoch (KIP-320) while it loses
         # a broker. One thread holds the partition's lock and waits in rd_kafka_metadata_refresh_topics for the client's
         # lock. Another thread holds that lock and waits in rd_kafka_toppar_undelegate. Client calls then do not return,
         # although they have a timeout.

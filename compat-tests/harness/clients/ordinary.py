@@ -44,7 +44,7 @@ class Applications:
 
     def __init__(self, bootstrap: str, topic: str, *options: str):
         self._arguments = [topic, f"bootstrap.servers={bootstrap}", *options]
-        #: The name under which new reports are filed.
+        #: The name of the phase to which new reports belong.
         self.phase = "start"
         self.reports: list[Report] = []
         #: The time of the newest value that each application has written to each partition, or read from it.
@@ -82,7 +82,7 @@ class Applications:
         self._programs.clear()
 
     def note(self, kind: str, application: str, text: str = "") -> None:
-        """Files a report under the present phase."""
+        """Records a report for the current phase."""
         self.reports.append(Report(self.phase, kind, application, text))
 
     def _listen(self, client: str, process: subprocess.Popen) -> None:
@@ -155,7 +155,7 @@ class _Program:
         client.flush()
 
     def _succeeds(self, name: str, call) -> bool:
-        """Repeats a call while its error permits that. True if the call has succeeded."""
+        """Retries a call while its error is retriable. True if the call has succeeded."""
         while True:
             try:
                 call()

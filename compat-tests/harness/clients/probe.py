@@ -1,7 +1,6 @@
-"""Measures how long an operation fails because of a fault. It retries the operation over fresh connections, from the
-fault on.
+"""Measures how long an operation is unavailable after a failure, by retrying it over new connections.
 
-A separate process makes the tries, because the test process stalls for a tenth of a second when it starts a node.
+A separate process makes the attempts, because the test process stalls for a tenth of a second when it starts a node.
 Times come from CLOCK_MONOTONIC, which all processes of a machine share.
 """
 
@@ -20,7 +19,7 @@ from harness.wire import raw
 from harness.wire.connection import Connection, Place
 from harness.wire.schema import messages
 
-#: The time in seconds between two tries. After a long outage, it grows to this share of the outage.
+#: The time in seconds between two attempts. During a long outage, it grows to this fraction of the outage.
 PACE, SHARE = 0.01, 0.01
 #: The timeout in seconds for a metadata change. The broker may wait for a controller that no longer responds.
 LIMIT = 0.5
@@ -28,7 +27,7 @@ PATIENCE = 60
 
 
 class Probe:
-    """The probe's process. Call `watch`, then `over` unless the fault was already over, then `figures`."""
+    """The probe's process. Call `watch`, then `over` unless the failure was already over, then `figures`."""
 
     def __init__(self, cluster: Cluster, topic: str):
         self.cluster = cluster
@@ -43,8 +42,8 @@ class Probe:
 
     def watch(self, began: float, victim: int, partitions: tuple[int, ...], metadata: bool, over: bool) -> None:
         """Starts to write to these partitions. With `metadata`, also changes metadata through every broker except the
-        victim. Before the fault is `over`, the victim may still serve requests. The first successful try after that
-        ends the measurement."""
+        victim. Before the failure is `over`, the victim may still serve requests. The first successful attempt after
+        that ends the measurement."""
         others = [[n.host, n.port, n.login] for n in view.askable(self.cluster, but=(victim,))]
         brokers = {n.number: [n.host, n.port, n.login] for n in self.cluster.brokers}
         self._say(
@@ -68,7 +67,7 @@ class Probe:
 
     def figures(self) -> tuple[float | None, list[float]]:
         """Waits for the end of the measurement. Returns the seconds without metadata changes (None if not measured) and
-        the seconds without writes per partition. A value is infinite if no try succeeded."""
+        the seconds without writes per partition. A value is infinite if no attempt succeeded."""
         line = self.process.stdout.readline()
         assert line, "the probe ended"
         return tuple(json.loads(line))
@@ -79,8 +78,8 @@ class Probe:
 
 
 class Watch:
-    """Makes tries in the background, with one thread for each of `tries`, which return True for success. The first
-    successful try that began when the fault was `over` ends the measurement."""
+    """Makes attempts in the background, with one thread for each function in `tries`, which returns True for success.
+    The first successful attempt that began after the failure was `over` ends the measurement."""
 
     def __init__(
         self, tries: list[Callable[[], bool]], began: float, over: Callable[[], bool], patience: float = PATIENCE
@@ -106,7 +105,7 @@ class Watch:
             self.ended.wait(max(PACE, SHARE * idle))
 
     def seconds(self) -> float:
-        """Waits for the end. Returns the longest time without success, or infinity if no try succeeded."""
+        """Waits for the end. Returns the longest time without success, or infinity if no attempt succeeded."""
         for thread in self.threads:
             thread.join()
         return longest(self.began, self.worked, min(self.last)) if self.last else float("inf")
@@ -119,8 +118,8 @@ def longest(began: float, worked: list[float], end: float) -> float:
 
 
 def _writing(topic: str, partition: int, others: list[Place], brokers: dict[int, Place]) -> Callable[[], bool]:
-    """Returns a try that sends one record with acks=all. Each try asks another broker for the leader and keeps no
-    state, so that a client's own backoff is not measured."""
+    """Returns a function that sends one record with acks=all. Each attempt asks another broker for the leader and keeps
+    no state, so that a client's own backoff is not measured."""
     turns = itertools.cycle(others)
 
     def once() -> bool:
@@ -142,7 +141,7 @@ def _writing(topic: str, partition: int, others: list[Place], brokers: dict[int,
 
 
 def _changing(topic: str, broker: Place, values, wait: float) -> Callable[[], bool]:
-    """Returns a try that changes a config. The first of the threads waits longer."""
+    """Returns a function that changes a config. The first of the threads waits longer."""
 
     def once() -> bool:
         nonlocal wait

@@ -113,7 +113,7 @@ NOT_YET = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_LOAD_IN_PROGRESS, 
 
 
 def once_coordinated(call):
-    """Repeats the call until the coordinator is available, and returns the call's result."""
+    """Retries the call until the coordinator is available, and returns the call's result."""
 
     def attempt():
         try:
@@ -127,7 +127,7 @@ def once_coordinated(call):
 
 
 def repeated(call):
-    """Repeats a call of a transactional client while its error permits that, and returns the call's result."""
+    """Retries a call of a transactional client while its error is retriable, and returns the call's result."""
 
     def attempt():
         try:
@@ -155,7 +155,7 @@ def end_offsets(client: Consumer, topic: str) -> dict[int, int]:
         try:
             return client.get_watermark_offsets(TopicPartition(topic, partition), timeout=settings.PATIENCE)
         except KafkaException as error:
-            # A new leader gives this answer until its followers have fetched (KIP-207).
+            # A new leader returns this error until its followers have fetched (KIP-207).
             if error.args[0].code() != KafkaError.OFFSET_NOT_AVAILABLE:
                 raise
             return None

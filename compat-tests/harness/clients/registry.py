@@ -59,7 +59,7 @@ def stored(subject: str, version: int, schema_id: int, name: str) -> dict:
 
 
 def basic(user: str, password: str) -> dict[str, str]:
-    """Returns the header of a login with a password."""
+    """Returns the header for HTTP basic authentication."""
     return {"Authorization": "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()}
 
 
@@ -71,7 +71,7 @@ class Answer(NamedTuple):
 
     @property
     def error(self) -> tuple[int, int]:
-        """Returns the status and the error code of a refusal, which must have the API's format."""
+        """Returns the status and the error code of an error response, which must have the API's format."""
         assert set(self.body) == {"error_code", "message"} and self.body["message"], self
         return self.status, self.body["error_code"]
 
@@ -110,7 +110,7 @@ class Api:
         return Answer(response.status, json.loads(response.read()))
 
     def answered(self, method: str, path: str, body: dict | None = None, **headers: str) -> Answer:
-        """Repeats a request until its status is not 503."""
+        """Retries a request until its status is not 503."""
         answers = []
 
         def is_answered() -> bool:
@@ -124,7 +124,7 @@ class Api:
         return answers[-1]
 
     def ok(self, method: str, path: str, body: dict | None = None) -> Any:
-        """Returns the body of a response that must be a success. Repeats the request after the status 503."""
+        """Returns the body of a response that must be a success. Retries the request after the status 503."""
         answer = self.answered(method, path, body)
         assert answer.status == 200, answer
         return answer.body

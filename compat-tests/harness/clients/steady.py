@@ -37,7 +37,7 @@ class Steady:
             self.process.wait()
 
     def look(self) -> dict[str, list[int]]:
-        """Returns the program's figures so far. The longest waits since the last call of `waits` are kept."""
+        """Returns the program's statistics so far. The longest waits since the last call of `waits` are kept."""
         self.process.stdin.write("\n")
         self.process.stdin.flush()
         return self._answer()
@@ -83,7 +83,7 @@ class Steady:
 
     def finish(self) -> dict[str, list[int]]:
         """Ends the load, after all records were flushed, read and committed. Fails if the program found an error.
-        Returns its figures."""
+        Returns its statistics."""
         self.process.stdin.close()
         line = self._answer()
         status = self.process.wait(timeout=settings.PATIENCE)

@@ -1,4 +1,4 @@
-"""Visits a console without logins, and without a browser."""
+"""An HTTP client for a console that requires no login, for tests without a browser."""
 
 import html
 import http.client

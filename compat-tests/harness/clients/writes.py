@@ -6,7 +6,7 @@ from harness.waiting import until
 from harness.wire import raw, requests
 from harness.wire.connection import Connection
 
-#: The timeout in seconds for one try. Beyond it, the try has failed.
+#: The timeout in seconds for one attempt.
 LIMIT = 2
 
 

@@ -1,1 +1,2 @@
-"""Random conversations, in which Ottla and Kafka must give the same responses. See `compat-tests/converse --help`."""
+"""Differential testing: Ottla and Kafka must give the same responses to random sequences of requests, which are called
+conversations. See `compat-tests/converse --help`."""

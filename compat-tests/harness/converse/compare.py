@@ -54,7 +54,7 @@ class Pair:
     def differ(self, steps: list[Step]) -> tuple[list[list], list[Difference]]:
         """Runs a conversation with both brokers. Returns their responses and the differences.
 
-        A few of Kafka's responses miss a change that is still in flight.
+        A few of Kafka's responses do not yet reflect a change that is still in flight.
         Kafka therefore gets such a conversation several times, until it responds like the other broker.
         """
         left, right = self.hear(steps)
@@ -86,7 +86,7 @@ def changes_in_flight(steps: list[Step]) -> bool:
 
 def compare(steps: list[Step], left: list, right: list) -> list[Difference]:
     """Returns the steps with different responses. Stops at the first step without a response from Kafka (`left`),
-    because that is a fault of Kafka, and at a known difference, because later responses may depend on it."""
+    because that is a bug in Kafka, and at a known difference, because later responses may depend on it."""
     found = []
     for step, *answers in zip(steps, left, right):
         if answers[0] == "no answer":

@@ -1,4 +1,4 @@
-"""Scenes with consumer groups (KIP-848) and Streams groups (KIP-1071).
+"""Request sequences (scenes) for consumer groups (KIP-848) and Streams groups (KIP-1071).
 
 The scenes avoid the known differences of docs/differences.md: no static member repeats its join, and Streams members
 report the tasks that they have. Their topic has an even number of partitions, so that two members get equal shares.

@@ -1,4 +1,4 @@
-"""Random values for the fields of requests: mostly usual ones, sometimes odd ones.
+"""Random values for the fields of requests: mostly typical ones, sometimes edge cases.
 
 The tables below have values by `API.Field`, by the field's name, or by its `entityType` in the schema, in this order.
 All other fields get the default of their type. A new API needs lines here only for fields with special values.
@@ -174,7 +174,7 @@ VALUES = {
     "TopicId": World.topic_id,
     # partitions and offsets
     "PartitionIndex": lambda w: w.one(0, 0, 0, 1, odd=[-1, 99, 2147483647]),
-    # Kafka has faults with an empty name and the largest index (docs/differences.md).
+    # Kafka has bugs with an empty name and the largest index (docs/differences.md).
     "DescribeTopicPartitions.PartitionIndex": lambda w: w.one(0, 0, 1, odd=[-1, 99]),
     "DescribeTopicPartitions.Name": lambda w: w.one(*w.topics, odd=[name for name in ODD_NAMES if name]),
     "Partition": lambda w: w.one(0, 0, 0, 1, odd=[-1, 99]),
@@ -194,7 +194,7 @@ VALUES = {
     # Fetch
     "MaxWaitMs": lambda w: w.one(0, 10, odd=[-1]),
     "MinBytes": lambda w: w.one(0, 1, odd=[-1, 100]),
-    # Kafka has a fault with negative limits (docs/differences.md).
+    # Kafka has a bug with negative limits (docs/differences.md).
     "MaxBytes": lambda w: w.one(2**31 - 1, 1 << 20, odd=[0, 1, 100]),
     "PartitionMaxBytes": lambda w: w.one(1 << 20, 1 << 20, odd=[0, 1, 90]),
     "IsolationLevel": lambda w: w.one(0, 0, 1, odd=[2, -1]),

@@ -1,5 +1,5 @@
 """Makes the responses of two brokers comparable.
-Words replace ids, ports and times, and lists without an order are sorted."""
+Placeholders replace ids, ports and times, and lists without an order are sorted."""
 
 import base64
 import json
@@ -13,7 +13,7 @@ from harness.wire.schema import NO_ID, Field, messages
 _UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<![\w-])[\w-]{22}(?![\w-])")
 #: Kafka's error message has the range of accepted times.
 _BOUNDS = re.compile(r"within \[-?\d+, -?\d+\]")
-#: Numbers that each broker chooses itself, with the smallest such number. Equal numbers become equal words.
+#: Numbers that each broker chooses itself, with the smallest such number. Equal numbers become equal placeholders.
 _NUMBERS = {"ProducerId": 0, "SessionId": 1, "SubscriptionId": -(2**31)}
 #: Fields that depend on the machine or on the layout of the metadata log, and documentation.
 #: `API.Field` is for one API.
@@ -42,7 +42,7 @@ MARK = "remote.fetch.max.wait.ms"
 
 
 class Mask:
-    """Replaces one broker's own values by words that both brokers share. It learns them from the responses."""
+    """Replaces one broker's own values with placeholders that both brokers share. It learns them from the responses."""
 
     def __init__(self, broker, prefix: str):
         self.broker, self.prefix = broker, prefix

@@ -1,4 +1,5 @@
-"""Creates a conversation from a seed: a few topics, then single requests and whole scenes in random order."""
+"""Generates a conversation from a seed: a few topics, and then single requests and scenes in random order. A scene is a
+sequence of requests that belong together."""
 
 import random
 from typing import Callable
@@ -77,7 +78,7 @@ APIS = {
     "ExpireDelegationToken": 0.2,
     "DescribeDelegationToken": 0.2,
 }
-#: Fixed fields that keep random requests from damaging the broker.
+#: Fixed fields that keep random requests from breaking the broker.
 HARMLESS = {
     "UpdateFeatures": {"ValidateOnly": True},
     "AlterClientQuotas": {"ValidateOnly": True},

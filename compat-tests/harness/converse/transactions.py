@@ -1,4 +1,4 @@
-"""Scenes with transactional producers."""
+"""Request sequences (scenes) for transactional producers."""
 
 from typing import TYPE_CHECKING
 

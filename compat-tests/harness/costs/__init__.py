@@ -1,1 +1,1 @@
-"""The program behind `scripts/costs`: small requests with a large cost."""
+"""The program behind `scripts/costs`, which looks for small requests that are expensive for a broker."""

@@ -1,8 +1,8 @@
 """Sends expensive, valid requests of at most 100 kB to a broker with much state, and prints the worst of each API.
 Each page of the console gets a row, too. `--api registry` chooses the rows of the schema registry.
 
-One user has all permissions, the other has none. Bold values are above a limit: 20 ms of a worker, 64 MB, or 16 kB
-of log. The exit status is then 1. OTTLA_BIN names a binary to use instead of a new build.
+One user has all permissions, the other has none. Bold values are above a limit: 20 ms on a worker thread, 64 MB, or 16
+kB of log output. The exit status is then 1. OTTLA_BIN names a binary to use instead of a new build.
 
 The method is in compat-tests/harness/costs/README.md. Other work on the machine makes the times too long.
 """
@@ -25,9 +25,9 @@ _PAGE = settings.CHECKOUT / "compat-tests/harness/costs/README.md"
 
 def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser("scripts/costs", None, __doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--api", metavar="NAME", help="only these APIs or pages, with commas between them")
+    parser.add_argument("--api", metavar="NAME", help="only these APIs or pages, separated by commas")
     parser.add_argument("--all", action="store_true", help="prints every request, not only those above a limit")
-    parser.add_argument("--memory", type=int, default=2000, metavar="MB", help="the broker's limit (default 2000)")
+    parser.add_argument("--memory", type=int, default=2000, metavar="MB", help="broker memory limit (default 2000)")
     parser.add_argument("--publish", action="store_true", help="writes the table into harness/costs/README.md")
     args = parser.parse_args()
     if args.publish and args.api:

@@ -1,4 +1,4 @@
-"""Builds compressed batches with one record, which is mostly zeros."""
+"""Builds compression bombs: batches with one record that consists mostly of zeros."""
 
 import gzip
 import random

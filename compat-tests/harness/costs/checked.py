@@ -1,4 +1,4 @@
-"""Batches for topics that check their records against schemas. The broker has no registry, and loads the schemas."""
+"""Batches for topics with schema validation. The broker runs no registry, but loads the schemas."""
 
 import json
 from collections.abc import Iterator

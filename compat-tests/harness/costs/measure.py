@@ -18,9 +18,10 @@ WORKER_MS, MEMORY, LOG = 20, 64_000_000, 16_000
 AUDIT_LOG = 2_000_000
 #: The probe needs a single worker. With a fixed threshold, glibc's allocator returns most free memory at once.
 ENVIRONMENT = ("TOKIO_WORKER_THREADS=1", "MALLOC_TRIM_THRESHOLD_=131072")
-#: The broker starts again when it has grown by more bytes. A request could use them unseen, so they count as its own.
+#: The broker is restarted when it has grown by more than this many bytes. A request could reuse them unnoticed, so they
+#: count toward its cost.
 _KEPT = 12_000_000
-#: The most repetitions of a request whose result may be noise.
+#: The maximum number of repetitions of a request whose result may be noise.
 _REPETITIONS = 2
 #: Seconds after which the rate limit of the log has forgotten earlier requests.
 _LOG_WINDOW = 0.1
@@ -38,7 +39,7 @@ class Cost:
     memory: int = 0
     response: int = 0
     log: int = 0
-    #: Says why the broker had to start again.
+    #: The reason why the broker had to be restarted.
     failure: str = ""
 
     @property
@@ -48,7 +49,7 @@ class Cost:
 
 
 class Meter:
-    """Sends requests one at a time. Starts the broker again if it ends, hangs or keeps memory."""
+    """Sends requests one at a time. Restarts the broker if it exits, hangs or retains memory."""
 
     response = Response
 

@@ -1,4 +1,5 @@
-"""Watches a broker with one worker from outside. While a request keeps the worker, no client gets a response."""
+"""Measures from outside how long a request blocks a broker's only worker thread, during which no client gets a
+response."""
 
 import contextlib
 import os
@@ -11,7 +12,7 @@ from harness.wire.connection import Connection
 from harness.wire.requests import API_VERSIONS
 
 _QUESTION = API_VERSIONS.frame()
-#: Seconds between two questions. Without a pause, the probe would take the processors from the request.
+#: Seconds between two probe requests. Without a pause, the probe would take the processors from the request.
 _PAUSE = 0.001
 #: The longest wait in seconds for work that continues after a response.
 _AFTERMATH = 2
@@ -49,7 +50,7 @@ class Response:
 
 
 class Probe:
-    """Sends ApiVersions on its own connection. It needs no thread, so Python's lock cannot delay it."""
+    """Sends ApiVersions on its own connection. It needs no thread, so the GIL cannot delay it."""
 
     def __init__(self, broker: Broker):
         self.connection, self._tasks = Connection(broker), f"/proc/{broker.pid}/task"
@@ -58,7 +59,7 @@ class Probe:
         self._last = time.monotonic()
 
     def exchange(self, connection: Connection, frame: bytes, kind: type = Response) -> int:
-        """Sends a request on another connection, and asks until its response is complete. Returns its size."""
+        """Sends a request on another connection, and probes until its response is complete. Returns its size."""
         response, arrival = kind(connection), select.poll()
         arrival.register(connection.socket, select.POLLIN)
         self.longest, self._last = 0, time.monotonic()
@@ -76,7 +77,7 @@ class Probe:
         return response.size
 
     def settle(self) -> None:
-        """Asks until no thread of the broker runs. A request may leave work behind, such as transaction markers."""
+        """Probes until no thread of the broker runs. A request may leave work behind, such as transaction markers."""
         deadline = time.monotonic() + _AFTERMATH
         self._ask()
         while self._is_busy() and self._last < deadline:

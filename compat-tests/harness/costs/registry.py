@@ -68,7 +68,8 @@ class _RegistryMeter(Meter):
         return f"{line} HTTP/1.1\r\n{head}\r\n{body}".encode()
 
     def measure_load(self) -> Cost:
-        """Turns the registry on. Returns the cost of a start until the first answer, less that of the last start."""
+        """Enables the registry. Returns the cost of startup until the first response, minus that of the previous
+        startup."""
         call = Call(f"{NAME}: load", f"GET /schemas/ids/{VERSIONS}")
         cost = Cost(Shape(f"{VERSIONS} versions", call), state.Client(state.ALLOWED))
         cpu, peak = self._cpu_ms(), memory(self.broker)["VmHWM"]

@@ -1,4 +1,4 @@
-"""Sends all shapes of all APIs, on the listeners of the broker and of the controller."""
+"""Sends every request shape (see `shapes.py`) of every API to the broker's listener and the controller's."""
 
 from collections.abc import Iterator
 from functools import cache
@@ -37,8 +37,8 @@ LAST = [
     "AssignReplicasToDirs",
     "DeleteTopics",
 ]
-#: A broker may judge a request by its size, so a long request is also sent in these sizes. Each is just below a power
-#: of two.
+#: A broker may treat a request differently depending on its size, so a long request is also sent in these sizes. Each
+#: is just below a power of two.
 _SMALLER = (16_000, 8_000, 4_000, 2_000, 1_000)
 
 
@@ -92,7 +92,7 @@ def _of_api(meter: Meter, api: str, listeners: dict[str, range]) -> list[Cost]:
 
 
 def _of_shape(meter: Meter, client: Client, sizes: Iterator[Shape]) -> list[Cost]:
-    """Measures ever smaller sizes of a shape, until one is too quick to keep a worker, or keeps it."""
+    """Measures ever smaller sizes of a shape, until one either blocks the worker thread or is too cheap to do so."""
     costs = []
     for shape in sizes:
         if not costs or len(shape.request.body) < len(costs[-1].shape.request.body):

@@ -1,4 +1,5 @@
-"""Builds expensive, valid requests from the schemas. A shape makes one field of a usual request as large as it can."""
+"""Builds expensive, valid requests from the schemas. A shape is a typical request with one field made as large as
+possible."""
 
 import base64
 import itertools

@@ -18,7 +18,8 @@ from harness.wire.connection import Request
 from harness.wire.schema import message
 from harness.wire.share import RELEASE, ack
 
-#: The most zeros and headers of a request, so that a run stays short. More of them only take more CPU time.
+#: The maximum numbers of zeros and headers in a request, so that a run stays short. More of them only take more CPU
+#: time.
 _ZEROS, _HEADERS = 80 * MIB, 2_000_000
 #: Bytes for each partition of a request with many bombs.
 _SMALL_BOMB = 400

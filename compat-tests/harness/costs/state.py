@@ -106,7 +106,7 @@ def fill(broker: StatefulBroker, divisor: int = 1) -> Known:
 
 
 def wait_until_loaded(broker: StatefulBroker, known: Known) -> None:
-    """Waits until groups and transactions are loaded. Notes the broker's epoch."""
+    """Waits until groups and transactions are loaded. Records the broker's epoch."""
     probes = [
         *(Request("FindCoordinator", 3, {"Key": "any", "KeyType": kind}) for kind in (0, 1)),
         *(Request(api, 0) for api in ("ListGroups", "ListTransactions")),
@@ -196,7 +196,7 @@ def _members(connection: Connection, members: list[str], topics: list[str]) -> N
 
 
 def _queried_group(connection: Connection, known: Known) -> None:
-    """Lets one member with an endpoint get all tasks. Notes its epoch."""
+    """Lets one member with an endpoint get all tasks. Records its epoch."""
     parts = [{"SubtopologyId": str(number), "SourceTopics": known.topics[:1]} for number in range(SUBTOPOLOGIES)]
     own = {"GroupId": QUERIED, "UserEndpoint": {"Host": "host", "Port": 1}}
     join = Request("StreamsGroupHeartbeat", 1, STREAMS_JOIN | own | {"Topology": {"Subtopologies": parts}})

@@ -1,4 +1,5 @@
-"""Usual values of fields. They name things that exist, so that a request reaches the work behind the checks."""
+"""Typical values of request fields. They name resources that exist, so that a request passes validation and does real
+work."""
 
 from dataclasses import dataclass, field
 
@@ -171,7 +172,7 @@ class Usual:
     variant: dict
 
     def struct(self, fields: tuple[Field, ...], parent: str = "") -> dict:
-        """Returns a struct. Arrays that the variant lacks are null if possible, because null asks for everything."""
+        """Returns a struct. Arrays that the variant lacks are null if possible, because null asks foreverything."""
         body = {}
         for each in fields:
             if self.version not in each.versions or self.version in each.tagged:

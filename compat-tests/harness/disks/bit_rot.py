@@ -1,4 +1,4 @@
-"""Damages files in place, as a disk does, and reads what the nodes report about it. Nothing here needs root."""
+"""Corrupts files in place, as bit rot does, and reads what the nodes report about it. Nothing here needs root."""
 
 import os
 import re
@@ -47,7 +47,7 @@ class Spot(NamedTuple):
 
 
 def spots(*segments: Path) -> list[Spot]:
-    """Returns all batches of sound segments."""
+    """Returns all batches of intact segments."""
     found = []
     for file in segments:
         position = 0
@@ -75,13 +75,13 @@ def lines(node: Node, *words: str) -> list[str]:
 
 
 def offsets_in(line: str) -> range:
-    """Returns the damaged offsets that a line names."""
+    """Returns the corrupt offsets that a line names."""
     first, last = re.search(r"offsets (\d+) to (\d+)", line).groups()
     return range(int(first), int(last) + 1)
 
 
 class CorruptibleMachines(Machines):
-    """Nodes on plain directories, with a page of metrics each. A `with` statement starts them."""
+    """Nodes on plain directories, with a metrics endpoint each. A `with` statement starts them."""
 
     def __init__(self, directory: Path, layout: str, overrides: dict[str, str]):
         super().__init__(directory, layout, overrides={"log.cleaner.backoff.ms": "100"} | overrides)

@@ -1,4 +1,4 @@
-"""Lets system calls of a running broker fail. This needs root."""
+"""Injects errors into the system calls of a running broker. This needs root."""
 
 import subprocess
 from contextlib import contextmanager
@@ -9,7 +9,7 @@ from harness.waiting import until
 
 @contextmanager
 def failing_calls(broker, files: list[Path], names: str, error: str):
-    """Lets the calls with these names fail for these files. Yields a file with the failed calls."""
+    """Makes the system calls with these names fail for these files. Yields a file with the failed calls."""
     trace = broker.directory / "calls.txt"
     calls = ["-e", f"trace={names}", "-e", f"inject={names}:error={error}"]
     paths = [f"--trace-path={file}" for file in files]

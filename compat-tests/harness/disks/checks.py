@@ -13,7 +13,7 @@ INTERNAL = {"__consumer_offsets", "__transaction_state", STATE_TOPIC}
 
 
 def _until_none(machines: Machines, what: str, objection: Callable[[], str | None]) -> None:
-    """Waits until there is no objection. The error quotes the last one."""
+    """Waits until `objection` reports no problem. On a timeout, the error quotes the last one."""
     last = None
 
     def gone() -> bool:

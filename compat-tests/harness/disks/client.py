@@ -1,7 +1,7 @@
-"""A client that repeats each request until it has a definite answer. It has one request in flight.
+"""A client that retries each request until it gets a definite result. It has one request in flight.
 
-Real clients wait up to seconds after each lost connection, and hide which answer they got. This one continues at once,
-so its requests are the first that a recovered node sees.
+Real clients back off for up to seconds after each lost connection, and hide which response they got. This one retries
+at once, so its requests are the first that a recovered node sees.
 """
 
 import random
@@ -17,17 +17,17 @@ from harness.wire.connection import Connection
 from harness.wire.raw import Batch, batches
 
 OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_ALREADY_EXISTS = 1, 3, 36
-#: Errors after which the client repeats a request: no leader or coordinator yet, too few replicas, timeouts,
+#: Errors after which the client retries a request: no leader or coordinator yet, too few replicas, timeouts,
 #: storage errors, and transactions that are still ending. A new topic also gets 39 while its only broker stops.
 RETRIABLE = {3, 5, 6, 7, 8, 9, 13, 14, 15, 16, 19, 20, 39, 41, 51, 55, 56, 74, 75, 78, 88, 100}
 GROUP, TRANSACTION = 0, 1
-#: The first and the longest pause in seconds before a request is repeated.
+#: The first and the longest pause in seconds before a request is retried.
 BACKOFF, MAX_BACKOFF = 0.01, 0.05
 _ABORT = b"\0\0\0\0"
 
 
 class Refused(AssertionError):
-    """A broker answered with an error that a retry does not mend."""
+    """A broker responded with an error that is not retriable."""
 
 
 class Reading(NamedTuple):
@@ -53,14 +53,14 @@ class Client:
     """Connections to the brokers of a cluster, for one thread."""
 
     def __init__(self, cluster: Cluster, timeout: float = settings.PATIENCE, verify: bool = False):
-        """After `timeout` seconds without an answer, the client gives up a connection. With `verify`, it also gives up
-        a new connection that has reached another node."""
+        """The client closes a connection after `timeout` seconds without a response. With `verify`, it also closes a
+        new connection that has reached the wrong node."""
         self._verify = verify
         self._timeout = timeout
         self.cluster, self.closed = cluster, False
         self._connections: dict[Node, Connection] = {}
         self._routes: dict[tuple, Node] = {}
-        #: The number of requests that `insist` has repeated. A broker may still act on their earlier copies.
+        #: The number of requests that `insist` has retried. A broker may still act on their earlier attempts.
         self.repeats = 0
 
     def close(self) -> None:
@@ -83,7 +83,7 @@ class Client:
             return None
 
     def insist(self, route: tuple, api: str, version: int, body: dict, accept: tuple[int, ...] = ()) -> dict:
-        """Repeats a request until it succeeds or gets an error in `accept`. Raises Refused for other final errors.
+        """Retries a request until it succeeds or gets an error in `accept`. Raises Refused for other final errors.
 
         `route` is a partition for its leader, (GROUP or TRANSACTION, key) for a coordinator, or () for any broker."""
         deadline, pause, code = time.monotonic() + settings.PATIENCE, BACKOFF, None

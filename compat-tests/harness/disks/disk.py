@@ -1,7 +1,7 @@
 """Real file systems in image files, which can lose power, refuse writes, hang and fill.
 
-A power cut is the shutdown ioctl without a flush of the journal. Only data that has reached the device stays. A drive
-that reorders or tears writes in its own cache is not modelled. The disks need root and loop devices.
+A power failure is simulated by the shutdown ioctl without a flush of the journal. Only data that has reached the device
+stays. A drive that reorders or tears writes in its own cache is not modeled. The disks need root and loop devices.
 """
 
 import ctypes
@@ -131,7 +131,8 @@ class Disk:
             assert _libc.syncfs(descriptor) == 0, f"syncing {self.place} failed: {os.strerror(ctypes.get_errno())}"
 
     def cut(self) -> None:
-        """Drops everything that has not reached the device. The file system refuses all access until `remount`."""
+        """Simulates a power failure: drops all that has not reached the device. The file system fails all access until
+        `remount`."""
         # On a plain directory, the ioctl would stop the machine's own file system.
         assert os.path.ismount(self.place), f"{self.place} is not mounted"
         with opened(self.place) as descriptor:
@@ -145,12 +146,12 @@ class Disk:
     def refuse_writes(self) -> None:
         """Lets the device fail writes to free blocks, so that syncs of new data fail. The journal still works.
 
-        Free blocks are holes in the image, and the tmpfs gets no room to fill them."""
+        Free blocks are holes in the image, and the tmpfs gets no free space to fill them."""
         if not self._reserved:
             run("fallocate", "--length", f"{self.megabytes}MiB", self.image)
             self._reserved = True
         run("fstrim", self.place)
-        # XFS does not wait for its discards. Later ones would make room again.
+        # XFS does not wait for its discards. Later ones would free space again.
         device = self.place.stat().st_dev
         loop = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}")
         until(f"the discards on {self.place}", lambda: (loop / "inflight").read_text().split() == ["0", "0"])
@@ -162,7 +163,7 @@ class Disk:
         until(f"{self.memory} to be full", lambda: shrink().returncode == 0)
 
     def accept_writes(self) -> None:
-        """Ends `refuse_writes`. The page cache stays, unless the file system has given up and needs a new mount."""
+        """Ends `refuse_writes`. The page cache stays, unless the file system has shut down and needs a new mount."""
         run("mount", "-o", f"remount,size={self.megabytes + 1}m", self.memory)
         self._refusal.close()
         probe = self.place / "probe"
@@ -230,7 +231,7 @@ class LayeredDisk(Disk):
 
 
 def _is_mounted(place: Path) -> bool:
-    """True if the mount table has the place. After a cut, XFS even refuses `stat`."""
+    """True if the mount table has the place. After a power failure, XFS even fails `stat`."""
     listed = os.path.realpath(place.parent).replace(" ", r"\040") + f"/{place.name}"
     return any(line.split()[1] == listed for line in Path("/proc/thread-self/mounts").read_text().splitlines())
 

@@ -1,4 +1,4 @@
-"""Reads records from segment files and from responses, compares replicas, and damages files."""
+"""Reads records from segment files and from responses, compares replicas, and corrupts files."""
 
 import os
 import shutil
@@ -65,7 +65,7 @@ class Log(NamedTuple):
 
 
 def read(segments: list[Path]) -> Log:
-    """Returns the content of a replica's segments, which must be sound."""
+    """Returns the content of a replica's segments, which must be intact."""
     if not segments:
         return Log(0, 0, [])
     found = [record for segment in segments for record in _parsed(segment.read_bytes())]
@@ -74,7 +74,7 @@ def read(segments: list[Path]) -> Log:
 
 
 def surviving(segments: list[Path]) -> list[Record]:
-    """Returns the records of an uncompacted log after a power cut, up to the first gap or damage."""
+    """Returns the records of an uncompacted log after a power failure, up to the first gap or corruption."""
     found, expected = [], int(segments[0].stem) if segments else 0
     for segment in segments:
         data, at = segment.read_bytes(), 0
@@ -88,7 +88,7 @@ def surviving(segments: list[Path]) -> list[Record]:
 
 
 def after_power_cut(segments: list[Path]) -> Log:
-    """Returns the part of an uncompacted log that a start keeps."""
+    """Returns the part of an uncompacted log that survives recovery at startup."""
     start, records = int(segments[0].stem) if segments else 0, surviving(segments)
     return Log(start, records[-1].offset + 1 if records else start, records)
 
@@ -97,8 +97,9 @@ def recoverable(replicas: list[Log]) -> list[Record]:
     """Returns the records that an election must keep after all replicas have lost power.
 
     That is every record of every log, with one exception from docs/durability.md. If retention has emptied a log, no
-    leader epoch shows that an older log continues it, so records that only this older log has may be given up.
-    The files do not show which replicas were in sync, so this also excuses a log that should have won as a member."""
+    leader epoch shows that an older log continues it, so records that only this older log has may be discarded.
+    The files do not show which replicas were in sync, so this also tolerates the loss of a log that should have won as
+    an ISR member."""
     emptied = max((log.start for log in replicas if not log.records), default=0)
     longer = [log for log in replicas if log.records and log.end >= emptied]
     is_unproven = len(longer) == 1 and longer[0].start < emptied
@@ -152,7 +153,7 @@ def _empty(directory: Path) -> None:
         shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
 
-#: Ways in which a stopped voter loses raft's entries and its vote. Each gets the log dir.
+#: Ways in which a stopped voter loses its Raft log entries and its vote. Each gets the log dir.
 VOTER_CORRUPTIONS = {
     "damaged store": lambda data: _halve(data / "__cluster_metadata-2147483647" / "CURRENT"),
     "wiped disk": _empty,

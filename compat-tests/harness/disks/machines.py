@@ -28,9 +28,9 @@ QUICK = {
     "log.cleaner.dedupe.buffer.size": "4194304",
     "ottla.http.address": "",
 }
-#: A controller with a new or damaged disk logs this when it may vote again.
+#: A controller with a new or corrupt disk logs this when it may vote again.
 CAUGHT_UP = "This controller has caught up with the other voters"
-#: The time in seconds that nodes get for an election that must not happen. It is several election timeouts.
+#: The time in seconds to wait for an election that must not happen. It is several election timeouts.
 CHANCE = 2.5
 
 
@@ -98,7 +98,8 @@ class Machines(Cluster):
         self.until("the start of the nodes", lambda: all(STARTED in node.log for node in self._running))
 
     def until_voting(self, *nodes: Node) -> None:
-        """Waits until controllers that started without raft's state vote. Before, no other one may stop."""
+        """Waits until the controllers that started without Raft state may vote again. Until then, no other controller
+        may stop."""
         if len(self.controllers) > 1:
             self.until(f"{nodes} to vote", lambda: all(CAUGHT_UP in node.log for node in nodes))
 
@@ -115,13 +116,13 @@ class Machines(Cluster):
         return until(what, watched, patience)
 
     def watch(self, event: Callable[[], bool] = lambda: False, seconds: float = CHANCE) -> bool:
-        """Lets the nodes run for a time. True if the event happens, which ends the wait."""
+        """Lets the nodes run for a while. True if the event happens, which ends the wait."""
         deadline = time.monotonic() + seconds
         self.until("the time to pass", lambda: time.monotonic() > deadline or event())
         return event()
 
     def expect_end(self, node: Node) -> None:
-        """Notes that the node's disk refuses writes. The node may then end in each run until its next boot."""
+        """Records that the node's disk fails writes, so the node may exit in each run until its next boot."""
         self._running.discard(node)
         self._failed.add(node)
 

@@ -1,4 +1,4 @@
-"""A topic with one partition and numbered records, for tests of a single fault."""
+"""A topic with one partition and numbered records, for tests of a single failure."""
 
 from harness.disks import checks, consent, logs
 from harness.disks.client import Client
@@ -50,7 +50,7 @@ class Numbers:
         return [int(record.value) for record in checks.read_to(self.machines, self.client, PARTITION, end).records]
 
     def stored(self, node: Node) -> list[int]:
-        """Returns the numbers in a node's files, up to the first gap or damage."""
+        """Returns the numbers in a node's files, up to the first gap or corruption."""
         return [int(record.value) for record in logs.surviving(node.segments(TOPIC))]
 
     def leader(self, asked: Node) -> int:

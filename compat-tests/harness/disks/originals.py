@@ -69,7 +69,7 @@ class Original:
 
 def _is_emptied(data: bytes, batch: Batch) -> bool:
     """True if `data` is the header that compaction may leave of a batch."""
-    # The file may not be repaired yet, so the length may be damaged.
+    # The file may not be repaired yet, so the length may be corrupt.
     if data[:17] != batch.data[:8] + (_HEADER - 12).to_bytes(4) + batch.data[12:17]:
         return False
     return any(empty.crc_holds and not empty.count and offsets(empty) == offsets(batch) for empty in batches(data))
@@ -246,7 +246,7 @@ class Originals(dict[Partition, Original]):
         checks.until_in_sync(self.machines, self.client, {topic for topic, _ in self})
 
     def until_healed(self, partitions: list[Partition], *readers: Node | None) -> None:
-        """Waits until all replicas are whole and in sync, and take another batch.
+        """Waits until all replicas are intact and in sync, and accept another batch.
 
         Then reads everything from these nodes, or from all. None is the leader."""
         self.until_stored(partitions)

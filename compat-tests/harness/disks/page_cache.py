@@ -1,4 +1,4 @@
-"""Tells pages that a program has dropped from the page cache from pages that the kernel has evicted.
+"""Distinguishes pages that a program has dropped from the page cache from those that the kernel has evicted.
 
 A kernel with proactive reclaim (DAMON, `memory.reclaim`) evicts fresh pages although memory is free, so a read from the
 disk does not prove that the broker has dropped anything. However, the kernel remembers each page that it has evicted,

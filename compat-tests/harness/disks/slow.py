@@ -20,7 +20,8 @@ from harness.programs import compiled
 
 #: The limits of a usual disk in a cloud, such as Amazon's gp3.
 CLOUD = {"ms": 2, "mb_per_s": 125, "iops": 3000}
-#: The longest hold in seconds. Then the device goes on, because a test that waits for it cannot even be killed.
+#: The longest time in seconds for which requests are blocked. After it the device resumes, because a test that waits
+#: for it cannot even be killed.
 _LONGEST_HOLD = 1.5 * settings.PATIENCE
 #: The mount namespace in which this process began.
 _OUTSIDE = os.open("/proc/thread-self/ns/mnt", os.O_RDONLY)
@@ -92,7 +93,7 @@ class SlowDisk(Disk):
 
     @contextmanager
     def held(self, reads: bool = True, writes: bool = True) -> Iterator[None]:
-        """Lets the device end no such request until the block ends. The page cache still works."""
+        """Blocks these kinds of requests in the device until the `with` block ends. The page cache still works."""
         self._ask(f"hold {reads * _LONGEST_HOLD} {writes * _LONGEST_HOLD}")
         try:
             yield

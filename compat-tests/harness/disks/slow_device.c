@@ -21,13 +21,13 @@
 #include <time.h>
 #include <unistd.h>
 
-// The most bytes of a request. The kernel splits larger ones.
+// The maximum size of a request in bytes. The kernel splits larger ones.
 #define LARGEST_REQUEST (1 << 20)
-// The most bytes of an operation. A larger request counts as several, as on Amazon's EBS.
+// The maximum size of an operation in bytes. A larger request counts as several, as on Amazon's EBS.
 #define LARGEST_OPERATION (256 << 10)
-// The most waiting requests of one kind. The loop device sends far fewer, and more would end this process.
+// The maximum number of waiting requests of one kind. The loop device sends far fewer, and more would end this process.
 #define CAPACITY 65536
-// An idle disk saves its limits for this many seconds.
+// An idle disk accumulates burst allowance for up to this many seconds.
 #define BURST 0.02
 
 struct request {
@@ -189,7 +189,7 @@ int main(int count, char **arguments) {
     require(count == 4, "usage: slow_device FUSE IMAGE NAMESPACE");
     fuse = atoi(arguments[1]);
     image = atoi(arguments[2]);
-    // The last process of a mount namespace unmounts its disks. This process would then wait for itself for ever.
+    // The last process of a mount namespace unmounts its disks. This process would then wait for itself forever.
     require(setns(atoi(arguments[3]), CLONE_NEWNS) == 0, "leaving the mount namespace");
     // A wait for a processor or for the write-back of pages would add to the latency.
     setpriority(PRIO_PROCESS, 0, -20);

@@ -1,4 +1,4 @@
-"""Machines whose disks hang or fill, with the pages that an operator watches."""
+"""A cluster whose disks hang or fill up, with the HTTP endpoints that an operator monitors."""
 
 from pathlib import Path
 

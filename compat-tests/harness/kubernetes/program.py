@@ -13,7 +13,7 @@ PARTITIONS = 10
 #: Seconds after which a send counts as failed. This is the default of Java's producer.
 TIMEOUT = 120
 
-#: Answers that show a partition without enough in-sync replicas. A retry would hide them.
+#: Errors that show a partition without enough in-sync replicas. A retry would hide them.
 REFUSALS = ("NOT_ENOUGH_REPLICAS", "Not enough in-sync replicas", "insufficient number of in-sync replicas")
 
 
@@ -114,7 +114,7 @@ def count(config: dict, topic: str) -> int:
 
 
 def write(config: dict, topic: str) -> str:
-    """Sends a record to a topic. Returns "written", or the name of the first error about a login or a permission."""
+    """Sends a record to a topic. Returns "written", or the name of the first authentication or authorization error."""
     outcomes: list[str] = []
 
     def failed(error: KafkaError):

@@ -10,7 +10,7 @@ from harness.nodes.broker import Broker
 from harness.waiting import until
 from harness.wire.connection import Connection
 
-#: Properties of a broker that enforces ACLs. Until there are any, everybody may do everything.
+#: The properties of a broker that enforces ACLs. Until there are any, everybody may do everything.
 PROPERTIES = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found": "true",

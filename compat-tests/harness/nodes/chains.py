@@ -1,6 +1,6 @@
-"""Prepared chains of certificates, and peers that show them. Python's ssl sends any chain, so the broker alone decides.
+"""Prepared certificate chains, and peers that present them. Python's ssl sends any chain, so the broker alone decides.
 
-crates/security/tls/tests/certificates/cases/create makes the chains and says which results they must get.
+crates/security/tls/tests/certificates/cases/create generates the chains and lists their expected results.
 """
 
 import socket
@@ -13,7 +13,7 @@ from harness.nodes.broker import Broker
 from harness.ports import free_port
 
 FILES = settings.CHECKOUT / "crates/security/tls/tests/certificates/cases"
-#: The properties of a node that shows a usual certificate, and trusts the CAs of all cases.
+#: The properties of a node that presents an ordinary certificate, and trusts the CAs of all cases.
 STORES = {
     "ssl.keystore.type": "PEM",
     "ssl.keystore.location": str(FILES / "good.pem"),
@@ -38,7 +38,7 @@ class Case:
         return (self.results[role] == "accepted") != (settings.TARGET == "kafka" and role in self.differences)
 
     def context(self, directory: Path, protocol=ssl.PROTOCOL_TLS_CLIENT) -> ssl.SSLContext:
-        """Returns settings that show the chain, and check nothing."""
+        """Returns settings that present the chain, and verify nothing."""
         context = ssl.SSLContext(protocol)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         context.set_ciphers("DEFAULT:@SECLEVEL=0")
@@ -116,9 +116,9 @@ class FalseController:
         self.listener.close()
 
     def is_trusted(self, case: Case) -> bool:
-        """Shows a chain to the broker. True if it sends a request, and False if it sends an alert."""
+        """Presents a chain to the broker. True if it sends a request, and False if it sends an alert."""
         context = case.context(self.broker.directory, ssl.PROTOCOL_TLS_SERVER)
-        # The broker may have given up a connection that has waited. Such a connection ends without an alert.
+        # The broker may have abandoned a connection that has waited. Such a connection ends without an alert.
         for _ in range(20):
             plain = self.listener.accept()[0]
             plain.settimeout(settings.PATIENCE)

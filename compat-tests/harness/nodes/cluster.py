@@ -20,7 +20,7 @@ from harness.ports import free_port
 from harness.waiting import until
 
 COMBINED, CONTROLLER, BROKER = "broker,controller", "controller", "broker"
-#: The port of Ottla's pages, on a node that has its own host.
+#: The port of Ottla's HTTP endpoints, on a node that has its own host.
 HTTP_PORT = 9404
 
 
@@ -43,7 +43,7 @@ class Node(Broker):
         self, cluster: "Cluster", number: int, roles: str, kind: str, version: str, machine: int | None = None
     ):
         self.cluster, self.number, self.roles = cluster, number, roles
-        #: The number of the node's host and directory. Only a successor's differs from its node id.
+        #: The number of the node's host and directory. It differs from the node id only for a replacement node.
         self.machine = machine or number
         self.paused = False
         #: Properties of only this node. None leaves a key out.
@@ -123,12 +123,13 @@ class Node(Broker):
         return super().spawn()
 
     def vanish(self) -> None:
-        """Ends the node with its host, which closes no connection. The next start boots the host."""
+        """Powers off the node's host, so that no connection is closed. The next start boots the host again."""
         self.cluster.network.hosts[self.machine].power_off()
         self.kill()
 
     def page(self, path: str, timeout: float = 10) -> tuple[int | None, str]:
-        """Returns the status and the body of a page of Ottla on its own host. Without an answer, the status is None."""
+        """Returns the status and the body of an HTTP endpoint of a node with its own host. The status is None if there
+        is no response."""
         address = self.cluster.network.address(self.machine)
         try:
             with closing(http.client.HTTPConnection(address, HTTP_PORT, timeout=timeout)) as connection:
@@ -223,7 +224,7 @@ class Cluster:
         #: The release whose features the new cluster has. Use the oldest release of any broker that will join.
         self.release = release
         self.nodes: dict[int, Node] = {}
-        #: The nodes that have a successor.
+        #: The nodes that have been replaced.
         self.replaced: list[Node] = []
         for number, role in enumerate(roles, 1):
             self.add(number, role, *(kinds or {}).get(number, (kind, version)), configure=False)
@@ -258,8 +259,8 @@ class Cluster:
         node.place(host.name, 9092, 9093, host.prefix)
 
     def successor(self, old: Node) -> Node:
-        """Gives a node's id and name to a new host with an empty disk, without a start. The old node may run on.
-        Without hosts, the successor gets other ports."""
+        """Creates a replacement node with the same id and name on a new host with an empty disk, without starting it.
+        The old node may keep running. Without hosts, the replacement gets other ports."""
         self.replaced.append(old)
         node = Node(self, old.number, old.roles, old.target, old.version, machine=100 + len(self.replaced))
         self.nodes[old.number] = node

@@ -1,4 +1,4 @@
-"""Compacted topics with small segments, and a cleaner that always works."""
+"""Compacted topics with small segments, and a cleaner that runs continuously."""
 
 from collections.abc import Iterable
 

@@ -1,4 +1,4 @@
-"""The name server of a private network. Its faults hit the nodes, and never the clients."""
+"""The name server of a private network. Its injected failures affect only the nodes, never the clients."""
 
 import ipaddress
 import socket
@@ -33,7 +33,7 @@ class Dns:
         self._thread.start()
 
     def heal(self) -> None:
-        """Ends all faults."""
+        """Ends all injected failures."""
         #: The addresses that nodes get instead of the true ones, by name.
         self.wrong: dict[str, list[str]] = {}
         #: The time in seconds before each answer.

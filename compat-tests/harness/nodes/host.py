@@ -7,7 +7,7 @@ from harness.nodes.namespaces import Namespace
 from harness.programs import compiled
 
 ZONE = "ottla.test"
-#: The beginnings of a host's addresses, by kind of network. The host's place, from 1 to 254, completes them.
+#: The prefixes of a host's addresses, by kind of network. The host number (`place`), from 1 to 254, completes them.
 FAMILIES = {"ipv4": ["10.77.0."], "ipv6": ["fd77::"], "dual": ["10.77.0.", "fd77::"]}
 #: The place of the router, which is also the name server.
 ROUTER = 254
@@ -62,7 +62,7 @@ class Host:
     @property
     def prefix(self) -> tuple[str, ...]:
         """Returns the command prefix that runs a command on this host, without a process in between."""
-        # The host follows the unmounts of shared mounts. Its copy of another node's disk would outlive a power cut.
+        # The host follows the unmounts of shared mounts. Its copy of another node's disk would outlive a power failure.
         unshare = ("unshare", "--uts", "--mount", "--propagation", "slave")
         enter = ("nsenter", f"--net={self.namespace.path}", *unshare, "sh", "-ec", _ENTER, "-")
         return (*enter, self._short_name, str(self.directory), str(_clock_library()))
@@ -89,7 +89,7 @@ class Host:
         self.namespace.renew()
 
     def release(self) -> None:
-        """Gives up the addresses."""
+        """Releases the addresses."""
         if self.running:
             self._router.ip(*(f"route delete {address} dev {self.device}" for address in self.addresses))
             self.namespace.ip("address flush dev eth0 scope global")

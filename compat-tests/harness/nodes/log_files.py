@@ -1,4 +1,4 @@
-"""Writes the files of a log directory, sound and damaged ones, for tools that print them."""
+"""Writes the files of a log directory, intact and corrupt ones, for tools that print them."""
 
 import gzip
 import struct

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from harness.nodes.broker import Broker
 
-#: Waits for the end of its input, so also for a kill of the test. Then ends the cgroup's processes and removes it.
+#: A shell script that waits for the end of its input, which also comes if the test is killed, and then kills the
+#: cgroup's processes and removes it.
 _GUARD = """
 read
 for _ in {1..1000}; do

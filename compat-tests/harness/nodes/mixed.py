@@ -31,7 +31,7 @@ def named(value) -> str:
 
 
 def version(kind: tuple[str, str]) -> str:
-    """Returns a version for Cluster, which needs one for every kind."""
+    """Returns a version for Cluster, which needs one forevery kind."""
     return kind[1] or settings.KAFKA_BROKER_VERSION
 
 

@@ -1,4 +1,4 @@
-"""A private network with a host for each node, and the faults of real networks.
+"""A private network with a host for each node, and injection of the failures that real networks have.
 
 All packets pass a router, which drops, rejects or delays them. The clients have a host, too. The thread that creates
 the network lives there until `close`, with all threads and processes that it starts. So clients need no preparation,
@@ -159,7 +159,7 @@ class Network:
         for host in self.hosts.values():
             host.namespace.ip("link set eth0 gso_max_segs 65535")
 
-    # ---- cuts
+    # ---- network partitions
 
     def _nft(self, script: str) -> None:
         self._router.run("nft", "-f", "-", stdin=script)
@@ -184,7 +184,7 @@ class Network:
         self._rule([(source, target)], "meta l4proto tcp reject with tcp reset", port)
 
     def reject_new(self, source: int, target: int, port: int) -> None:
-        """Refuses new connections from one host to a port of another. Open connections go on."""
+        """Refuses new connections from one host to a port of another. Open connections stay open."""
         self._rule([(source, target)], "tcp flags & (syn | ack) == syn reject with tcp reset", port)
 
     def split(self, one: list[int], other: list[int]) -> None:
@@ -196,7 +196,7 @@ class Network:
         self.split([a], [b])
 
     def isolate(self, node: int, clients: bool = False) -> None:
-        """Cuts a node off from all others. Clients still reach it, unless `clients` is set."""
+        """Isolates a node from all others. Clients still reach it, unless `clients` is set."""
         self.split([node], self.others(node) + ([CLIENTS] if clients else []))
 
     def deafen(self, node: int) -> None:
@@ -264,7 +264,7 @@ class Network:
         self._limited.add(node)
 
     def heal(self) -> None:
-        """Ends all faults of links, DNS and clocks. Hosts keep their present addresses."""
+        """Ends all injected failures of links, DNS and clocks. Hosts keep their present addresses."""
         self._nft(_NO_RULES)
         self._delays.close()
         self.dns.heal()

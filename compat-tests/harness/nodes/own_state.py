@@ -1,4 +1,5 @@
-"""Reads and writes the state that Ottla hides in the metadata, as its own nodes do (ADR 0082)."""
+"""Reads and writes the state that Ottla stores in hidden configs in the metadata log, as its own nodes do (ADR
+0082)."""
 
 import json
 import subprocess
@@ -8,7 +9,7 @@ from harness.nodes.view import BROKER_CONFIGS
 from harness.wire.connection import Connection
 
 PREFIX = "ottla.state."
-#: The key of the schema registry's note for the default context.
+#: The key of the schema registry's state for the default context.
 NOTE = f"{PREFIX}schema.ids.in."
 _EXPECTED_TAG = 10000
 

@@ -2,7 +2,7 @@
 
 from harness import settings
 
-#: Kafka's controllers fence a killed broker at the end of its session. A broker that only stalls must keep its session.
+#: Kafka's controllers fence a killed broker when its session expires. A broker that only stalls must keep its session.
 SESSIONS = {"broker.session.timeout.ms": "7000", "broker.heartbeat.interval.ms": "500"}
 
 

@@ -14,7 +14,7 @@ MECHANISMS = ("PLAIN", *SCRAM)
 
 
 def module(mechanism: str, username: str = "", password: str = "", users: dict[str, str] | None = None) -> str:
-    """Returns a value of sasl.jaas.config: the login of this process, and the users of PLAIN."""
+    """Returns a value of sasl.jaas.config: the credentials of this process, and the users of PLAIN."""
     name = {"PLAIN": "plain.Plain", "OAUTHBEARER": "oauthbearer.OAuthBearer"}.get(mechanism, "scram.Scram")
     options = ({"username": username, "password": password} if username else {}) | {
         f"user_{user}": secret for user, secret in (users or {}).items()

@@ -1,4 +1,5 @@
-"""Writes the data directories that later builds must open. `compat-tests/store-data` runs this module.
+"""Writes the data directories for the upgrade tests, which later builds must be able to open. `compat-tests/store-data`
+runs this module.
 
 The test expects the same contents in all stored directories. Store new kinds of contents under new topic names.
 """

@@ -10,7 +10,7 @@ from harness.wire import requests
 from harness.wire.connection import Connection, Request
 
 DUPLICATE_VOTER, VOTER_NOT_FOUND = 126, 127
-#: Raft's log keeps only the newest 10,000 to 15,000 entries. Each change is one entry.
+#: The Raft log keeps only the newest 10,000 to 15,000 entries. Each change is one entry.
 CONNECTIONS, EACH = 40, 400
 
 

@@ -1,4 +1,4 @@
-"""Runs the loads side by side, and spreads their work over the time of the soak."""
+"""Runs the loads concurrently, and spreads their work over the time of the soak."""
 
 import threading
 import time
@@ -8,7 +8,7 @@ from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from harness import settings
 from harness.nodes.broker import Broker
 
-#: The longest wait for a response in seconds. The broker may slow clients.
+#: The longest wait for a response in seconds. The broker may throttle clients.
 SLOWED = 5 * settings.PATIENCE
 
 
@@ -17,7 +17,7 @@ class Stopped(Exception):
 
 
 class Soak:
-    """The time that all loads share. A load that is slowed takes longer, and does all its work."""
+    """The time that all loads share. A load that is throttled takes longer, and does all its work."""
 
     def __init__(self, broker: Broker, seconds: float):
         self.broker = broker
@@ -43,7 +43,7 @@ class Soak:
 
     @property
     def is_overdue(self) -> bool:
-        """True if even a slowed load should have ended."""
+        """True if even a throttled load should have ended."""
         return time.monotonic() > self._began + self.seconds + 2 * SLOWED
 
     def sleep(self, seconds: float = 0) -> None:

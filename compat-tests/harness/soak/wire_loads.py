@@ -22,8 +22,8 @@ _FIRST_ID = 1 << 40
 def _block_in_kernel(sender: socket.socket) -> None:
     """Moves a socket's timeout from Python into the kernel, so that one system call sends a whole request.
 
-    With Python's timeout, each of a thousand threads needs the interpreter's lock again whenever its send buffer has
-    room. A thread that waits for the lock in the middle of a request is a slow sender, which the broker may close."""
+    With Python's timeout, each of a thousand threads needs the GIL again whenever its send buffer has space. A thread
+    that waits for the lock in the middle of a request is a slow sender, which the broker may close."""
     timeval = struct.pack("ll", int(sender.gettimeout()), 0)
     sender.settimeout(None)
     for option in (socket.SO_SNDTIMEO, socket.SO_RCVTIMEO):

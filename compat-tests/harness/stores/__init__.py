@@ -1,1 +1,1 @@
-"""Object stores on loopback, and a proxy that adds faults to them."""
+"""Object stores on loopback, and a proxy that injects faults into their requests."""

@@ -1,4 +1,4 @@
-"""An HTTP proxy in front of S3. It notes all requests, and adds faults to chosen ones."""
+"""An HTTP proxy in front of S3. It records all requests, and injects faults into chosen ones."""
 
 import enum
 import socket
@@ -54,7 +54,7 @@ class Request:
 
 @dataclass
 class Trouble:
-    """A fault that lasts. `hit` has the requests that got it."""
+    """A persistent injected fault. `hit` has the requests that it has affected."""
 
     fault: Fault
     applies: Callable[[Request], bool]
@@ -90,7 +90,7 @@ class Proxy(ThreadingHTTPServer):
 
     @contextmanager
     def faulty(self, fault: Fault, applies: Callable[[Request], bool] = lambda _: True) -> Iterator[list[Request]]:
-        """Adds a fault to the chosen requests. Yields the growing list of those that got it."""
+        """Injects a fault into the chosen requests. Yields the growing list of those that got it."""
         trouble = self.trouble = Trouble(fault, applies)
         try:
             yield trouble.hit

@@ -1,4 +1,4 @@
-"""The producers, groups and transactional ids that short-lived clients leave behind in a week, sent without pauses.
+"""Creates, without pauses, the producers, groups and transactional ids that short-lived clients leave behind in a week.
 
 The requests are those of real clients, but come over plain connections, because real clients would take hours.
 """
@@ -71,7 +71,7 @@ def _coordinators(cluster: Cluster, kind: int, names: list[str]) -> list[tuple[s
 
 
 def _refused(cluster: Cluster, build: Callable, numbers: list[int]) -> list[int]:
-    """Sends the request of each client, and repeats it after any error. Returns the clients that never succeed."""
+    """Sends the request of each client, and retries it after any error. Returns the clients that never succeed."""
     deadline = time.monotonic() + settings.PATIENCE
     while True:
         # A closed connection fails the whole attempt, and so does a missing leader or coordinator.

@@ -7,7 +7,7 @@ from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
 
-#: Errors of a coordinator that is loading or moving. Clients repeat the request.
+#: Errors of a coordinator that is loading or moving. Clients retry the request.
 NOT_READY = {14, 15, 16}
 ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL, UNKNOWN_MEMBER_ID, REBALANCE_IN_PROGRESS = 22, 23, 25, 27
 TOPIC_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION, INVALID_REQUEST = 29, 30, 35, 42
@@ -41,7 +41,8 @@ class Client:
         return self.connection.ask(*request)
 
     def catch_up(self) -> None:
-        """Waits until the coordinator has all earlier changes of the metadata. Then a later change is visible."""
+        """Waits until the coordinator has applied all earlier metadata changes, by making another change and waiting
+        for it."""
         key, value = "streams.initial.rebalance.delay.ms", str(next(_marks))
         assert self.alter("mark", {key: value}) == 0
         question = requests.describe_configs(4, GROUP_CONFIGS, "mark", [key])
@@ -162,7 +163,7 @@ def hand_over(broker, client: Client, target: str, properties: dict[str, str] | 
 
 
 def when_ready(ask: Callable[[], dict]) -> dict:
-    """Repeats a request while its coordinator is loading or moving, and returns the first other response."""
+    """Retries a request while its coordinator is loading or moving, and returns the first other response."""
     return until("the coordinator", lambda: None if (answer := ask())["ErrorCode"] in NOT_READY else answer)
 
 

@@ -68,7 +68,7 @@ class Member:
         return answer
 
     def try_join(self, **fields) -> dict:
-        """Gives up everything and sends a join. The member ignores the response."""
+        """Revokes all partitions and sends a join. The member ignores the response."""
         self.epoch, self.owned, self.reported = 0, set(), set()
         return self.send(**self.fields | self.owning(set()) | fields)
 
@@ -164,7 +164,7 @@ class Classic:
         self.reported: Places = set()
 
     def join_request(self) -> Request:
-        """Gives up all partitions, as an eager consumer does, and returns a JoinGroup."""
+        """Revokes all partitions, as an eager consumer does, and returns a JoinGroup."""
         self.owned = self.reported = set()
         protocols = [{"Name": name, "Metadata": requests.subscription(self.topic)} for name in self.protocols]
         fields = {"MemberId": self.name, "Protocols": protocols} | self.fields

@@ -16,9 +16,9 @@ from harness.wire.schema import messages
 PRODUCE, END_TXN, OTTLA_REPORT = 0, 26, 30_002
 NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER = 6, 45
 
-#: The treatment of a Produce request. PASS: the broker gets the request, and the client gets the response. HIDE: the
-#: broker gets the request, but the client gets NOT_LEADER_OR_FOLLOWER. A leader that resigns before all replicas have
-#: the batch responds like this. REFUSE: the broker does not get the request, and the client gets the same error.
+#: How the relay handles a Produce request. PASS: the broker gets the request, and the client gets the response. HIDE:
+#: the broker gets the request, but the client gets NOT_LEADER_OR_FOLLOWER. A leader that resigns before all replicas
+#: have the batch responds like this. REFUSE: the broker does not get the request, and the client gets the same error.
 #: SWALLOW: the broker gets the request, and the client gets no more responses on that connection.
 PASS, HIDE, REFUSE, SWALLOW = "pass", "hide", "refuse", "swallow"
 _NOT_LEADER = {"ErrorCode": NOT_LEADER_OR_FOLLOWER, "BaseOffset": -1}
@@ -154,7 +154,7 @@ class Relay:
 
 
 def _ignore(client: socket.socket) -> None:
-    """Lets the client wait in vain, until it closes the connection."""
+    """Sends no further responses, until the client closes the connection."""
     while _receive(client) is not None:
         pass
 

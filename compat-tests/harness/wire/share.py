@@ -256,7 +256,8 @@ class ShareGroup(Group):
         return topic
 
     def join(self, topic: str, name: str = "a") -> Sharer:
-        """Returns a new member when it has all partitions of the topic. So use it alone, or with one partition."""
+        """Returns a new member when it has all partitions of the topic. Use it only for a single member or a single
+        partition."""
         return Sharer(self, name, [topic]).join().wait_for(partitions(topic, self.client.partition_count(topic)))
 
     def session(self, topic: str, name: str = "a", **more) -> Session:

@@ -1,4 +1,5 @@
-"""A proxy that tells which client got which error or disconnect from a broker. It can also act like a stalled network.
+"""A proxy that records which client got which error or disconnect from a broker. It can also act like a stalled
+network.
 
 It changes no byte, keeps several requests in flight, and passes on a reset as a reset. It has its own listener on the
 broker, so the other nodes and the test itself still connect directly.
@@ -35,7 +36,7 @@ class Call(NamedTuple):
 
 
 class Tap:
-    """The way of clients to one broker. Create it before the broker starts."""
+    """The proxy between the clients and one broker. Create it before the broker starts."""
 
     def __init__(self, node: Node):
         self._listener = socket.create_server(("127.0.0.1", free_port()))

@@ -13,7 +13,7 @@ import org.apache.avro.Schema;
 import org.apache.avro.SchemaCompatibility;
 
 /**
- * `AvroOracle`: judges pairs of schemas with Apache Avro. The standard input is a JSON array of `{"references", "texts"}`.
+ * `AvroOracle`: checks pairs of schemas with Apache Avro. The standard input is a JSON array of `{"references", "texts"}`.
  * The output has an array of two objects for each pair. Each has `error`, or `stored` and `resolved`.
  * If both schemas are valid, `reads` tells whether that schema can read the data of the other.
  */

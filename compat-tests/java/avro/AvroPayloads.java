@@ -30,9 +30,9 @@ import org.apache.avro.io.EncoderFactory;
  */
 public final class AvroPayloads {
 
-    /** The number of values for each pair. Each gives a plain payload, one with sizes of blocks, and two damaged ones. */
+    /** The number of values for each pair. Each gives a plain payload, one with sizes of blocks, and two corrupt ones. */
     private static final int VALUES = 3;
-    /** The nesting at which a value is given up. Some recursive types have no finite value. */
+    /** The nesting at which a value is abandoned. Some recursive types have no finite value. */
     private static final int MAX_DEPTH = 12;
     private static final List<String> TEXTS = List.of("", "abc", "\"\\\n\u0001", "\u00f6\u20ac\ud83d\ude00", "x".repeat(70));
 

@@ -12,7 +12,7 @@ import org.apache.kafka.common.resource.PatternType;
 import org.apache.kafka.common.resource.ResourcePatternFilter;
 import org.apache.kafka.common.resource.ResourceType;
 
-/** An administrator. harness/clients/administrator.py describes its arguments, commands and answers. */
+/** An admin client. harness/clients/administrator.py describes its arguments, commands and responses. */
 public final class Administrator {
 
     public static void main(String[] args) throws Exception {

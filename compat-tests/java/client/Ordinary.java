@@ -114,7 +114,7 @@ public final class Ordinary {
         return !isEnding;
     }
 
-    /** Repeats a call after a timeout, as the transactional producer demands. True if the call has succeeded. */
+    /** Retries a call after a timeout, as the transactional producer demands. True if the call has succeeded. */
     private boolean succeeds(String name, Runnable call) {
         while (true) {
             try {

@@ -32,8 +32,8 @@ import org.apache.kafka.common.serialization.StringSerializer;
  * Two groups read the records. `auto` commits automatically, `hand` commits after every poll. No other client writes to the
  * topic, so record n of a partition has the offset n, and the log ends after the last acknowledged record.
  *
- * For each line of input, the program prints a line of figures, `name=value,value,...`, with one value per partition. `gaps`
- * are the longest waits for an acknowledgement since the last line in ms, `pauses` the longest waits of the readers.
+ * For each line of input, the program prints a line of statistics, `name=value,value,...`, with one value per partition.
+ * `gaps` are the longest waits for an acknowledgement since the last line in ms, `pauses` the longest waits of the readers.
  */
 public final class Steady {
 

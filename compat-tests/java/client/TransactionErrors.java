@@ -24,7 +24,10 @@ import org.apache.kafka.common.errors.TimeoutException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** The errors that the Java client documents for transactional producers, and its way on after each of them. */
+/**
+ * The errors that the Java client documents for transactional producers, and how a producer continues after each of
+ * them.
+ */
 @SuppressWarnings("removal")
 public final class TransactionErrors {
     private static final AtomicInteger IDS = new AtomicInteger();

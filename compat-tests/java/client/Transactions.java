@@ -146,7 +146,7 @@ public final class Transactions {
         Check.same(List.of("committed", "committed later"), read(topic, "read_committed", 2), "committed records");
     }
 
-    /** Repeats a call after each timeout, as documented. */
+    /** Retries a call after each timeout, as documented. */
     private static void finish(Runnable call) {
         boolean[] done = {false};
         Check.until("the end of the call", () -> {

@@ -1,4 +1,4 @@
-"""Fixtures for the tests of alerts. `harness/checks/prometheus.py` has the functions."""
+"""Fixtures for the tests of alerts. `harness/checks/prometheus.py` has the helper functions."""
 
 from contextlib import ExitStack
 

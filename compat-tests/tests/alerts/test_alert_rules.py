@@ -1,4 +1,4 @@
-"""Each alert has a test that causes its fault, and the tests change only the times of the rules."""
+"""Each alert has a test that provokes its condition, and the tests change only the durations in the rules."""
 
 import ast
 import re

@@ -58,7 +58,7 @@ def test_fires_when_a_peer_is_unreachable(cluster):
 
 
 def test_fires_when_the_quorum_loses_its_majority(cluster):
-    """The active controller survives, so it must give up by itself."""
+    """The active controller survives, so it must resign by itself."""
     machines, prometheus = cluster
     prometheus.until_silent("NoActiveController")
     active = machines.until("an active controller", lambda: view.active_controller(machines))
@@ -69,7 +69,7 @@ def test_fires_when_the_quorum_loses_its_majority(cluster):
 
 
 def test_fires_when_a_broker_fences_itself(cluster):
-    """A cut would delay the page by a second, which is the whole scrape timeout of these tests."""
+    """A network partition would delay the metrics response by a second, which is the whole scrape timeout here."""
     machines, prometheus = cluster
     prometheus.until_silent("BrokerIsIsolated")
     assert view.unregister(machines.nodes[1], 3) == 0
@@ -80,7 +80,7 @@ def test_fires_when_a_broker_fences_itself(cluster):
 
 
 def test_fires_when_leaders_die_with_the_quorum(cluster):
-    """No controller is left to note that the leaders are dead."""
+    """No controller is left to record that the leaders are dead."""
     machines, prometheus = cluster
     Client(machines).create("spread", [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
     view.until_whole(machines, "spread", 3)
@@ -104,7 +104,7 @@ def test_fires_when_a_broker_restarts_three_times(tmp_path, watch):
 
 
 def test_fires_when_only_brokers_are_left(tmp_path, watch):
-    """No node has the metrics of a controller then."""
+    """Without a controller, no node exports the controller metrics."""
     with CorruptibleMachines(tmp_path, "1+1", {}) as machines:
         prometheus = watch(*machines.nodes.values())
         prometheus.until_silent("NoActiveController")
@@ -113,7 +113,7 @@ def test_fires_when_only_brokers_are_left(tmp_path, watch):
 
 
 def test_fires_when_the_list_of_remote_segments_is_offline(cluster):
-    """A broker that has read the list keeps it. So the fault needs a start."""
+    """A broker keeps the list once it has read it, so the alert can fire only after a restart."""
     machines, prometheus = cluster
     client, keeper = Client(machines), machines.nodes[3]
     client.create(tiering.METADATA_TOPIC, [[keeper.number]], {"retention.ms": "-1"})

@@ -1,4 +1,4 @@
-"""Alerts about damaged records, lost records and failed log dirs. No test here needs root."""
+"""Alerts about corrupt records, lost records and failed log dirs. No test here needs root."""
 
 import pytest
 
@@ -19,12 +19,13 @@ def test_fires_when_the_only_replica_is_corrupt(tmp_path, watch):
         prometheus.until_silent("CorruptionFound", "CorruptionNotRepaired")
         bit_rot.spots(node.segments(TOPIC)[0])[2].flip("value")
         prometheus.until_firing("CorruptionFound", "CorruptionNotRepaired")
-        # The first branch serves brokers that have run for long. The second one needs no scrape before the damage.
+        # The first branch of the rule covers brokers that have been running for a while. The second one also fires if
+        # there was no scrape before the corruption.
         assert prometheus.branches("CorruptionFound") == [True, True]
 
 
 def test_fires_when_a_broker_starts_without_a_segment(tmp_path, watch):
-    """The follower gets its records again at once, maybe before the next scrape."""
+    """The follower replicates the missing records at once, possibly before the next scrape."""
     with bit_rot.CorruptibleMachines(tmp_path, "1+2", {}) as machines:
         follower, numbers = machines.nodes[3], Numbers(machines, [2, 3], FIVE_PER_SEGMENT)
         prometheus = watch(follower)

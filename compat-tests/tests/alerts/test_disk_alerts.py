@@ -1,4 +1,4 @@
-"""Alerts about full and hung disks. Each must name the faulty one of two log dirs."""
+"""Alerts about full and hung disks. Each alert must name the affected one of two log directories."""
 
 from contextlib import ExitStack
 

@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.xdist_group("group-alerts"),
 ]
 
-#: Members stay without heartbeats.
+#: Members remain in their groups without sending heartbeats.
 PATIENT = {
     f"group.{kind}.{bound}session.timeout.ms": "600000" for kind in ("consumer", "share") for bound in ("", "max.")
 }

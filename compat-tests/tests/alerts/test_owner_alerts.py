@@ -1,4 +1,4 @@
-"""Alerts about a broker that must not change its bucket."""
+"""Alerts about a broker that does not own its bucket, and therefore must not write to it."""
 
 import pytest
 

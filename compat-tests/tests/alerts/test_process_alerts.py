@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.only("ottla", reason="the alerts are for Ottla"), pyte
 
 @pytest.fixture
 def page() -> dict[str, str]:
-    """The setting for a broker's page of metrics."""
+    """The setting that enables a broker's metrics endpoint."""
     return {"ottla.http.address": f"127.0.0.1:{free_port()}"}
 
 
@@ -51,7 +51,8 @@ def test_fires_when_clients_read_no_responses(new_broker, page, watch):
 
 
 def test_fires_when_requests_fill_their_memory(new_broker, page, watch):
-    """Two frames fill 71 % of the 8 MiB. They stay open, because no other request waits for memory."""
+    """Two incomplete frames fill 71% of the 8 MiB. Their connections stay open because no other request is waiting for
+    memory."""
     broker = new_broker(page | {"ottla.memory.bytes": 64 << 20}).start()
     prometheus, size = watch(broker), 2_990_000
     prometheus.until_silent("MemoryRunsOut")
@@ -63,7 +64,8 @@ def test_fires_when_requests_fill_their_memory(new_broker, page, watch):
 
 
 def test_fires_when_connections_use_up_their_descriptors(new_broker, page, watch):
-    """The broker keeps a quarter of its descriptors for files. So new clients wait long before all are in use."""
+    """The broker reserves a quarter of its file descriptors for files, so new clients have to wait long before all
+    descriptors are in use."""
     limit, broker = 4096, new_broker(page)
     broker.prefix = ("prlimit", f"--nofile={limit}")
     prometheus = watch(broker.start())

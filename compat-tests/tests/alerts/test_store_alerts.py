@@ -15,7 +15,7 @@ pytestmark = [
     pytest.mark.xdist_group("s3"),
 ]
 
-#: The broker repeats failed requests often, because the ranges of the alerts are short.
+#: The broker retries failed requests often, because the ranges of the alerts are short.
 QUICK = tiering.QUICK | {
     "ottla.remote.backup.interval.ms": "1000",
     "ottla.remote.request.timeout.ms": "1000",
@@ -32,7 +32,7 @@ def prefix(unique) -> str:
 
 @pytest.fixture
 def tiered(new_broker, proxy, prefix):
-    """A broker that tiers through the proxy."""
+    """A broker that reaches its remote storage through the proxy."""
     page = {"ottla.http.address": f"127.0.0.1:{free_port()}"}
     return new_broker(QUICK | s3.properties(proxy.endpoint, prefix) | page).start()
 

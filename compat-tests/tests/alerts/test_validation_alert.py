@@ -1,4 +1,4 @@
-"""The alert about the checks of records against their schemas."""
+"""The alert about schema validation of records."""
 
 import pytest
 

@@ -16,8 +16,8 @@ from harness.waiting import until
 
 pytestmark = [pytest.mark.only("ottla", reason="`ottla cluster` is Ottla's own"), pytest.mark.timeout(600)]
 
-#: The load writes few bytes, so another topic has equal partitions that take time to copy. With these numbers of
-#: partitions, each topic has even shares on three brokers and on five.
+#: The load writes few bytes, so a second topic provides partitions of equal size that take time to copy. With these
+#: partition counts, each topic can be spread evenly over three brokers and over five.
 BALLAST, BALLAST_PARTITIONS, PARTITIONS = "ballast", 10, 5
 PROPERTIES = balancing.PROPERTIES | {"offsets.topic.num.partitions": "5", "group.initial.rebalance.delay.ms": "0"}
 MIN_IN_SYNC = 2
@@ -41,7 +41,8 @@ def loaded(new_cluster, request):
 
 
 def judge(cluster, watch: balance.Watch, brokers: set[int]) -> None:
-    """Checks the result of a change by two of five brokers. Two fifths of all replicas and bytes had to move."""
+    """Checks the result of adding or removing two of five brokers, which must move two fifths of all replicas and
+    bytes."""
     sizes = Counter()
     for node in view.askable(cluster):
         for log_dir in balance.log_dirs(node).values():
@@ -86,10 +87,11 @@ def shrink(cluster) -> None:
 
 
 def check_history(cluster, load: Load) -> None:
-    """Ends the load. No send has failed, and replicas and readers have each acknowledged record once."""
+    """Stops the load, and checks that no send failed and that replicas and readers have each acknowledged record
+    once."""
     history = load.finish()
     forgive_kafkas_gaps(cluster, history)
-    # The stopped brokers may still have files of replicas that they lost.
+    # The stopped brokers may still have files of replicas that were moved away.
     del cluster.nodes[4], cluster.nodes[5]
     until("equal replicas", lambda: settled(cluster, TOPIC, PARTITIONS))
     history.replicas = collect(cluster, TOPIC, PARTITIONS)

@@ -1,4 +1,4 @@
-"""Lost replicas are replaced, while other faults last."""
+"""The balancer replaces lost replicas while other failures persist."""
 
 import json
 import time
@@ -38,7 +38,7 @@ def kill(cluster, number: int) -> None:
 
 @pytest.fixture
 def degraded(new_cluster):
-    """Five brokers. A failed log dir of broker 3 had two replicas of TOPIC, and the only one of another topic."""
+    """Five brokers. A failed log dir of broker 3 held two replicas of TOPIC, and the only replica of another topic."""
     cluster = new_cluster("1+5", overrides=PROPERTIES)
     log_dirs.start_with_two_dirs(cluster)
     make_topic_at(cluster, TOPIC, {0: [2, 3, 6], 1: [3, 4, 5], 2: [6, 4, 5], 3: [5, 3, 6]}, min_insync_replicas="1")
@@ -83,7 +83,7 @@ def test_drain_moves_the_rest_when_one_partition_is_lost(new_cluster):
     assert done.status == 1 and "It still has scratch-0." in done.text and 5 in balance.registered(cluster)
     until_whole(cluster, 2)
     balance.until_no_throttle(cluster)
-    # The lost partition blocks no later job either.
+    # The lost partition does not block later jobs either.
     assert run(cluster, "drain", "4", *AGREED).status == 0
 
 
@@ -128,7 +128,8 @@ def test_timeout_goes_on_when_balancers_broker_restarts(new_cluster):
     configure(cluster, enable="true", broker_timeout_ms="36000000")
     until("the stored outage", lambda: stored().keys() == {"4"})
     assert view.config_by(witness, view.BROKER_CONFIGS, "", OUTAGES) is None
-    # No balancer of this test can see an outage for an hour. So only the stored start can end the timeout.
+    # No balancer in this test runs for an hour, so the timeout can expire only if it uses the stored start time of the
+    # outage.
     old = {"4": int(time.time() - 7200) * 1000}
     cluster.nodes[2].terminate()
     until("both outages", lambda: "2" in stored())
@@ -152,7 +153,7 @@ def test_drain_makes_one_copy_when_two_are_lost(new_cluster):
     done = run(cluster, "drain", "4", "5", *AGREED)
     assert done.status == 1 and "all possible copies are made" in done.text
     assert [p.isr for p in partitions(cluster)] == [(2, 3)]
-    # The setting adopts the move that cannot end. It keeps no command from ending.
+    # The continuous balancer adopts the move that cannot complete. That move must not keep commands from finishing.
     configure(cluster, enable="true", broker_timeout_ms="1000")
     until("the adoption", lambda: balance.throttles(cluster))
     done = run(cluster, "set-replication-factor", "other", "1", *AGREED)

@@ -33,7 +33,7 @@ def crawling(cluster, command: Command) -> dict:
 
 
 def finish(cluster) -> None:
-    """Runs `balance` to its end, and checks the result."""
+    """Runs `balance` to completion, and checks the result."""
     done = run(cluster, "balance", "--json", *AGREED)
     assert (done.status, done.json["result"]) == (0, "done")
     assert not balance.moves(cluster)
@@ -128,10 +128,10 @@ def test_balance_pauses_when_a_broker_goes_down(cluster):
         cluster.nodes[3].kill()
         command.until_said("Paused")
         running = balance.moves(cluster)
-        # The running move may go on, or wait for the dead broker. It no longer keeps the next move from starting.
+        # The running move may continue or wait for the dead broker. Either way, it no longer blocks the next move.
         copied = lambda name: 4 in balance.layout(cluster)[name].isr
         command.until("the running copy", lambda: all(map(copied, running)))
-        # A move that removes the dead broker ends a moment later, after a sync.
+        # A move that removes the dead broker completes a moment later, after a sync.
         ending = [name for name, move in running.items() if 3 in move["RemovingReplicas"]]
         command.until("the end of that move", lambda: all(3 not in balance.places(cluster)[name] for name in ending))
         balance.stays_still(cluster)
@@ -146,7 +146,7 @@ def test_balance_pauses_when_a_broker_goes_down(cluster):
 def test_only_drain_moves_replicas_when_broker_is_dead(new_cluster):
     cluster = new_cluster("3", overrides=balancing.PROPERTIES).start()
     balancing.spread(cluster, cluster.brokers)
-    # The death of the active controller would only add the time of an election.
+    # Killing the active controller would only add the duration of an election to the test.
     dead = cluster.nodes[max({1, 2, 3} - {view.active_controller(cluster)})]
     others = {1, 2, 3} - {dead.number}
     hit = {f"{TOPIC}-{index}" for (_, index), brokers in balance.places(cluster).items() if dead.number in brokers}

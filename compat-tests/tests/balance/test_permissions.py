@@ -19,7 +19,7 @@ from harness.waiting import until
 pytestmark = [pytest.mark.only("ottla", reason="the balancer is Ottla's own"), pytest.mark.long]
 
 CLUSTER, TOPICS = ("cluster", "kafka-cluster"), ("topic", "*")
-#: The permissions of docs/balancing.md.
+#: The permissions that docs/balancing.md lists.
 TO_LOOK = [(operation, *resource) for operation in ("describe", "describe-configs") for resource in (CLUSTER, TOPICS)]
 TO_MOVE = [("alter", *CLUSTER), ("alter-configs", *CLUSTER), ("alter-configs", *TOPICS)]
 

@@ -1,4 +1,5 @@
-"""`ottla cluster` describes a cluster, plans, and refuses. These commands change nothing."""
+"""`ottla cluster` describes a cluster, prints plans, and rejects invalid requests.
+None of these commands changes anything."""
 
 import os
 import re

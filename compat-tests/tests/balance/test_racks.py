@@ -1,4 +1,5 @@
-"""A plan that gives up racks needs its own consent. A new replication factor uses the racks."""
+"""A plan that spreads a partition over fewer racks needs separate confirmation.
+Changes of the replication factor are rack-aware."""
 
 import signal
 
@@ -104,7 +105,7 @@ def test_lowers_the_factor_when_a_new_replica_has_died(cluster):
         command.until("a throttled move", lambda: balance.moves(cluster) and balance.throttles(cluster))
         command.process.kill()
     cluster.nodes[3].kill()
-    # The blocked move keeps no command for another topic from ending.
+    # The blocked move must not keep commands for other topics from finishing.
     throttles = balance.throttles(cluster)
     assert run(cluster, SET, TOPIC, "2", *AGREED).status == 0 and balance.throttles(cluster) == throttles
     assert run(cluster, SET, "other", "1", "--allow-fewer-racks", *AGREED).status == 0 and balance.moves(cluster)

@@ -1,4 +1,4 @@
-"""The recipes of docs/recipes.md work as written. The tests do the steps that the page describes in words."""
+"""The recipes of docs/recipes.md work as written. The tests also perform the steps that the page describes in words."""
 
 import shutil
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.only("ottla", reason="the recipes use Ottla's own comma
 
 
 def start(node, line: str) -> None:
-    """Starts a node with a command of the page. The harness formats nothing."""
+    """Starts a node with a command from the page. The harness does not format its storage."""
     node.format, node.command = (lambda: None), (lambda: shell(node.cluster, f"exec env {line}"))
     node.start()
 
@@ -33,14 +33,14 @@ def drain(cluster, line: str) -> None:
 
 @pytest.fixture
 def three(new_cluster):
-    """Three nodes with even shares."""
+    """Three nodes with evenly distributed replicas."""
     cluster = new_cluster("3", overrides=balancing.PROPERTIES).start()
     return balancing.spread(cluster, cluster.brokers)
 
 
 @pytest.fixture
 def four(new_cluster):
-    """The controller 1, and the brokers 2, 3 and 4 with even shares. Each has two log dirs."""
+    """Controller 1, and brokers 2, 3 and 4 with evenly distributed replicas. Each has two log dirs."""
     cluster = new_cluster("1+3", overrides=balancing.PROPERTIES)
     log_dirs.start_with_two_dirs(cluster)
     return balancing.spread(cluster, cluster.brokers)

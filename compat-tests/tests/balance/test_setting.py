@@ -15,7 +15,7 @@ from harness.waiting import until
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka has no balancer")
 
-#: The balancer looks often. It ignores the use of the disk, which all nodes share with other programs.
+#: The balancer checks the cluster often. It ignores disk usage, because all nodes share the disk with other programs.
 PROPERTIES = balancing.PROPERTIES | {"ottla.balance.interval.ms": "200", "ottla.balance.disk.limit.percent": "100"}
 #: With this throttle in bytes per second, a move takes minutes.
 CRAWL = "2000"
@@ -23,7 +23,7 @@ CRAWL = "2000"
 
 @pytest.fixture
 def cluster(new_cluster):
-    """The controller 1, and the brokers 2, 3 and 4 with metrics. The setting has its default."""
+    """Controller 1, and brokers 2, 3 and 4 with metrics. `ottla.balance.enable` has its default value."""
     made = new_cluster("1+3", overrides=PROPERTIES)
     for node in made.brokers:
         node.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
@@ -36,7 +36,7 @@ def metric(node, name: str) -> float | None:
 
 
 def until_settled(cluster, brokers: set[int]) -> None:
-    """Waits until these brokers have even shares. Then nothing may move any more."""
+    """Waits until the replicas are evenly distributed over these brokers, and checks that nothing moves afterwards."""
     balance.until_even(cluster, brokers)
     balance.until_no_throttle(cluster)
     balance.stays_still(cluster)
@@ -143,15 +143,15 @@ def test_cancels_moves_when_host_dies_as_setting_ends(cluster):
 def test_drain_takes_over_when_setting_fills_the_broker(cluster):
     start_crawling(cluster)
     assert balancing.run(cluster, "drain", "4", *balancing.AGREED).status == 0
-    # A cancelled move can leave its replicas in another order, which the setting then corrects.
+    # A cancelled move can leave its replicas in another order, which the balancer then corrects.
     until("preferred leaders", lambda: all(p.leader == p.replicas[0] for p in balance.layout(cluster).values()))
     until_settled(cluster, {2, 3})
 
 
 @pytest.fixture
 def small_disks(new_cluster):
-    """Broker 2 has a file system of 64 MB in memory, and broker 3 has one of 512 MB. The long delay of deletions
-    does not apply to moved replicas."""
+    """Broker 2 has an in-memory file system of 64 MB, and broker 3 has one of 512 MB. The long delay before files are
+    deleted does not apply to moved replicas."""
     made = new_cluster("1+2", overrides=PROPERTIES | {"log.segment.delete.delay.ms": "3600000"})
     for node, size in zip(made.brokers, ("64m", "512m")):
         node.data.mkdir()
@@ -173,7 +173,7 @@ def test_relieves_a_disk_when_it_is_above_the_limit(small_disks):
     balance.stays_still(cluster)
     assert balance.counts(cluster)[0] == {2: 4, 3: 4}
 
-    # A partition has 6 % of the disk, so two must leave.
+    # Each partition takes 6% of the disk, so two of them must move.
     disk = shutil.disk_usage(small.data)
     (small.data / "other").write_bytes(bytes(disk.total * 69 // 100 - disk.used))
     until("a disk below its limit", lambda: shutil.disk_usage(small.data).used <= disk.total * 0.6)

@@ -1,4 +1,4 @@
-"""Fixtures that run campaigns. `-s` shows their rounds."""
+"""Fixtures that run fault injection campaigns. `-s` shows their rounds."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -23,7 +23,7 @@ def _if_possible() -> Iterator[None]:
 
 @pytest.fixture
 def run_campaign(tmp_path):
-    """Runs a campaign that must pass. The error has the anomalies, and the command that replays them."""
+    """Runs a campaign that must pass. On failure, the error lists the anomalies and the command that replays them."""
 
     def run(plan: Plan) -> Outcome:
         with _if_possible():
@@ -37,7 +37,7 @@ def run_campaign(tmp_path):
 
 @pytest.fixture
 def new_campaign(tmp_path):
-    """Starts a campaign without playing a round, for tests that interfere with it."""
+    """Starts a campaign without running a round, for tests that interfere with it."""
     with ExitStack() as stack:
 
         def start(plan: Plan) -> runner.Campaign:

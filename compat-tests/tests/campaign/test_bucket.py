@@ -23,7 +23,7 @@ def test_serves_all_copied_records_after_each_failure(run_campaign):
 @DISKS
 @pytest.mark.long
 def test_control_finds_a_loss_when_records_are_deleted(new_campaign):
-    """The one failure that needs a single node comes first, and must cause no anomaly."""
+    """The only failure that requires a single-node cluster is injected first, and must cause no anomaly."""
     campaign = new_campaign(Plan("restore-and-return", nodes="1"))
     campaign.play(BY_NAME["restore-and-return"])
     assert campaign.can_continue, campaign.outcome.report()

@@ -11,7 +11,8 @@ SNAPSHOTS = "corrupt-snapshot-running,corrupt-snapshot-stopped"
 
 
 def test_heals_in_one_round_of_each_kind(run_campaign):
-    """Twelve partitions and three files of the node, running and stopped. Then one of RocksDB's files."""
+    """Corrupts twelve partitions and three of the node's own files, while it runs and while it is stopped, and then one
+    of RocksDB's files."""
     figures = run_campaign(Plan("corruption", in_order=True, width=12)).figures
     assert figures["corrupted files"] + figures["files that were not there"] == 31
 

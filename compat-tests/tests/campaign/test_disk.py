@@ -1,4 +1,4 @@
-"""Campaigns of power cuts and other failures of disks."""
+"""Campaigns of power failures and other disk failures."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Two clusters of three nodes switch back and forth while failures interrupt the steps."""
+"""Two clusters of three nodes cut over back and forth while failures interrupt the steps."""
 
 import pytest
 
@@ -71,7 +71,7 @@ def test_control_finds_each_anomaly_when_it_is_planted(new_cutover_driver):
     with pytest.raises(AssertionError, match="has not kept"):
         forks.check_kept(main, partition, left)
 
-    # The source's offsets are beyond the copy.
+    # The source's offsets are beyond the end of the mirror topic.
     forks.accept_loss(history, partition, copied, 0)
     with pytest.raises(AssertionError, match="which is not in range"):
         forks.accept_repeats(history, mirror.offsets(main), earliest)

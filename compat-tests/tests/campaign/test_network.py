@@ -13,7 +13,7 @@ from harness.waiting import until
 
 pytestmark = [
     pytest.mark.root("each node has its own network namespace"),
-    pytest.mark.only("ottla", reason="the campaign needs the balancer, and leaders that hand over"),
+    pytest.mark.only("ottla", reason="the campaign needs the balancer, and leaders that resign when unreachable"),
     pytest.mark.timeout(1800),
 ]
 

@@ -1,4 +1,4 @@
-"""The options of `scripts/chaos`, and the rounds that follow from a seed. These tests need no broker."""
+"""The options of `scripts/chaos`, and the rounds that a seed generates. These tests need no broker."""
 
 import shlex
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Kills, pauses and restarts lose, duplicate, move and reorder no acknowledged record, on Ottla and on Kafka."""
+"""Kills, pauses and restarts never lose, duplicate, move or reorder an acknowledged record, on Ottla or on Kafka."""
 
 import pytest
 

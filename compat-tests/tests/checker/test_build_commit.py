@@ -1,4 +1,4 @@
-"""`scripts/build` tells the compiler the commit of a release binary."""
+"""`scripts/build` passes the git commit to the compiler when it builds a release binary."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""The judge of Kafka's own tests accepts only the listed failures."""
+"""The evaluation of Kafka's own test suite accepts only the listed failures."""
 
 from pathlib import Path
 

@@ -1,4 +1,5 @@
-"""The page and the README tell the same counts of Kafka's own tests, and admit retries while there were any."""
+"""The conformance page and the README report the same counts for Kafka's test suite, and mention retries if there were
+any."""
 
 import re
 

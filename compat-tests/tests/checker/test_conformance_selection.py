@@ -1,4 +1,4 @@
-"""The selections of Kafka's own tests lose no test, and the release list covers each API and each area."""
+"""The selections from Kafka's test suite omit no test, and the release list covers each API and each area."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""The pool starts each of Kafka's own tests at most once, also if a JVM dies."""
+"""The pool starts each of Kafka's own tests at most once, even if a JVM dies."""
 
 import asyncio
 import sys
@@ -8,7 +8,8 @@ import pytest
 from conformance import suite
 from conformance.workers import Pool
 
-#: Speaks the protocol of `java/Worker.java`, and notes each start of a test or class in the file of its argument.
+#: Speaks the protocol of `java/Worker.java`, and records each start of a test or class in the file that its argument
+#: names.
 WORKER = """
 import json, sys
 starts = open(sys.argv[1], "a", buffering=1)

@@ -1,4 +1,4 @@
-"""Tests which requests the random conversations have. They need no broker."""
+"""Tests which requests the random conversations contain. These tests need no broker."""
 
 from itertools import pairwise
 

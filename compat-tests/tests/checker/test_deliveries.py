@@ -1,4 +1,4 @@
-"""The checker of share groups finds planted faults, and allows the races of a correct broker."""
+"""The checker for share groups detects injected bugs, and tolerates the races that a correct broker can have."""
 
 import pytest
 

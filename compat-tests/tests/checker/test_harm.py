@@ -1,4 +1,5 @@
-"""The counts of everyday trouble find each kind of harm, and the comparison with Kafka can fail."""
+"""The counters of the everyday trouble test detect each kind of client impact, and the comparison with Kafka can
+fail."""
 
 from harness.checks.harm import Report, count, worse_than
 

@@ -99,7 +99,8 @@ def test_finds_duplicated_records():
     assert kinds(history) == {("duplicated", 0)}
 
 
-#: The epoch that a reported gap ended, and the first batch of the new epoch, which is in the log twice.
+#: The producer epoch that ended with a reported sequence gap, and the first batch of the new epoch, which is in the log
+#: twice.
 GAP = Gap(1000, 0, sequence=9, before="NOT_LEADER_FOR_PARTITION", before_last=8, node=3, at=10.0)
 FIRST, AGAIN = Origin(1000, 0, 7, leader_epoch=3, timestamp=500), Origin(1000, 1, 0, leader_epoch=4, timestamp=500)
 

@@ -12,7 +12,7 @@ OLD_TABLE = (settings.CHECKOUT / ".github/known-issues-0.3.0.md").read_text()
 #: The severities of the overview, in the order of its columns.
 SERIOUS = ["Data loss", "Security", "Outage"]
 
-#: The number of rows that the list had in version 0.3.0.
+#: The number of rows that the list of known issues had in version 0.3.0.
 OLD_ROWS = 247
 
 

@@ -1,4 +1,5 @@
-"""Slow disks and memory limits really limit and count. A busy machine can only lengthen the times that are checked."""
+"""The simulated slow disks and the memory limits really enforce and measure their limits.
+A busy machine can only lengthen the durations that are checked."""
 
 import mmap
 import os
@@ -66,7 +67,7 @@ def test_is_never_faster_than_its_limits(new_broker, slow_disk):
     persist(file)
     disk.limit(ms=20)
     assert seconds_to_read(file, 4096, 10) >= 0.2
-    # An idle disk has saved its limits for 20 ms.
+    # An idle disk has accumulated a burst allowance of 20 ms.
     disk.limit(iops=100)
     assert seconds_to_read(file, 4096, 22) >= 0.2
     disk.limit(mb_per_s=10)

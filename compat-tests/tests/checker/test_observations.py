@@ -1,5 +1,5 @@
-"""The history checker finds each anomaly that is planted in what consumers get, in the bucket and in the replicas'
-files. It accepts what retention and compaction do. These tests need no broker."""
+"""The history checker detects each anomaly that is injected into the consumed records, the bucket, or the replicas'
+files, and accepts the effects of retention and compaction. These tests need no broker."""
 
 from dataclasses import replace
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.only("ottla", reason="the test needs no broker, so one 
 
 PLACE = ("topic", 0)
 COUNT = 15
-#: The records of producer 1, whose numbers are their offsets. Neighbours share a key.
+#: The records of producer 1, whose numbers are their offsets. Neighbors share a key.
 ALL = [Record(offset, b"key %d" % (offset // 2), value_of((1, offset))) for offset in range(COUNT)]
 
 

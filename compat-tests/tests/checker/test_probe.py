@@ -6,14 +6,14 @@ from harness.clients.probe import Watch, longest
 
 
 def test_returns_the_longest_time_without_success():
-    """Only gaps between the fault and the final success count. Earlier and later successes do not matter."""
+    """Only gaps between the failure and the final success count. Earlier and later successes do not matter."""
     assert longest(10, [], 10) == 0
     assert longest(10, [13], 13) == 3
     assert longest(10, [9, 11, 16, 12, 17, 40], 17) == 4
 
 
 def test_ends_with_a_try_that_began_after_the_fault():
-    """A try that succeeds while the victim still serves requests does not end the measurement."""
+    """An attempt that succeeds while the victim still serves requests does not end the measurement."""
     over, seen = iter([False, False, True]), []
     watch = Watch([lambda: seen.append(1) or True], began=time.monotonic(), over=lambda: next(over))
     watch.seconds()

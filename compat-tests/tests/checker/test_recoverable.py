@@ -1,4 +1,4 @@
-"""The records that the disk campaign demands after all nodes have lost power."""
+"""Tests which records the disk campaign requires to survive after all nodes have lost power."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Tests the refusals of `scripts/release`, and the notices of third parties."""
+"""Tests the cases in which `scripts/release` refuses to release, and the third-party license notices."""
 
 import os
 import re
@@ -10,7 +10,7 @@ import pytest
 
 from harness import settings
 
-pytestmark = pytest.mark.only("ottla", reason="the scripts of Ottla's release")
+pytestmark = pytest.mark.only("ottla", reason="the release scripts are Ottla's")
 
 CHART = "deploy/helm/ottla/Chart.yaml"
 #: The files of a checkout that is ready for the release of 1.2.3.
@@ -20,7 +20,7 @@ READY = {
     "CHANGELOG.md": "# Changelog\n\n## Unreleased\n\n## [1.2.3] - 2026-01-01\n- New.\n\n## 1.2.2\n- Old.\n",
 }
 COMMIT = "git add . && git -c user.name=a -c user.email=a@b commit -m change"
-#: Replaces the release run. It packs a file, and ends with the status in $TESTS.
+#: Replaces the release run. It packs a file, and exits with the status in $TESTS.
 RUN = """#!/bin/bash
 . scripts/build-env
 install -D /dev/null "$CARGO_TARGET_DIR/package/$(architecture_option)/file"

@@ -10,7 +10,7 @@ import pytest
 
 from harness import settings
 
-#: Notes its name, arguments and seed, and fails if they match the pattern in $FAIL. Then it runs the command in $THEN.
+#: Records its name, arguments and seed, and fails if they match the pattern in $FAIL. Then runs the command in $THEN.
 PROGRAM = """#!/bin/bash
 line="$(basename "$0") $*${COMPAT_SEED:+ seed=$COMPAT_SEED}"
 echo "$line" >> "$HOME/ran"

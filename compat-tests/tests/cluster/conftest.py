@@ -47,5 +47,5 @@ def plan_file(tmp_path):
 
 @pytest.fixture(params=["java", "ottla"])
 def reassigning(request, tools):
-    """Kafka's tools, once with their own kafka-reassign-partitions and once with Ottla's."""
+    """Kafka's tools, once with Kafka's kafka-reassign-partitions and once with Ottla's."""
     return tools if request.param == "java" else BuiltIn("kafka-reassign-partitions", tools)

@@ -63,7 +63,7 @@ class Pair:
 
     def pause_the_follower(self) -> None:
         self.follower.pause()
-        # The second producer has a timeout that ends long after the ISR has become smaller. The first never gives up.
+        # The second producer's timeout expires long after the ISR has shrunk. The first producer never times out.
         self.patient = self.begin(b"patient", timeout_ms=10 * 60_000)
         self.impatient = self.begin(b"impatient", 0, timeout_ms=12_000)
 

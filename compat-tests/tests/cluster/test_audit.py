@@ -1,4 +1,4 @@
-"""The audit log: the active controller logs each decision once, with its reason and its requester."""
+"""The audit log: the active controller logs each of its decisions once, with its reason and its requester."""
 
 import json
 import subprocess
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.only("ottla", reason="the audit log is Ottla's own"), 
 
 #: The clients' address, which differs from that of the nodes.
 SOURCE = "127.0.0.9"
-#: A part of every secret in these tests.
+#: A substring of every secret in these tests.
 SECRET = "hush"
 BROKER = 4
 NODE = "User:node at 127.0.0.1"
@@ -50,7 +50,7 @@ def lines(node) -> list[dict]:
 
 
 def audit(cluster, event: str, text: str) -> list[dict]:
-    """Returns the lines of all nodes about an event, whose messages have `text`."""
+    """Returns the audit lines of all nodes for an event, if their messages contain `text`."""
     every = [line for node in cluster.nodes.values() for line in lines(node) if line["logger"] == "ottla.audit"]
     return [line for line in every if line["event"] == event and text in line["message"]]
 
@@ -86,7 +86,7 @@ def test_names_each_sender_when_a_console_asks(cluster):
         assert browser.request(node, "/access/set-user", form, **headers)[0] == 303
     until("the last line", lambda: audit(cluster, "credential_set", "user visitor3"))
     found = {(line["principal"], line["through"]) for line in audit(cluster, "credential_set", "user visitor")}
-    # Each console asks its own broker, which forwards the request unless it is the active controller.
+    # Each console sends its request to its own broker, which forwards it unless it is the active controller.
     assert found == {("User:app", NODE), ("User:app", f"{NODE} and {NODE}")}
 
 
@@ -144,7 +144,7 @@ def test_logs_one_line_when_1000_partitions_go_offline(cluster):
     assert len(audit(cluster, "leader_elected", f"copied-0 ({victim.number} -> {active})")) == 1
 
     def grown() -> list[str]:
-        """Returns the leader's own lines about the partitions whose follower has returned."""
+        """Returns the leader's own audit lines about the partitions whose follower has rejoined the ISR."""
         messages = (line["message"] for line in lines(cluster.nodes[active]))
         return [text for text in messages if text.startswith("The in-sync replicas are now") and "followed-" in text]
 

@@ -1,4 +1,4 @@
-"""Dead letters (KIP-1191) whose topic has its leader on another broker."""
+"""Dead letters (KIP-1191) whose topic is led by another broker."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Metrics of several nodes: sums over all nodes are right, because only one node shows each value."""
+"""Metrics of several nodes: sums over all nodes are correct, because only one node exports each value."""
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -37,7 +37,7 @@ def test_one_node_shows_each_value(new_cluster):
 
     for partition in (0, 1):
         of_partition = {"topic": "spread", "partition": partition}
-        # The first page has no lag if a coordinator or a leader needs more than a second.
+        # The first scrape omits the lag if a coordinator or a leader takes more than a second to respond.
         assert until("the lag", lambda: shown("kafka_consumergroup_lag", consumergroup="watched", **of_partition)) == [
             3
         ]

@@ -161,7 +161,7 @@ def test_log_dirs(transcript, three):
 
 
 def quorum_hidden(text: str) -> str:
-    """Replaces the leader, offsets and times by names."""
+    """Replaces the leader, offsets and times by placeholders."""
     text = re.sub(
         r"(LeaderId|LeaderEpoch|HighWatermark|MaxFollowerLag|MaxFollowerLagTimeMs):(\s+)-?\d+", r"\1:\2N", text
     )
@@ -281,7 +281,7 @@ def kraft_version(cluster, tools) -> int:
 
 
 def test_metadata_version_can_be_lowered_without_losses(new_cluster, tools):
-    """Tries and makes downgrades, safe and unsafe ones. They succeed only if the skipped levels added nothing to the
+    """Validates and performs safe and unsafe downgrades, which succeed only if the skipped levels added nothing to the
     log."""
     cluster = new_cluster("1", release="4.2").start()
     t = Transcript(cluster, tools)
@@ -317,7 +317,7 @@ def test_metadata_version_can_be_lowered_without_losses(new_cluster, tools):
 
 
 def test_metadata_log_has_the_same_records(transcript, three, plan_file, tools):
-    """The changes of a topic are in the log in the same records as with Kafka, field by field."""
+    """Changes to a topic produce the same metadata records as in Kafka, field by field."""
     t, name = transcript, "changed"
     make_topic_at(three, name, {0: [1, 2, 3], 1: [2, 3, 1]}, retention_ms="9000", segment_bytes="1048576")
     topic_id = re.search(
@@ -454,7 +454,7 @@ def test_controller_rejoins_with_a_new_disk(new_cluster, tools):
     gone.kill()
     shutil.rmtree(gone.data)
     if settings.TARGET == "ottla":
-        # Kafka's controller follows as an observer. Ottla's gets its vote back, even with the static configuration.
+        # Kafka's controller follows as an observer. Ottla's becomes a voter again, even with the static configuration.
         gone.begin()
         gone.wait_started()
         until(

@@ -26,7 +26,7 @@ CONFIGS = "kafka.admin.ConfigCommand"
 
 @pytest.fixture
 def frail(new_cluster):
-    """A node with both roles and two brokers that tests may kill. Leaders move only because of kills."""
+    """A node with both roles and two brokers that tests may kill. Leadership moves only when a node is killed."""
     cluster = new_cluster("1", overrides={"auto.leader.rebalance.enable": "false", **SESSIONS})
     for number in (2, 3):
         cluster.add(number, BROKER, settings.TARGET)
@@ -160,8 +160,8 @@ def test_eligible_leader_replicas(frail, tools):
 
 
 def test_replica_stays_eligible_after_a_clean_stop(frail, tools):
-    """An eligible replica that returns sends the broker epoch of its previous run after a clean stop, and none after
-    kill -9 (KIP-966). After a clean stop it can lead, after kill -9 it is no longer eligible."""
+    """A restarted eligible replica sends the broker epoch of its previous run after a clean shutdown, but not after
+    kill -9 (KIP-966). It can therefore lead after a clean shutdown, whereas after kill -9 it is no longer eligible."""
     t = Transcript(frail, tools)
     make_topic_at(frail, "guarded", {0: [1, 2, 3]}, min_insync_replicas="3")
     make_topic_at(frail, "pair", {0: [2, 3]}, min_insync_replicas="2")

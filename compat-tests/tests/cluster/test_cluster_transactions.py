@@ -18,8 +18,8 @@ class Transfers:
     def __init__(self, cluster):
         self.cluster, self.number, self.committed = cluster, 0, []
         self.members = consumer(cluster.bootstrap, GROUP, isolation_level="read_committed")
-        # If the group's coordinator has left the metadata, librdkafka can wait for it until one of its other
-        # connections opens or closes (its issue 5511). The idle limit causes that.
+        # If the group's coordinator has disappeared from the metadata, librdkafka can wait for it until one of its
+        # other connections opens or closes (librdkafka issue 5511). The idle timeout forces such an event.
         self.client = producer(
             cluster.bootstrap, transactional_id="transfers", message_timeout_ms=30_000, connections_max_idle_ms=3000
         )

@@ -81,7 +81,7 @@ def test_auto_creates_with_broker_defaults_when_set(new_cluster):
 
 
 @pytest.mark.long
-@pytest.mark.only("ottla", reason="Kafka answers before it creates the topic")
+@pytest.mark.only("ottla", reason="Kafka responds before it creates the topic")
 def test_metadata_waits_for_its_topic_but_not_forever(new_cluster):
     controller, broker = new_cluster("1+1").start().nodes.values()
     with Connection(broker) as connection:

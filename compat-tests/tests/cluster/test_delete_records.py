@@ -34,7 +34,7 @@ def test_waits_for_a_follower_that_is_behind(new_cluster):
     cluster.nodes[behind].resume()
     assert delete(7) == 7
 
-    # The follower has the log start, also as the leader.
+    # The follower knows the new log start offset, and keeps it when it becomes the leader.
     cluster.nodes[leader].kill()
     leaders = lambda: {partitions_by(node, TOPIC)[0].leader for node in askable(cluster)}
     until("a new leader on all brokers", lambda: not leaders() & {-1, leader})

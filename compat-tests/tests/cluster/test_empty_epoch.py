@@ -1,4 +1,5 @@
-"""A leader that got no records returns to following. Its history differs, but it loses nothing."""
+"""A leader that received no records becomes a follower again.
+Its leader epoch history differs, but it loses nothing."""
 
 import pytest
 
@@ -22,6 +23,6 @@ def test_logs_no_truncation_when_nothing_is_removed(three, unique):
             elected = [{"Topic": topic, "Partitions": [0]}]
             connection.ask("ElectLeaders", 2, {"ElectionType": 0, "TopicPartitions": elected})
         until_led(three, topic, 0, replicas[0], {1, 2})
-    # The acknowledgement needs node 2, so that node has compared its history by then.
+    # The acknowledgement requires node 2, so by then that node has compared its epoch history with the leader's.
     produce(three.bootstrap, topic, [{"value": "after"}])
     assert f"{topic}-0: truncated" not in three.nodes[2].log

@@ -1,4 +1,4 @@
-"""Rules that depend on `metadata.version`, or on the way by which a change reaches the controller."""
+"""Rules that depend on `metadata.version`, or on the path by which a change reaches the controller."""
 
 from harness import balancing
 from harness.nodes import log_dirs, view

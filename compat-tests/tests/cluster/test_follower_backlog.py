@@ -44,7 +44,7 @@ def copy(cluster, partitions: int, batches: int) -> None:
 def test_lagging_partition_fills_responses_unless_limited(new_cluster, limit):
     # A long wait keeps the follower from sending further requests after it has caught up.
     overrides = {"replica.fetch.wait.max.ms": "20000", "ottla.memory.bytes": str(1 << 30)}
-    # On a busy machine, the leader sends only about 1 MiB of records that are no longer recent.
+    # On a busy machine, the records may get old enough to be verified, and the leader then sends only about 1 MiB.
     overrides["ottla.log.verify.interval.ms"] = "3600000"
     cluster = new_cluster("1+2", overrides=overrides | ({"replica.fetch.max.bytes": str(limit)} if limit else {}))
     source, _ = cluster.brokers
@@ -78,7 +78,7 @@ def test_copies_many_backlogs_byte_for_byte(new_cluster, leader):
 @pytest.mark.only("ottla", reason="Kafka's send buffer has a fixed size")
 @pytest.mark.parametrize("buffer", [None, 100_000])
 def test_fills_a_distant_link_unless_the_buffer_is_set(new_cluster, buffer):
-    """The set size is close to Kafka's default. The kernel doubles it."""
+    """The configured size is close to Kafka's default. The kernel doubles it."""
     overrides = {"ottla.memory.bytes": str(2 << 30)} | ({"socket.send.buffer.bytes": str(buffer)} if buffer else {})
     cluster = new_cluster("1+2", hosts="ipv4", overrides=overrides).start()
     source, _ = cluster.brokers
@@ -96,7 +96,7 @@ def test_fills_a_distant_link_unless_the_buffer_is_set(new_cluster, buffer):
 @pytest.mark.long
 @pytest.mark.root("each node has its own network namespace")
 def test_acknowledges_writes_beside_a_backlog_on_a_slow_link(new_cluster):
-    """The link needs longer for 9 MiB than a producer waits, and than a follower may lag."""
+    """Sending 9 MiB over this link takes longer than the producer's timeout, and longer than a follower may lag."""
     cluster = new_cluster("1+2", hosts="ipv4", overrides={"ottla.memory.bytes": str(2 << 30)}).start()
     source, target = cluster.brokers
     make_topic_at(cluster, "live", {0: [source.number, target.number]}, min_insync_replicas="2")

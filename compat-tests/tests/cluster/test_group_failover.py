@@ -1,4 +1,4 @@
-"""librdkafka, Java and franz-go share a group of the consumer protocol (KIP-848), while its coordinator is killed."""
+"""librdkafka, Java and franz-go share a consumer group (KIP-848) while its coordinator is killed."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Nodes whose own idea of their address is useless to other nodes, as in a StatefulSet of Kubernetes."""
+"""Nodes whose own host name is unusable for other nodes, as in a Kubernetes StatefulSet."""
 
 import pytest
 

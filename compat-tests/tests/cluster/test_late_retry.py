@@ -16,7 +16,8 @@ from harness.wire.relay import SWALLOW, Relay
 @pytest.mark.timeout(300)
 @pytest.mark.only("ottla", reason="Kafka answers OUT_OF_ORDER_SEQUENCE_NUMBER until delivery.timeout.ms expires")
 def test_acknowledges_a_retry_after_six_later_batches(new_cluster, java):
-    """Java limits its requests in flight for each broker, so one at the old leader does not hold back the others."""
+    """The Java client limits in-flight requests per broker, so a request that is pending at the old leader does not
+    hold back later ones."""
     cluster = new_cluster("2")
     old = cluster.nodes[1]
     with closing(Relay().to(old)) as relay, ThreadPoolExecutor() as pool:

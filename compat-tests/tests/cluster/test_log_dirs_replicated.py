@@ -87,7 +87,7 @@ class Placed:
         return found
 
     def expected(self) -> dict[tuple[int, int], str]:
-        """Returns the same ids from the actual places of the replicas."""
+        """Returns the directory ids that `recorded` should have, based on where the replicas actually are."""
         held = {key: places[0][0] for key, places in self.where().items()}
         return {
             key: re.search(r"^directory\.id=(\S+)", (place / "meta.properties").read_text(), re.MULTILINE)[1]
@@ -144,7 +144,7 @@ def test_replicas_move_between_log_dirs_under_load(placed, tmp_path):
     try:
         until("the load", load.begun)
         t.move(0, {1: t.other_dir(0, 1), 2: t.other_dir(0, 2), 3: None})
-        # The leader's replica returns with the new records, and the third replica moves, too.
+        # The leader's replica moves back with the new records, and the third replica moves, too.
         t.move(0, {1: t.other_dir(0, 1), 2: None, 3: t.other_dir(0, 3)})
         # The replica moves to another broker and back, so that each of the broker's log dirs is named once. The
         # leader's replica moves in the second step.

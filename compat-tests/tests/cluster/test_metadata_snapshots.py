@@ -24,7 +24,7 @@ def metadata(node: Node) -> Path:
 
 
 def snapshots(node: Node) -> list[Path]:
-    """Returns the node's snapshots, oldest first, without the empty one from its format."""
+    """Returns the node's snapshots, oldest first, without the empty one that formatting wrote."""
     found = (path for path in metadata(node).glob("*.checkpoint") if path.name[:20].isdigit())
     return sorted(path for path in found if int(path.name[:20]) > 0)
 
@@ -61,7 +61,7 @@ def leads(cluster: Cluster, node: Node) -> None:
             if not other.alive():
                 other.begin()
                 other.wait_started()
-        # A majority without the next victim must have all entries.
+        # A majority that excludes the next node to be killed must have all entries.
         until("the voters", lambda: voters.whole(cluster))
         active = until("an active controller", lambda: view.active_controller(cluster))
         if active != node.number:

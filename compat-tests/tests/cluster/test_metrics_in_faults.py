@@ -1,4 +1,5 @@
-"""Metrics tell the truth during faults: lag stays, offline partitions have names, and dead brokers do not count."""
+"""Metrics stay accurate during failures: lag is still reported, offline partitions are named, and dead brokers are not
+counted."""
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -43,12 +44,12 @@ def lags(page: dict) -> list[float | None]:
 
 
 def page_with(node: Node, name: str, value: int) -> dict:
-    """Waits until a metric of the node has a value, and returns that page."""
+    """Waits until a metric of the node has a value, and returns that scrape."""
     return until(f"{name} to be {value}", lambda: (page := metrics.of(node))[sample(name)] == value and page)
 
 
 def leaders(page: dict, partitions: int) -> list[float | None]:
-    """Returns the leader of each partition of `read`, if the page shows it."""
+    """Returns the leader of each partition of `read`, if the scrape shows it."""
     name = "kafka_topic_partition_leader"
     return [page.get(sample(name, topic="read", partition=partition)) for partition in range(partitions)]
 
@@ -60,7 +61,7 @@ def offset_commit(group: str, offset: int) -> Request:
 
 
 def slow_page(node: Node) -> dict:
-    """Begins to commit offset 4 for the first group. Returns a page from the time in which that commit waits."""
+    """Starts committing offset 4 for the first group, and returns a scrape taken while that commit is pending."""
     commits = sample("kafka_server_group_coordinator_metrics_offset_commit_count")
     before = metrics.of(node)[commits]
     with Connection(node) as connection:
@@ -90,7 +91,7 @@ def test_keeps_lag_when_partition_is_offline(new_cluster):
 
 
 def test_keeps_lag_when_coordinator_is_slow(new_cluster):
-    # The paused follower stays in the in-sync set.
+    # The paused follower stays in the ISR.
     patient = {"broker.session.timeout.ms": "600000", "replica.lag.time.max.ms": "600000"}
     cluster = new_cluster("1+3", overrides=patient)
     start(cluster, {OFFSETS: [[2, 4], [2, 3]], "read": [[2]]})
@@ -115,7 +116,7 @@ def test_shows_dead_brokers_when_quorum_is_lost(new_cluster, layout):
     led = [last, one, two]
     start(cluster, {OFFSETS: [led, led], "read": [[last, one], [one, last], [two, one]]})
     until("the lag", lambda: lags(metrics.of(survivor)) == [9, 9])
-    # Paused nodes cannot fence each other between their deaths.
+    # The nodes are paused first, so that the survivors cannot fence a node between the kills.
     for node in dead:
         node.pause()
     for node in dead:

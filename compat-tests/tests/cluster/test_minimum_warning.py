@@ -1,4 +1,5 @@
-"""Eligible leader replicas (KIP-966) replace the `min.insync.replicas` of a broker's file, but not in silence."""
+"""Eligible leader replicas (KIP-966) override the `min.insync.replicas` in a broker's properties file, and the broker
+warns about it."""
 
 import subprocess
 

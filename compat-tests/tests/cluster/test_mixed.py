@@ -1,4 +1,5 @@
-"""Kafka and Ottla in one cluster: brokers of one kind use controllers of the other, and both kinds have replicas."""
+"""Kafka and Ottla in one cluster: brokers of one kind (Kafka or Ottla) use controllers of the other, and both kinds
+host replicas."""
 
 import os
 import signal
@@ -143,7 +144,7 @@ def test_brokers_are_replaced_one_by_one_and_back(new_cluster, tmp_path):
 
 
 def test_a_broker_of_another_cluster_is_refused(new_cluster):
-    """The broker ends with an error about the cluster id, and the cluster does not change."""
+    """The broker exits with an error about the cluster id, and the cluster does not change."""
     cluster = new_cluster("1").start()
     stranger = cluster.add(2, "broker", settings.TARGET)
     stranger.cluster_id = "Zm9yZWlnbi1jbHVzdGVyLg"

@@ -1,4 +1,4 @@
-"""A group's coordinator moves from one kind of broker to the other and back. Each loads the records of the other."""
+"""A group's coordinator moves between Kafka and Ottla brokers, and each loads the records that the other wrote."""
 
 import pytest
 from confluent_kafka import KafkaException, TopicPartition

@@ -1,5 +1,5 @@
-"""Replicas of both kinds whose logs diverge, because an elected leader lacked records of the other. The replica that
-returns truncates its extra records (KIP-101, KIP-279, KIP-320) and then has the leader's bytes."""
+"""Kafka and Ottla replicas whose logs diverge, because an elected leader lacked records of the other replica. The
+returning replica truncates its extra records (KIP-101, KIP-279, KIP-320) and then has the same bytes as the leader."""
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -142,7 +142,7 @@ def test_consumer_of_truncated_records_continues(pair):
     values = pair.write(2, "both", 30, acks=-1)
     pair.alone(2)
     lost = pair.write(2, "lost", 20)
-    # While librdkafka asks a dead leader about epochs, it looks for a new leader only at this interval.
+    # While librdkafka queries a dead leader for epochs, it looks for a new leader only at this interval.
     client = consumer(pair.cluster.bootstrap, topic_metadata_refresh_interval_ms=1000)
     seen: list[bytes] = []
 

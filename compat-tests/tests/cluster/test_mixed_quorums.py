@@ -1,4 +1,5 @@
-"""Controllers of one kind with brokers of the other: failover of controllers, snapshots, releases, log directories."""
+"""Kafka controllers with Ottla brokers, and the reverse: controller failover, snapshots, releases, and log
+directories."""
 
 import os
 import signal
@@ -119,7 +120,7 @@ def test_late_broker_starts_with_a_snapshot(new_cluster, quorum, joiner):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.only("ottla", reason="the message of the refusal is Ottla's")
+@pytest.mark.only("ottla", reason="the error message is Ottla's")
 def test_broker_of_an_older_release_is_refused(new_cluster):
     """Kafka 4.3 cannot read the metadata of a 4.4 cluster. It can join a cluster with release 4.3."""
     cluster = new_cluster("1")

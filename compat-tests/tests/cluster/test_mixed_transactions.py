@@ -1,5 +1,5 @@
 """Transactions in clusters of Ottla and Kafka.
-Each kind coordinates transactions that write to partitions of the other."""
+Each of them coordinates transactions that write to partitions of the other."""
 
 import pytest
 

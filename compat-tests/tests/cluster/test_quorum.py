@@ -12,7 +12,7 @@ from harness.topics import make_topic
 from harness.waiting import until
 
 CONTROLLERS, BROKERS = {1, 2, 3}, {4, 5}
-#: The leader stays if a voter stalls for some seconds.
+#: The leader keeps its leadership if a voter stalls for a few seconds.
 STEADY = {"controller.quorum.fetch.timeout.ms": "7000"}
 
 

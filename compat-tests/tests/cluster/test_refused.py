@@ -1,4 +1,4 @@
-"""The response to a batch if the batch before it was just refused (docs/adr/0012)."""
+"""The response to a batch whose preceding batch was just rejected (docs/adr/0012)."""
 
 import os
 import signal
@@ -16,8 +16,8 @@ TOPIC, PRODUCER_ID, UNKNOWN_ID = "refused", 4711, 4712
 
 
 def test_batch_after_a_refused_one(new_cluster):
-    """Kafka reports a gap. librdkafka then ends its epoch and may write records twice
-    (tests/librdkafka/test_librdkafka_duplicates.py). Ottla returns the error of the batch before."""
+    """Kafka reports a sequence gap, after which librdkafka bumps its epoch and may write records twice
+    (tests/librdkafka/test_librdkafka_duplicates.py). Ottla returns the error of the preceding batch instead."""
     cluster = new_cluster("1+2").start()
     make_topic(cluster, TOPIC, 1, 2, {"min.insync.replicas": "2"})
     leader = cluster.nodes[partitions(cluster, TOPIC)[0].leader]
@@ -52,10 +52,10 @@ def test_batch_after_a_refused_one(new_cluster):
 
 
 def test_batch_before_one_that_the_old_leader_refused(new_cluster):
-    """librdkafka can send a batch to the new leader before it has queued the refused one again. Kafka reports a gap,
-    and librdkafka ends its epoch. If the partition does not know the producer yet, Kafka accepts the batch, and
-    librdkafka reports the earlier one as written. A new leader of Ottla refuses the batch once, because the old
-    leader may have refused the one before."""
+    """librdkafka can send a batch to the new leader before it has requeued the preceding, rejected one. Kafka then
+    reports a sequence gap, and librdkafka bumps its epoch. If the partition does not know the producer yet, Kafka
+    accepts the batch, and librdkafka reports the earlier one as written. A new Ottla leader rejects the batch once,
+    because the old leader may have rejected the preceding one."""
     cluster = new_cluster("1+2").start()
     make_topic(cluster, TOPIC, 1, 2)
     first = cluster.nodes[partitions(cluster, TOPIC)[0].leader]

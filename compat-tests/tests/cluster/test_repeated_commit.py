@@ -1,4 +1,4 @@
-"""A producer that repeats its commit must get a confirmation, although the coordinator may need a write for it."""
+"""A producer that retries its commit must get a confirmation, although the coordinator may need a write for it."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,5 @@
-"""The manual's recipe for a rolling restart, while groups, a queue, transactions and tiered topics are under load."""
+"""The manual's recipe for a rolling restart, while groups, a share group, transactions and tiered topics are under
+load."""
 
 import itertools
 import threading
@@ -29,7 +30,7 @@ PROPERTIES = {
     "group.initial.rebalance.delay.ms": "0",
     "remote.log.manager.task.interval.ms": "500",
     "ottla.remote.backup.interval.ms": "2000",
-    # So restarted nodes lead again before the next one stops.
+    # This makes restarted nodes lead again before the next one stops.
     "leader.imbalance.check.interval.seconds": "2",
 }
 
@@ -54,7 +55,7 @@ def transact(bootstrap: str, stop: threading.Event) -> list[str]:
 
 
 def until_offloading(cluster, topic: str, partitions: int) -> None:
-    """Waits until each leader has only the bucket for records that are written after this call."""
+    """Waits until, on each leader, records written after this call exist only in remote storage."""
 
     def offset(partition: int, timestamp: int) -> int | None:
         leader = cluster.nodes.get(view.partitions(cluster, topic)[partition].leader)

@@ -86,7 +86,8 @@ def test_controllers_use_scram_after_a_restart(new_cluster, unique):
 
 @pytest.mark.only("ottla", reason="Kafka's controllers refuse each other until they have the metadata")
 def test_new_controllers_use_scram(new_cluster):
-    """Controllers without metadata accept each other. So they can elect a first leader, and a new one can join them."""
+    """Controllers without metadata accept each other, so that they can elect a first leader and a new controller can
+    join them."""
     mechanism = "SCRAM-SHA-512"
     cluster = new_cluster(
         "3",

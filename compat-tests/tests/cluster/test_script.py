@@ -1,4 +1,5 @@
-"""Tests scripts/cluster: its start, its commands and its end. Its properties also start Kafka."""
+"""Tests scripts/cluster: its startup, its commands and its shutdown.
+Kafka also starts with the properties that it writes."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""A share partition keeps its state when its leader or one of its coordinators moves, also between kinds of broker."""
+"""A share partition keeps its state when its leader or one of its coordinators moves, even between Kafka and Ottla."""
 
 import pytest
 
@@ -30,7 +30,8 @@ UNKNOWN_SERVER_ERROR = -1
 
 
 class Queue:
-    """A group with one member, and a topic with one partition. All three leaders begin on node 1."""
+    """A share group with one member, and a topic with one partition.
+    Node 1 initially leads that partition and both coordinators."""
 
     def __init__(self, cluster):
         self.cluster, self.nodes = cluster, cluster.nodes
@@ -54,19 +55,20 @@ class Queue:
         return partitions[0]["LeaderId"] if partitions else -1
 
     def session(self) -> share.Session:
-        """Returns a new session with the present leader."""
+        """Returns a new session with the current leader."""
         self.group.leader = self.nodes[self.leader(JOBS)]
         return self.group.session(JOBS)
 
     def leave_some_open(self, session: share.Session) -> int:
-        """Adds five records: accepted, held, released, rejected and accepted. Returns the first offset."""
+        """Writes five records, which are accepted, left acquired, released, rejected and accepted.
+        Returns the first offset."""
         first = self.group.write(JOBS, 5)
         assert session.take(5) == delivered(first, first + 4)
         assert session.acknowledge(ack(first, first), ack(first + 2, first + 4, RELEASE, REJECT, share.ACCEPT)) == 0
         return first
 
     def finish(self, session: share.Session, first: int) -> None:
-        """Takes and accepts the two open records of `leave_some_open`, after a change of the leader."""
+        """Acquires and accepts the two unfinished records of `leave_some_open`, after a leader change."""
         taken = session.take(2)
         assert (taken.keys(), taken[first + 2]) == ({first + 1, first + 2}, 2)
         assert session.acknowledge(ack(first + 1, first + 2)) == 0
@@ -97,7 +99,7 @@ def test_delivers_all_records_again_when_state_is_lost(new_cluster):
 @pytest.mark.only("ottla", reason="Kafka skips the new records")
 @pytest.mark.parametrize("between", ["nothing", "reset", "epochs"])
 def test_delivers_new_records_when_the_log_has_lost_its_end(new_cluster, between):
-    """The new log is longer than the old one before any worker comes."""
+    """The new log has grown longer than the old one before any share consumer fetches."""
     cluster = new_cluster("1", overrides=PLACED)
     for number in (2, 3):
         cluster.add(number, "broker", "ottla")
@@ -123,7 +125,7 @@ def test_delivers_new_records_when_the_log_has_lost_its_end(new_cluster, between
         assert queue.group.write(JOBS, 8) == 2
         last = 9
         for _ in range(9 if between == "epochs" else 0):
-            # The removal of a replica begins an epoch.
+            # Removing a replica bumps the leader epoch.
             for replicas in ([3, 1], [3]):
                 rearrange(cluster, JOBS, {0: replicas})
             last = queue.group.write(JOBS)
@@ -134,7 +136,7 @@ def test_delivers_new_records_when_the_log_has_lost_its_end(new_cluster, between
 @pytest.mark.long
 @pytest.mark.only("ottla", reason="Kafka never compares the epochs of state and log")
 def test_repeats_nothing_when_a_leader_had_several_epochs(new_cluster):
-    """The removal of a replica begins an epoch, in which the leader does not read the state again."""
+    """Removing a replica bumps the leader epoch, but the leader does not reload the share state."""
     queue = Queue(new_cluster("3", overrides=PLACED).start())
     with queue.session() as old:
         queue.group.write(JOBS)
@@ -149,7 +151,7 @@ def test_repeats_nothing_when_a_leader_had_several_epochs(new_cluster):
 @pytest.mark.long
 @pytest.mark.only("ottla", reason="Kafka does not count failed loads")
 def test_loads_a_group_while_the_loads_of_another_one_hang(new_cluster):
-    """One of two share coordinators is gone. More loads wait for it than may run at a time."""
+    """One of two share coordinators is down, and more state loads wait for it than may run concurrently."""
     cluster = new_cluster("3", overrides=PLACED | {"share.coordinator.state.topic.num.partitions": "2"})
     node = cluster.nodes[1]
     node.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
@@ -165,7 +167,7 @@ def test_loads_a_group_while_the_loads_of_another_one_hang(new_cluster):
         return metrics.of(node)[metrics.sample("ottla_share_failed_loads_total")]
 
     def loads_before_any_failure() -> bool:
-        """A single load could take the place of one that has just failed."""
+        """Uses several loads, because a single one could take the slot of a load that has just failed."""
         before = failures()
         for name in [next(healthy) for _ in range(4)]:
             assert share.State(client.connection, name, topic_id).initialize(1, start=0) == 0
@@ -193,7 +195,7 @@ def test_loads_a_group_while_the_loads_of_another_one_hang(new_cluster):
 @pytest.mark.heavy
 @pytest.mark.only("ottla", reason="Kafka does not count failed loads")
 def test_java_goes_on_when_the_share_coordinator_returns(new_cluster):
-    """A load that fails, or that meets a starting coordinator, must not count as a loss of the state."""
+    """A load that fails, or that reaches a coordinator during its startup, must not count as a loss of the state."""
     cluster = new_cluster("3", overrides=PLACED)
     leader, coordinator = cluster.nodes[2], cluster.nodes[3]
     leader.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
@@ -313,7 +315,7 @@ def test_keeps_state_when_leader_and_coordinator_die(new_cluster):
 
 
 @pytest.mark.long
-@pytest.mark.only("ottla", reason="Kafka takes the acknowledgement back")
+@pytest.mark.only("ottla", reason="Kafka rolls the acknowledgement back")
 def test_writes_acknowledgement_again_when_write_failed(new_cluster):
     """KAFKA-19476: the old state came back after a failed write. Here, the state topic has too few replicas."""
     queue = Queue(new_cluster("3", overrides=PLACED).start())
@@ -335,7 +337,8 @@ def test_writes_acknowledgement_again_when_write_failed(new_cluster):
 @pytest.mark.only("ottla", reason="it runs both brokers")
 @pytest.mark.parametrize("quorum, joiner", [(OTTLA, KAFKA_NEW), (KAFKA_NEW, OTTLA)], ids=named)
 def test_serves_group_when_its_parts_are_of_both_kinds(new_cluster, quorum, joiner):
-    """The group coordinator and the dead letters stay on node 1. Leader and share coordinator take all places."""
+    """The group coordinator and the dead letter topic stay on node 1, while the partition leader and the share
+    coordinator go through all combinations of nodes."""
     cluster = new_cluster("1", kind=quorum[0], version=version(quorum), release=NEWEST, overrides=PLACED)
     cluster.add(2, "broker", joiner[0], version(joiner))
     start_joined(cluster)

@@ -1,5 +1,5 @@
-"""A coordinator that does not hear from its follower may be deposed. It must not return stable offsets, but
-consumers must still start, at their committed offsets, once a coordinator can answer."""
+"""A coordinator that does not hear from its follower may have been replaced, so it must not return stable offsets.
+Consumers must still start at their committed offsets once a coordinator can respond."""
 
 import logging
 import threading
@@ -122,7 +122,8 @@ def test_read_uncommitted_starts_when_a_commit_is_late(new_cluster):
 
 @pytest.mark.long
 def test_consumer_skips_nothing_when_its_assignment_grows(new_cluster):
-    """librdkafka does not repeat a request of an outdated assignment. It could start at the end of the log instead."""
+    """librdkafka does not retry a request that belongs to an outdated assignment, and could start at the end of the log
+    instead."""
     coordinator, follower = start(new_cluster("1+2", overrides=OVERRIDES))
     consumer = DefaultConsumer(coordinator)
     follower.pause()

@@ -1,4 +1,4 @@
-"""Tools that ask every broker keep working while one broker is stopped, as in a rolling restart."""
+"""Tools that query every broker keep working while one broker is stopped, as in a rolling restart."""
 
 from confluent_kafka import TopicPartition
 

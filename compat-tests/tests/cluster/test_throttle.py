@@ -70,7 +70,7 @@ def test_throttled_copy_lags_until_the_throttle_ends(new_cluster, side):
     t.set_rate(RATE)
     for topic in (ONE, OTHER):
         t.set_replicas(topic, "*")
-    # The data of the first topic uses up the quota of both.
+    # The data of the first topic uses up the quota that both topics share.
     t.copy(ONE)
     until("the copy to begin", lambda: t.bytes_on(t.target, ONE) > 0)
     t.copy(OTHER)

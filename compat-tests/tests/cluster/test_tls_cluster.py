@@ -1,4 +1,4 @@
-"""A cluster whose listeners all demand certificates: clients', brokers' and controllers'."""
+"""A cluster in which the client, inter-broker and controller listeners all require certificates."""
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic

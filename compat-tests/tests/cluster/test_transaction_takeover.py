@@ -1,5 +1,5 @@
-"""A broker of the other kind opens the data directories and ends the transactions in them: open, abandoned and prepared
-ones."""
+"""Kafka takes over Ottla's data directories, or the reverse, and completes the open, abandoned and prepared
+transactions in them."""
 
 import pytest
 from confluent_kafka import TopicPartition
@@ -34,8 +34,8 @@ class Transactions:
         self.cluster, self.turn, self.clients = cluster, turn, {}
         self.members = consumer(cluster.bootstrap, "group", isolation_level="read_committed")
         for name in LEFT:
-            # The first time-out ends after Kafka has started.
-            # Kafka 4.4.0 would otherwise forget the marker (KAFKA-20734).
+            # The first timeout expires after Kafka has started, because Kafka 4.4.0 would otherwise forget the marker
+            # (KAFKA-20734).
             timeout = 30_000 if name == "abandoned" else 600_000
             client = self.clients[name] = producer(
                 cluster.bootstrap, transactional_id=name, transaction_timeout_ms=timeout

@@ -30,7 +30,7 @@ def new_tab(browser):
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    """Replaces the shared broker, so the fixture `topic` uses this one."""
+    """Overrides the shared broker, so that the fixture `topic` uses this one."""
     properties = browsers.address() | {
         "offsets.topic.num.partitions": "2",
         "share.coordinator.state.topic.num.partitions": "2",

@@ -1,4 +1,4 @@
-"""Each change of the console takes effect, and so does the command that it shows."""
+"""Each change made in the console takes effect, and so does the equivalent command that the console shows."""
 
 import re
 
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.only("ottla", reason="Kafka has no console"), pytest.m
 
 @pytest.fixture(params=["button", pytest.param("command", marks=pytest.mark.long)])
 def make(request, tab, broker):
-    """Makes the change of the open form. The button must also write an audit line."""
+    """Submits the open form, which must also write a line to the audit log."""
 
     def by_button(**fields):
         before = broker.log.count("Changed in the console")

@@ -1,4 +1,4 @@
-"""Charts keep their past, mark missing data, and show times and values."""
+"""Charts keep their history, mark missing data, and show times and values."""
 
 import re
 
@@ -71,7 +71,7 @@ def test_shades_a_groups_lag_when_an_end_is_unknown(new_cluster):
     commit(node, "early", "orders", {0: 0, 1: 0})
     with Connection(node) as connection:
         idle_group(connection, "queue", "orders", {})
-    # A new partition makes the leader look for queues.
+    # Creating a partition makes the leader check for share groups.
     create(node, "other", 2)
     until("a sample", lambda: "20 records" in past("early") and "10 records" in past("queue"))
     victim.kill()

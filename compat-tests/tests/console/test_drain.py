@@ -22,7 +22,7 @@ def test_asks_for_consent_when_drain_gives_up_a_rack(new_tab, new_cluster):
 
     cluster.nodes[4].kill()
     until_led(cluster, "scratch", 0, -1)
-    # A link cannot give the consent.
+    # A link must not be able to give the confirmation.
     tab.open("/brokers/balance?drain=4&limit=100&fewer_racks=on")
     assert "1 would not survive the loss of that rack" in tab.text and "scratch cannot move" in tab.text
     tab.submit(confirm="4")

@@ -1,4 +1,5 @@
-"""Causes the findings on a cluster, and the verdicts on groups that need several brokers (docs/diagnosis.md)."""
+"""Provokes the findings about a cluster, and those verdicts about groups that need several brokers
+(docs/diagnosis.md)."""
 
 import os
 import shutil

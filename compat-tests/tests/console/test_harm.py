@@ -1,4 +1,5 @@
-"""Settings have units. A change that destroys records or their order shows its harm, and asks."""
+"""Settings are shown with units.
+For a change that destroys records or their order, the console shows the impact and asks for confirmation."""
 
 import pytest
 
@@ -19,7 +20,7 @@ def filled(broker, name: str, **config: str) -> str:
 
 
 def refused(broker, path: str, /, **form: str) -> str:
-    """Sends a form without the confirmation and without the script. Returns the page that asks."""
+    """Submits a form without the confirmation and without JavaScript. Returns the page that asks for confirmation."""
     form["token"] = browser.token(browser.request(broker, "/topics/create")[2])
     status, _, page = browser.request(broker, path, form, Origin=f"http://{broker.properties[browser.ADDRESS]}")
     assert status == 400 and "This needs a confirmation" in page, page

@@ -54,7 +54,7 @@ def test_pages_lists_when_there_are_100000_partitions(new_tab, new_broker):
 
 @pytest.mark.timeout(900)
 def test_judges_in_little_memory_when_2000_groups_lag(new_broker):
-    """No two of the 20,000 offsets are the same, so each needs a look into a log."""
+    """No two of the 20,000 offsets are the same, so each needs a lookup in a log."""
     broker = new_broker(browser.address()).start()
     name = create(broker, "wide", 10)
     with Connection(broker) as connection:

@@ -1,4 +1,4 @@
-"""A visitor needs the credentials of a client, for as long as the login lasts."""
+"""A console user needs valid Kafka client credentials for the whole login session."""
 
 import http.client
 import select
@@ -77,7 +77,7 @@ def test_ends_only_that_login_when_a_password_changes(broker):
     set_password(broker, "cora", "own")
     ben, cora = session(broker, "ben", "old"), session(broker, "cora", "own")
     assert is_in(broker, ben)
-    # The login has used the other hash.
+    # The login used the other SCRAM mechanism.
     set_password(broker, "ben", "new")
     assert not is_in(broker, ben) and is_in(broker, cora)
     until("the log line", lambda: 'Logged "User:ben" out of the console' in broker.log)
@@ -93,7 +93,7 @@ def test_refuses_a_form_when_its_user_is_deleted_meanwhile(broker):
     form = urlencode({"token": secret, "user": "dan", "password": "secret"}).encode()
 
     def late_form():
-        # The console asks for the form after its check of the cookie.
+        # The console asks for the form only after it has checked the cookie.
         assert b"100 Continue" in link.sock.recv(100)
         delete(broker, "dan")
         yield form
@@ -175,7 +175,7 @@ def test_ends_a_login_when_its_certificate_is_not_trusted(new_broker, tmp_path):
 
         assert "CN=ann" in page("/topics")
         both.write_text(ca.certificate.read_text())
-        # With a change of its configuration, the node looks at its files at once.
+        # A configuration change makes the node check its certificate files at once.
         change = {"ResourceType": BROKER, "ResourceName": "1", "Configs": [{"Name": "log.retention.ms", "Value": "-1"}]}
         client.ask("IncrementalAlterConfigs", 1, {"Resources": [change]})
         until("the end of the login", lambda: "has sent no valid certificate" in page("/login"))

@@ -29,7 +29,7 @@ LIMIT = 100_000_000
 
 @pytest.fixture
 def start(new_broker):
-    """Starts a broker with these kinds of records. With 8 GiB, the console has its largest part."""
+    """Starts a broker with these kinds of records. With 8 GiB, the console has its largest memory pool."""
 
     def started(*kinds: str, budget: int = 8 << 30):
         own = {"ottla.memory.bytes": str(budget), "ottla.http.address": f"127.0.0.1:{free_port()}"}
@@ -81,7 +81,7 @@ def pages_at_once(broker, urls: list[str], form: bytes | None = None) -> list[tu
 
 
 def at_once(broker, urls: list[str], form: bytes | None = None) -> set[int]:
-    """Leaves out the status of pages that have waited too long for the others."""
+    """Omits the status of pages that waited too long for the other pages."""
     return {status for status, _ in pages_at_once(broker, urls, form)} - {429}
 
 
@@ -186,13 +186,13 @@ def commit_distinct_offsets(broker, groups: int) -> None:
 
 @pytest.mark.parametrize("groups", [80, pytest.param(2000, marks=[pytest.mark.explore, pytest.mark.timeout(900)])])
 def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
-    """No two offsets are the same, so each needs a look into a log. Even 80 groups make a large page."""
+    """No two offsets are the same, so each needs a lookup in a log. Even 80 groups make a large page."""
     kinds = ("quotes", "stored") if groups > 80 else ()
     broker = start(*kinds)
     commit_distinct_offsets(broker, groups)
 
     def is_whole(page: str) -> bool:
-        """On a busy machine, a report can come too late for its page."""
+        """On a busy machine, a broker's report can arrive too late to be included in the page."""
         return f"1 to 50 of {groups + len(kinds):,}" in page and f"{50 * groups:,}" in page and "No answer" not in page
 
     def has_whole_list(urls: list[str]) -> bool:
@@ -211,7 +211,7 @@ def test_adds_under_100_mb_when_groups_have_many_offsets(start, groups):
     with within_limit(broker):
         until("the whole list", lambda: has_whole_list(["/groups"]))
     if kinds:
-        # The metrics of so many offsets take memory, too. So they are read after the measurement.
+        # The metrics of so many offsets take memory, too, so they are read after the measurement.
         with ThreadPoolExecutor(1) as thread:
             thread.submit(at_once, broker, ["/groups"] * 16)
             until("the offsets in the budget", lambda: used(broker) >= 12 << 20)
@@ -243,7 +243,7 @@ def test_stays_within_its_container_after_many_pages(new_broker, memory_limit):
 def test_adds_under_100_mb_when_different_pages_run(start):
     kinds = ("quotes", "huge-snappy-block", "huge-stored-20")
     broker = start(*kinds)
-    # An export is slow without optimisation.
+    # An export is slow without optimization.
     urls = [page.format(topic=kind) for page in records.PAGES for kind in kinds if "export" not in page]
     with within_limit(broker):
         assert at_once(broker, urls) == {200, 400}

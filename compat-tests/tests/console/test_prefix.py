@@ -62,7 +62,7 @@ def test_stays_below_the_prefix_when_all_pages_are_crawled(broker):
 
 
 def test_works_in_a_browser_when_there_is_a_prefix(broker, tab):
-    # The tab counts each request to another place as a fault.
+    # The tab counts each request outside of the prefix as an error.
     tab.origin += PREFIX
     tab.open("/topics/create")
     tab.submit(user=broker.user, password=broker.password)

@@ -1,4 +1,4 @@
-"""The overview names each fault, and a controller's console reaches the brokers."""
+"""The overview names each problem, and the console of a controller reaches the brokers."""
 
 import pytest
 from confluent_kafka import Producer
@@ -54,7 +54,7 @@ def test_shows_the_disk_when_it_is_corrupt_or_gone(new_tab, tmp_path):
 
 
 def test_marks_the_list_when_a_coordinator_is_slow(new_cluster):
-    # The paused follower stays in the in-sync set, so a commit waits for it.
+    # The paused follower stays in the ISR, so a commit waits for it.
     patient = {"broker.session.timeout.ms": "600000", "replica.lag.time.max.ms": "600000"}
     cluster = browser.with_consoles(new_cluster("1+2", overrides=patient)).start()
     node, follower = cluster.brokers

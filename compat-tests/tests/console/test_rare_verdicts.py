@@ -1,4 +1,4 @@
-"""Causes the findings that need a broker with special settings, or a fault of their own (docs/diagnosis.md)."""
+"""Provokes the findings that need a broker with special settings, or a specific failure (docs/diagnosis.md)."""
 
 import itertools
 from contextlib import closing
@@ -54,12 +54,12 @@ def test_knows_no_queue_when_its_leader_has_not_seen_it(new_broker):
     write(broker, create(broker, "jobs"), [{"value": "x"}] * 3)
 
     def unseen() -> dict:
-        """The leader looks for new queues now and then, so each attempt has its own."""
+        """The leader checks for new share groups periodically, so each attempt uses a new group."""
         idle_group(client.connection, group := next(names), "jobs", {})
         return check_verdict(broker, group, "unknown", "not loaded", "jobs-0")
 
     queue = eventually(unseen)
-    # A new partition makes the leader look.
+    # Creating a partition makes the leader check for share groups.
     create(broker, "other")
     assert until_verdict(broker, queue["id"], "note", "no members")["lag"] == queue["lag"] == 3
 
@@ -107,7 +107,7 @@ def test_names_the_limit_when_too_many_records_wait(new_broker, budget, words):
     ("minutes", "verdict"), [(10, ("warning", "behind", "or ≥ 1")), (0, ("unknown", "age unknown", "35 records"))]
 )
 def test_knows_a_least_age_when_the_record_is_tiered(new_broker, tmp_path, minutes, verdict):
-    """The first local record is `minutes` old. The waiting one in the bucket is much older."""
+    """The first local record is `minutes` old. The first unconsumed record is in remote storage, and is much older."""
     broker = new_broker(browser.address() | SMALL | tiering.properties(tmp_path / "bucket")).start()
     tiering.fill(broker, tiering.create(broker, "orders"), 30, timestamp=tiering.minutes_ago(50))
     tiering.fill(broker, "orders", 5, timestamp=tiering.minutes_ago(minutes))

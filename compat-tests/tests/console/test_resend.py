@@ -1,4 +1,4 @@
-"""The command and the button send the dead letters of a queue again."""
+"""The command and the console button resend the dead letters of a share group."""
 
 import json
 import signal
@@ -118,7 +118,7 @@ def test_keeps_letters_waiting_when_they_cannot_be_sent(broker, admin, new_queue
 
 
 def test_names_the_rest_when_the_progress_cannot_be_stored(new_broker):
-    """The broker takes only a note with a leader epoch. Behind a gap, the progress needs a longer one."""
+    """The broker accepts only enough offset metadata for a leader epoch, but progress beyond a gap needs more."""
     queue = Queue(new_broker({"offset.metadata.max.bytes": "2"}).start(), "jobs")
     queue.add(queue.letter(str(n)) for n in range(5))
     failed = queue.resend("--yes", "--only=0:1,0:3-", code=1)
@@ -155,7 +155,7 @@ def test_sends_each_letter_once_when_runs_overlap(new_broker, delay):
 @pytest.mark.long
 @pytest.mark.timeout(400)
 def test_keeps_the_progress_when_other_offsets_expire(new_broker):
-    """The offset of the group `later` is younger than the progress."""
+    """The offset of the group `later` is committed after the progress of the resend."""
     retention = {"offsets.retention.minutes": "1", "offsets.retention.check.interval.ms": "1"}
     broker = new_broker(retention | {"offsets.topic.num.partitions": "1"}).start()
     queue = Queue(broker, "jobs")
@@ -168,7 +168,7 @@ def test_keeps_the_progress_when_other_offsets_expire(new_broker):
 
 @pytest.mark.long
 def test_sends_new_letters_when_their_topic_lost_its_end(new_cluster):
-    """Broker 4 lacks two dead letters that were sent, and gives their offsets to new ones."""
+    """Broker 4 lacks two dead letters that were already resent, and assigns their offsets to new ones."""
     cluster = new_cluster("1+3").start()
     node, lost, elected = cluster.brokers
     for topic in (OFFSETS, STATE_TOPIC):
@@ -199,7 +199,8 @@ def test_keeps_the_partitions_when_letters_are_mixed(broker, new_queue):
 @pytest.mark.long
 @pytest.mark.parametrize("stop", ["terminate", "kill"])
 def test_sends_each_letter_once_when_its_leaders_change(new_cluster, stop):
-    """Node 3 leads the jobs, the dead letters and the progress. Each letter needs a request of its own."""
+    """Node 3 leads the partitions of the jobs, the dead letters and the progress.
+    Each dead letter needs its own request."""
     cluster, count = new_cluster("3", overrides={"offsets.topic.num.partitions": "1"}).start(), 2000
     node = cluster.nodes[1]
     with Connection(node) as connection:

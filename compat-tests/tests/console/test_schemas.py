@@ -1,4 +1,5 @@
-"""The console reads and writes records with schemas, and shows subjects. Its registry is its own, or an outside one."""
+"""The console reads and writes records with schemas, and shows subjects.
+It uses the built-in registry or an external one."""
 
 import json
 from urllib.parse import quote

@@ -1,4 +1,4 @@
-"""An outside registry may need a login and a CA. It may also be hostile, or be missing."""
+"""An external registry may require authentication and a CA. It may also be hostile or unavailable."""
 
 import html
 import json
@@ -53,7 +53,7 @@ class Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    """A registry with TLS and a login. A test sets `answer`, which returns a body, or a status and a body."""
+    """A registry with TLS and authentication. A test sets `answer`, which returns a body, or a status and a body."""
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as made:
         made.ca, made.paths = CA(tmp_path_factory.mktemp("ca")), []
         own, tls = made.ca.issue("registry", "IP:127.0.0.1"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -71,7 +71,7 @@ def server(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory, server):
-    """Gets its login from a variable, as from a Secret in Kubernetes."""
+    """Gets its credentials from an environment variable, as it would from a Kubernetes Secret."""
     properties = browser.address() | server.properties | idle_members.SHARE_CONFIG
     variable = "KAFKA_OTTLA_CONSOLE_SCHEMA_REGISTRY_USER_INFO=" + properties.pop(KEY + "user.info")
     made = Broker(tmp_path_factory.mktemp("outside"), properties)

@@ -1,4 +1,5 @@
-"""Causes each reason why a group or queue stands still or seems to, as far as one broker can (docs/diagnosis.md)."""
+"""Provokes each reason why a consumer group or share group stalls or seems to, as far as a single broker allows
+(docs/diagnosis.md)."""
 
 import itertools
 import re

@@ -1,4 +1,4 @@
-"""Fixtures for faults of disks."""
+"""Fixtures for disk failures."""
 
 from contextlib import ExitStack
 

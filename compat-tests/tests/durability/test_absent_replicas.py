@@ -1,4 +1,5 @@
-"""A replica that was away for longer than `delete.retention.ms` still gets the tombstones and markers that it needs."""
+"""A replica that was offline for longer than `delete.retention.ms` still gets the tombstones and markers that it
+needs."""
 
 import pytest
 
@@ -12,7 +13,7 @@ from harness.wire.raw import build_batch
 
 pytestmark = pytest.mark.only("ottla", reason="Kafka removes tombstones and markers that an absent replica needs")
 
-#: Each filler begins a new segment.
+#: Each filler record begins a new segment.
 CONFIG = {
     "cleanup.policy": "compact",
     "delete.retention.ms": "100",
@@ -22,7 +23,7 @@ CONFIG = {
 FILLER = b"filler"
 #: The values that `read_committed` must give in each topic.
 EXPECTED = {"deleted": [], "aborted-then-committed": [b"committed"], "aborted": []}
-#: This topic has no absent replica. It gets all kinds of records, and shows when their time has passed.
+#: This topic has no absent replica. It gets all kinds of records, and shows when they have expired.
 CONTROL = "control"
 _PREFERRED = 0
 
@@ -91,7 +92,7 @@ def test_gives_same_records_when_absent_replica_leads(new_machines, absence):
     send("aborted", lambda topic: markers.record(topic, 2, 0, b"second", b"aborted"))
 
     machines.terminate(absent) if absence == "stopped" else absent.pause()
-    client = Client(machines)  # the first one would wait for the paused leader
+    client = Client(machines)  # the first client would wait for the paused leader
     until_led_by(other)
     send("deleted", lambda topic: requests.produce(8, topic, build_batch([None], key=b"key")))
     send("aborted-then-committed", lambda topic: markers.marker(topic, 1, commit=False))

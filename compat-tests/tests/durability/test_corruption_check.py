@@ -1,4 +1,4 @@
-"""`ottla storage check` finds damage in the log dir of a stopped broker, and `salvage` cuts it out."""
+"""`ottla storage check` finds corruption in the log directory of a stopped broker, and `salvage` removes it."""
 
 import os
 import subprocess
@@ -48,7 +48,7 @@ def corrupt(node, index: int, segment: int, field: str) -> bit_rot.Spot:
 
 
 def reported(output: str, spot: bit_rot.Spot) -> range:
-    """Returns the offsets in the line about a damaged batch, which also names the partition."""
+    """Returns the offsets in the line about a corrupt batch, which also names the partition."""
     [line] = [line for line in output.splitlines() if str(spot.file) in line]
     assert spot.file.parent.name in line.replace(str(spot.file), "")
     assert set(offsets(spot.batch)) <= set(bit_rot.offsets_in(line))
@@ -63,7 +63,7 @@ def assert_consumer_gets_all_but(originals: Originals, index: int, cut: range) -
 
 
 def assert_reports_only_the_loss(node) -> None:
-    """A salvaged log counts as broken until it has led."""
+    """A salvaged log counts as incomplete until its replica has been the leader."""
     assert bit_rot.lines(node, " ERROR ") == bit_rot.lines(node, " ERROR ", "has lost records")
 
 
@@ -114,7 +114,7 @@ def test_removes_records_only_when_the_answer_is_yes(originals):
 
 @pytest.mark.parametrize("number, said", [(8, "is corrupt: offsets"), (-1, "corrupt log tails")])
 def test_reports_corruption_when_the_broker_was_killed(originals, number, said):
-    """Damage in the last batch looks like a torn end."""
+    """Corruption in the last batch looks like a torn write."""
     originals.machines.kill(node := originals.machines.nodes[1])
     bit_rot.spots(node.segments(PLAIN)[-1])[number].flip("value")
     before = segments(node)
@@ -145,7 +145,8 @@ def test_serves_other_batches_when_a_header_was_removed(originals, field):
 
 
 def test_coordinator_loads_when_its_corrupt_commit_was_removed(originals):
-    """Until the cut, the coordinator must not answer with an older offset. Consumers would silently go back."""
+    """Until the corrupt batch is removed, the coordinator must not return an older offset, because consumers would
+    silently rewind."""
     machines, client, partition = originals.machines, originals.client, (PLAIN, 0)
     for group, offset in [("damaged", 1), ("damaged", 2), ("other", 3)]:
         client.insist((GROUP, group), *requests.offset_commit(7, group, PLAIN, offset))

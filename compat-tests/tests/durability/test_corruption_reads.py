@@ -1,4 +1,4 @@
-"""A single node with damaged segments serves no wrong byte, and serves all whole batches."""
+"""A single node with corrupt segments never serves corrupt data, and still serves all intact batches."""
 
 import ctypes
 import mmap
@@ -12,14 +12,15 @@ from harness.disks import bit_rot
 from harness.disks.originals import COMPACTED, EPOCH, KAFKA_STORAGE_ERROR, PLAIN, Originals, offsets
 from harness.wire import requests
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka serves damaged batches, and has no scrub")
+pytestmark = pytest.mark.only("ottla", reason="Kafka serves corrupt batches, and has no scrub")
 
-#: The default of index.interval.bytes. In a log with gaps, a damaged header costs the batches of a whole block.
+#: The default of index.interval.bytes. In a log with gaps, a corrupt header makes all batches between two index entries
+#: unreadable.
 BLOCK = 4096
 
 
 def filled(machines: bit_rot.CorruptibleMachines, topic: str = PLAIN):
-    """Returns the node, the originals, and a partition with sealed segments of several blocks."""
+    """Returns the node, the original batches, and a partition whose sealed segments each span several index entries."""
     node, originals = machines.nodes[1], Originals(machines)
     [partition] = originals.create(topic, [[1]], segment_bytes=32768 if topic == COMPACTED else 16384)
     originals.write([partition], 100 if topic == COMPACTED else 60)
@@ -49,7 +50,8 @@ def cases(short: list[tuple], *values) -> list:
     cases([("value", PLAIN), ("length", PLAIN), ("base offset", COMPACTED)], bit_rot.FIELDS, [PLAIN, COMPACTED]),
 )
 def test_refuses_only_corrupt_batches_when_a_bit_flips(tmp_path, field, topic):
-    """In the compacted log, the flipped base offset lies in a gap. So the order of the offsets does not show it."""
+    """In the compacted log, the flipped base offset falls into a gap, so the order of the offsets does not reveal the
+    corruption."""
     with bit_rot.CorruptibleMachines(tmp_path, "1", bit_rot.COLD | bit_rot.NO_SCRUB) as machines:
         node, originals, partition = filled(machines, topic)
         spots = bit_rot.spots(node.segments(topic)[0])
@@ -88,7 +90,7 @@ def test_lists_no_wrong_offset_when_a_bit_flips(tmp_path, field):
     with bit_rot.CorruptibleMachines(tmp_path, "1", bit_rot.COLD | bit_rot.NO_SCRUB) as machines:
         node, originals, partition = filled(machines)
         spot = bit_rot.spots(node.segments(PLAIN)[0])[8]
-        # The timestamp gets smaller, so a search that believes the header passes the batch.
+        # The timestamp gets smaller, so a search that trusts the header would skip the batch.
         bit_rot.flip(spot.file, spot.position + 37) if field == "max timestamp" else spot.flip(field)
         failed = []
         for base in [batch.base_offset for batch in originals[partition].batches]:

@@ -1,4 +1,4 @@
-"""Replicas repair each other's damaged segments, without an operator."""
+"""Replicas repair each other's corrupt segments, without an operator."""
 
 import os
 from itertools import product
@@ -13,10 +13,10 @@ from harness.nodes import acls, sasl
 from harness.topics import reassign
 from harness.wire import requests
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka does not repair damaged segments")
+pytestmark = pytest.mark.only("ottla", reason="Kafka does not repair corrupt segments")
 
-#: The tests damage the replica of a chosen leader or follower. A node that only stalls must therefore keep its session,
-#: or its partitions would get other leaders for good.
+#: The tests corrupt the replica of a chosen leader or follower. A node that merely stalls must therefore keep its
+#: session, or its partitions would permanently move to other leaders.
 STEADY = {"broker.session.timeout.ms": "60000"}
 SCRUBBED = STEADY | bit_rot.COLD | bit_rot.FAST_SCRUB
 ONLY_READS = STEADY | bit_rot.COLD | bit_rot.NO_SCRUB
@@ -24,7 +24,8 @@ TOPIC_AUTHORIZATION_FAILED = 29
 
 
 def filled(machines: bit_rot.CorruptibleMachines, replicas: list[list[int]], topic: str = PLAIN):
-    """Returns the originals and the partitions. Each has a sealed segment of several blocks on all its replicas."""
+    """Returns the original batches and the partitions.
+    On all replicas, each partition has a sealed segment that spans several index entries."""
     originals = Originals(machines)
     partitions = originals.create(topic, replicas, segment_bytes=10_000)
     originals.write(partitions, 36 if topic == COMPACTED else 20)
@@ -38,7 +39,7 @@ def spot(node, partition, index: int = 8) -> bit_rot.Spot:
 
 
 def test_leader_leaves_the_isr_and_is_repaired_when_a_read_fails(tmp_path):
-    """Each partition has damage in another field."""
+    """In each partition, a different field is corrupt."""
     with bit_rot.CorruptibleMachines(tmp_path, "3", ONLY_READS) as machines:
         leader, (originals, partitions) = machines.nodes[1], filled(machines, [[1, 2, 3]] * len(bit_rot.FIELDS))
         for partition, field in zip(partitions, bit_rot.FIELDS):
@@ -77,7 +78,8 @@ def test_follower_is_repaired_when_scrub_finds_corruption(tmp_path):
     ids=", ".join,
 )
 def test_repairs_all_replicas_when_each_has_other_corruption(tmp_path, fields):
-    """The damaged batches are far apart in the first partition, and neighbours in one block in the others."""
+    """The corrupt batches are far apart in the first partition.
+    In the others, they are adjacent and lie between the same two index entries."""
     with bit_rot.CorruptibleMachines(tmp_path, "3", SCRUBBED) as machines:
         originals, partitions = filled(machines, [[1, 2, 3]] * 3)
         for node in machines.brokers:
@@ -94,7 +96,8 @@ def test_repairs_all_replicas_when_each_has_other_corruption(tmp_path, fields):
 
 @pytest.mark.long
 def test_resigns_when_elected_during_its_repair(tmp_path):
-    """The follower finds its damage first. The leader has the same damage, and resigns when it is asked for a copy."""
+    """The follower detects its corruption first.
+    The leader has the same corruption, and resigns when the follower requests those batches."""
     with bit_rot.CorruptibleMachines(tmp_path, "1+2", ONLY_READS | {"min.insync.replicas": "1"}) as machines:
         (leader, follower), (originals, [partition]) = machines.brokers, filled(machines, [[2, 3]])
         state = lambda: originals.client.partitions(leader, PLAIN)[partition]
@@ -108,7 +111,7 @@ def test_resigns_when_elected_during_its_repair(tmp_path):
 
 
 def test_repairs_last_replica_before_a_move_drops_the_other(tmp_path):
-    """No client reads the damage. The replica that stays leads one partition, and follows in the other."""
+    """No client reads the corrupt batches. The remaining replica leads one partition, and follows in the other."""
     with bit_rot.CorruptibleMachines(tmp_path, "3", ONLY_READS) as machines:
         node, (originals, partitions) = machines.nodes[1], filled(machines, [[1, 2], [2, 1]])
         for partition in partitions:
@@ -141,7 +144,7 @@ def test_follower_gets_in_sync_when_log_ends_in_a_gap(tmp_path):
 
 
 def test_new_follower_gets_whole_log_when_leader_is_corrupt(tmp_path):
-    """Only the fetches of the new follower touch the damage."""
+    """Only the fetches of the new follower reach the corrupt batches."""
     fields = ["value", "length", "base offset", "leader epoch"]
     with bit_rot.CorruptibleMachines(tmp_path, "3", ONLY_READS) as machines:
         originals, partitions = filled(machines, [[1, 2]] * len(fields))
@@ -154,7 +157,8 @@ def test_new_follower_gets_whole_log_when_leader_is_corrupt(tmp_path):
 
 
 def test_heals_compacted_log_when_replicas_differ(tmp_path):
-    """Node 3 does not compact. So no other node has its damaged batches. Node 1 has damage between gaps."""
+    """Node 3 does not compact, so no other node has the batches that are corrupt there.
+    Node 1 has corruption between gaps."""
     with bit_rot.CorruptibleMachines(tmp_path, "3", SCRUBBED) as machines:
         originals, partitions = filled(machines, [[3, 1, 2], [1, 2, 3], [1, 3, 2]], COMPACTED)
         nodes = machines.nodes
@@ -173,7 +177,7 @@ def test_heals_compacted_log_when_replicas_differ(tmp_path):
 
 @pytest.mark.long
 def test_cancellation_ends_when_only_the_added_log_is_healthy(tmp_path):
-    """Only the added replica compacts, so the two others must start over from it."""
+    """Only the added replica compacts, so the two others must resync from it."""
     with bit_rot.CorruptibleMachines(tmp_path, "1+4", ONLY_READS | {"min.insync.replicas": "2"}) as machines:
         (added, *remaining, absent), originals = machines.brokers, Originals(machines)
         [partition] = originals.create(COMPACTED, [[3, 4]], segment_bytes=10_000)
@@ -203,7 +207,7 @@ def test_resyncs_when_copies_are_shorter_than_the_corruption(tmp_path):
 
 
 def test_restores_lost_files_of_compacted_log_at_start(tmp_path):
-    """Node 3 does not compact, so it keeps three segments. Each partition loses other files."""
+    """Node 3 does not compact, so it keeps three segments. Each partition loses different files."""
     with bit_rot.CorruptibleMachines(tmp_path, "3", ONLY_READS) as machines:
         node, originals = machines.nodes[3], Originals(machines)
         partitions = originals.create(COMPACTED, [[3, 1, 2]] * len(logs.CORRUPTIONS), segment_bytes=2000)
@@ -228,7 +232,7 @@ def test_restores_segments_when_lost_under_running_broker(tmp_path, number):
 
 
 def test_keeps_offsets_when_next_coordinator_has_corruption(tmp_path):
-    """Node 2 first reads its damaged replica of `__consumer_offsets` when it becomes the coordinator."""
+    """Node 2 first reads its corrupt replica of `__consumer_offsets` when it becomes the coordinator."""
     offsets, groups = ("__consumer_offsets", 0), {f"group{number}": 100 + number for number in range(10)}
     with bit_rot.CorruptibleMachines(tmp_path, "3", ONLY_READS | {"offsets.topic.num.partitions": "1"}) as machines:
         (first, corrupted, _), (originals, [partition]) = machines.brokers, filled(machines, [[1, 2, 3]])
@@ -250,7 +254,7 @@ def test_keeps_offsets_when_next_coordinator_has_corruption(tmp_path):
 
 def test_repairs_when_brokers_have_only_cluster_action(tmp_path):
     """The brokers connect from 127.0.0.1. From there, no consumer may read the topic."""
-    # Controllers must reach each other before they know any ACL. So their listener has a super user.
+    # Controllers must reach each other before they know any ACL, so their listener has a super user.
     controllers = sasl.listener("CONTROLLER", ("raft", "secret"), {"raft": "secret"}, ("PLAIN",)) | {
         "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
         "sasl.mechanism.controller.protocol": "PLAIN",

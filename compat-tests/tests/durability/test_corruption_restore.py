@@ -1,4 +1,4 @@
-"""A single node cannot heal some damage by itself. The operator then restores the file from a backup."""
+"""A single node cannot repair some corruption by itself, so the operator restores the file from a backup."""
 
 import os
 from pathlib import Path
@@ -10,7 +10,7 @@ from harness.disks import bit_rot, logs
 from harness.disks.originals import PLAIN, Originals
 from harness.nodes.broker import STARTED
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka serves damaged batches, and has other errors")
+pytestmark = pytest.mark.only("ottla", reason="Kafka serves corrupt batches, and has other errors")
 
 HARMS = {
     "flipped": logs.flip_bit,
@@ -48,7 +48,8 @@ def test_heals_when_segment_is_restored_from_a_backup(originals, harm, segment):
 
 @pytest.mark.parametrize("harm", HARMS)
 def test_refuses_start_when_meta_properties_is_corrupt(originals, harm):
-    """The file has no checksum. So the flip is in node.id, which a start compares with the configuration."""
+    """The file has no checksum, so the test flips a bit in node.id, which the node compares with its configuration at
+    startup."""
     machines, node = originals.machines, originals.machines.nodes[1]
     machines.terminate(node)
     segments = lambda: {segment: segment.read_bytes() for segment in node.data.glob("*/*.log")}

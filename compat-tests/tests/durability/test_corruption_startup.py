@@ -1,4 +1,4 @@
-"""Damage that a start meets: in the newest records of a killed broker, and in the markers of transactions."""
+"""Corruption that is found during startup: in the newest records of a killed broker, and in transaction markers."""
 
 import shutil
 
@@ -11,7 +11,7 @@ from harness.disks.originals import PLAIN, Originals
 from harness.wire import markers
 from harness.wire.raw import build_batch
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka does not repair damaged segments")
+pytestmark = pytest.mark.only("ottla", reason="Kafka does not repair corrupt segments")
 
 SETTINGS = bit_rot.COLD | bit_rot.NO_SCRUB | markers.UNVERIFIED
 STORE = "__cluster_metadata-2147483647"
@@ -19,7 +19,7 @@ PARTITION, COMMITTED = ("t", 0), [b"0", b"2", b"4", b"end"]
 
 
 def test_keeps_all_records_when_killed_replicas_have_corruption(tmp_path):
-    """No checkpoint has these records, so each start must tell the damage from a torn end."""
+    """No checkpoint covers these records, so each startup must distinguish the corruption from a torn write."""
     with bit_rot.CorruptibleMachines(tmp_path, "3", bit_rot.NO_SCRUB) as machines:
         originals = Originals(machines)
         partitions = originals.create(PLAIN, [[1, 2, 3]])
@@ -58,7 +58,7 @@ def test_broker_catches_up_when_controllers_log_is_corrupt(tmp_path):
 
 
 def corrupt_abort_marker(machines: bit_rot.CorruptibleMachines) -> None:
-    """Commits and aborts in turn. Then stops node 1, and damages its first abort marker in a sealed segment."""
+    """Commits and aborts in turn. Then stops node 1, and corrupts its first abort marker in a sealed segment."""
     client, node = Client(machines), machines.nodes[1]
     client.create("t", [list(machines.nodes)], {"internal.segment.bytes": "2000"})
     checks.until_in_sync(machines, client, {"t"})
@@ -96,7 +96,7 @@ def test_keeps_transactions_when_an_abort_marker_is_removed(tmp_path):
         consent.salvage(node)
         machines.boot()
         assert committed(machines) == COMMITTED
-        # Without its store, the node knows only the segments, like a new follower.
+        # Without its RocksDB store, the node knows only the segments, like a new follower.
         machines.terminate(node)
         shutil.rmtree(node.data / STORE)
         machines.boot()

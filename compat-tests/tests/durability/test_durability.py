@@ -39,7 +39,7 @@ def test_ten_kills_with_an_idempotent_producer(new_broker, tmp_path):
         assert [number for _, number in records] == list(range(count)), describe(records, count)
         assert [offset for offset, _ in records] == list(range(count))
         places = {(offset, number) for p, offset, number in acknowledged if p == partition}
-        # If a crash loses a response, the repeated one has no offset. librdkafka then reports -1001.
+        # If a crash loses a response, the response to the retry has no offset. librdkafka then reports -1001.
         wrong = {place for place in places if place[0] >= 0} - set(records)
         assert not wrong, f"partition {partition}: acknowledged at other offsets than stored: {sorted(wrong)[:5]}"
 

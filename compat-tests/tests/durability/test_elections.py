@@ -1,6 +1,7 @@
-"""No available replica is known to have all records. The controller waits, or elects a leader.
+"""When no available replica is known to have all records, the controller either waits or elects a leader.
 
-Node 1 is the controller. Node 2 is the first leader."""
+Node 1 is the controller. Node 2 is the first leader.
+"""
 
 import shutil
 
@@ -53,7 +54,7 @@ def test_waits_when_absent_replica_acknowledged_alone(new_machines, replicas):
     "damage", ["removed active segment", pytest.param("removed directory", marks=pytest.mark.long)]
 )
 def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
-    """The damaged replica is the only member, so nothing proves that the absent one is complete."""
+    """The corrupt replica is the only ISR member, so nothing proves that the absent replica is complete."""
     machines, numbers = start(new_machines, 3)
     corrupted, lagging, absent = machines.brokers
     machines.terminate(lagging)
@@ -69,7 +70,7 @@ def test_waits_when_best_log_lacks_synced_records(new_machines, damage):
 
 
 def test_elects_a_follower_when_the_leader_lacks_its_start(new_machines):
-    """The leader has stopped last, so it is the only member."""
+    """The leader stopped last, so it is the only ISR member."""
     machines, numbers = start(new_machines, 2, timeout_ms=3_600_000)
     leader, follower = machines.brokers
     machines.terminate(follower)
@@ -102,7 +103,7 @@ def test_elects_the_log_that_keeps_most_when_none_is_whole(new_machines):
 @pytest.mark.long
 @pytest.mark.root("strace attaches to the broker")
 def test_stores_end_of_loss_when_the_disk_has_room_again(new_machines):
-    """With its old loss, the next start would treat the leader's log as broken."""
+    """If the old loss were still recorded, the next startup would treat the leader's log as incomplete."""
     machines, numbers = start(new_machines, 2, timeout_ms=3_600_000)
     corrupted, absent = machines.brokers
     machines.terminate(absent, corrupted)
@@ -129,7 +130,7 @@ def test_elects_when_only_replaced_records_precede_a_gap(new_machines):
     for _ in range(12):
         numbers.client.insist(PARTITION, *requests.produce(8, TOPIC, build_batch([b"-1".ljust(200)]), Acks=1))
     machines.kill(old)
-    # A power cut before the first checkpoint can leave such a log.
+    # A power failure before the first checkpoint can leave such a log.
     old.segments(TOPIC)[5].unlink()
     shutil.rmtree(old.data / STORE)
     machines.boot(last)
@@ -148,7 +149,9 @@ def test_elects_when_only_replaced_records_precede_a_gap(new_machines):
 def crash_and_leave_leader_away(machines, numbers) -> None:
     """Stops all brokers at the same moment, and starts the followers again.
 
-    The leader's connections stay open, as after a power cut. So it is fenced last, and no other broker leads first."""
+    The leader's connections stay open, as after a power failure, so it is fenced last and no other broker becomes the
+    leader first.
+    """
     leader, *followers = machines.brokers
     leader.pause()
     machines.kill(*followers)

@@ -22,7 +22,7 @@ def set_level(numbers: Numbers, level: int) -> None:
 
 
 def start(new_machines):
-    """Writes 12 records, and stops the follower, which is then eligible."""
+    """Writes 12 records, and stops the follower, which is then an eligible leader replica."""
     machines = new_machines("1+3")
     numbers = Numbers(machines, [2, 3], FIVE_PER_SEGMENT | {"min.insync.replicas": "2"})
     numbers.write(12)

@@ -18,14 +18,14 @@ FLUSH = {"log.flush.interval.messages": "1", "ottla.acks.all.fsync": "never"}
 
 
 def failing_syncs(broker, topic: str, error: str):
-    """Lets each sync of the topic's only segment fail with this error. Yields a file with the failed calls."""
+    """Makes each sync of the topic's only segment fail with this error. Yields a file with the failed calls."""
     [segment] = broker.directory.glob(f"*/{topic}-0/*.log")
     return failing_calls(broker, [segment], "fsync,fdatasync", error)
 
 
 @pytest.mark.parametrize("acks", [1, -1])
 def test_returns_storage_error_when_the_sync_fails(new_broker, tmp_path, acks):
-    # A broker ends if its last log directory fails, or the one with the metadata.
+    # A broker exits if its last log directory fails, or the one with the metadata.
     dirs = {"log.dirs": f"{tmp_path}/a,{tmp_path}/b", "metadata.log.dir": f"{tmp_path}/data"}
     broker = new_broker(FLUSH | dirs, tmp_path).start()
     topic = create_topic(broker.bootstrap, "synced")

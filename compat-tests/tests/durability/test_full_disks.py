@@ -65,7 +65,7 @@ class Operator:
 
 
 def fill_with_other_file(log_dir: Path, leave: int) -> None:
-    """Takes the space that only root may use, too. Then frees up to `leave` bytes."""
+    """Fills the disk, including the space that is reserved for root. Then frees up to `leave` bytes."""
     with (log_dir / "other.bin").open("wb", buffering=0) as other:
         with pytest.raises(OSError, match="No space"):
             while True:
@@ -134,7 +134,7 @@ def return_to_full_disk(machines: WatchedMachines) -> tuple:
         client.create("changed", [[first.number]], {})
         voters.change_much(first, "changed")
     add_3_mb_of_metadata(client, first.number)
-    # The reserve counts as free space during a start.
+    # The broker's reserve file counts as free space during startup.
     for reserve in last.data.glob("*/reserve"):
         reserve.unlink()
     fill_with_other_file(last.data, leave=2_000_000)

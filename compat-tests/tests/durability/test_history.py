@@ -1,4 +1,5 @@
-"""Aborted transactions cost no memory and no writes as they pile up. Readers still learn of each one that they need."""
+"""Memory use and disk writes do not grow as aborted transactions accumulate, and readers still learn of each one that
+they need."""
 
 import functools
 import random
@@ -20,7 +21,7 @@ from harness.wire.connection import Connection
 from harness.wire.offsets import EARLIEST, LATEST, offset
 from harness.wire.raw import batches, build_batch
 
-pytestmark = pytest.mark.only("ottla", reason="the tests are about Ottla's store")
+pytestmark = pytest.mark.only("ottla", reason="the tests are about Ottla's RocksDB store")
 
 TOPIC, MB = "history", 1_000_000
 RECORD, ABORT, COMMIT = "record", "abort", "commit"

@@ -1,4 +1,4 @@
-"""A disk that does not answer stops only its own replicas. They return by themselves. Nodes have two worker threads."""
+"""A hung disk stops only its own replicas, which later recover by themselves. Nodes have two worker threads."""
 
 import time
 from collections import defaultdict
@@ -27,7 +27,7 @@ pytestmark = [
 
 HANG_TIMEOUT, SESSION = "ottla.log.dir.hang.timeout.ms", "broker.session.timeout.ms"
 SHORT = {HANG_TIMEOUT: "2000", SESSION: "4000"}
-#: The default times. They replace the short ones of `Machines`.
+#: The default timeouts, which replace the short ones of `Machines`.
 DEFAULT = {
     SESSION: "9000",
     "broker.heartbeat.interval.ms": "2000",
@@ -61,7 +61,7 @@ class Scene:
         self.create("doomed", [self.leads])
         self.create("lonely", [[victim.number]])
         if victim in machines.second_disks:
-            # A write to this topic fails if the victim drops out of the in-sync replicas.
+            # A write to this topic fails if the victim drops out of the ISR.
             self.create("good", [self.leads, self.follows], {"min.insync.replicas": "3"})
             for topic, indexes in {"hung": [0, 1, 2, 3], "doomed": [0], "lonely": [0], OFFSETS: [0]}.items():
                 log_dirs.move(victim, topic, indexes, self.disk.place)
@@ -72,7 +72,7 @@ class Scene:
                 self.write(partition)
         for group in (HUNG_GROUP, GOOD_GROUP):
             self.client.insist((GROUP, group), *requests.offset_commit(7, group, "hung", 1))
-        # The victim cannot ask for producer ids when its metadata hangs.
+        # The victim cannot request producer ids when its metadata hangs.
         self._ids = [self.client.insist((), "InitProducerId", 1, {"TransactionalId": None}) for _ in range(8)]
 
     def create(self, topic: str, replicas: list[list[int]], config: dict[str, str] | None = None) -> None:
@@ -84,7 +84,7 @@ class Scene:
         return Request("Produce", 8, produce_body({partition: build_batch(self.values[partition][-1:], **producer)}))
 
     def write(self, partition: Partition) -> None:
-        """Writes to the partition's leader with acks=all, and repeats that after errors."""
+        """Writes to the partition's leader with acks=all, and retries after errors."""
         self.client.insist(partition, *self._request(partition))
 
     def states(self) -> dict[Partition, tuple[int, int, set[int]]]:
@@ -135,14 +135,14 @@ class Scene:
         print(f"The leaders have moved after {time.monotonic() - began:.1f} s.")
 
     def assert_reported(self) -> None:
-        """The log, the pages and the metric must show the hung dir, and no other one."""
+        """The log, the HTTP pages and the metric must show the hung directory, and no other one."""
         machines, victim = self.machines, self.victim
         machines.until("a line about the hung dir", lambda: f"Log dir {self.disk.place}{HANGS}" in victim.log)
         assert (machines.status(victim, "/health/live"), machines.status(victim, "/health/ready")) == (200, 503)
         assert machines.flagged(victim, "ottla_log_dir_hung") == {self.disk.place}
 
     def assert_recovered(self) -> None:
-        """All replicas must be in sync and have each value once. No node may have ended."""
+        """All replicas must be in sync and have each value once. No node may have exited."""
         machines, victim = self.machines, self.victim
         for *_, connection in self.stuck:
             with connection:
@@ -202,7 +202,7 @@ def test_serves_good_dir_when_hang_is_not_noticed_yet(new_watched):
     scene = two_dirs(new_watched, DEFAULT | {HANG_TIMEOUT: "3600000"})
     with scene.disk.frozen():
         scene.send_to_hung_disk()
-        # The periodic jobs meet the hung disk in this time, too.
+        # The periodic jobs also access the hung disk during this time.
         scene.machines.watch(scene.use_good_dir, seconds=2)
         assert scene.machines.flagged(scene.victim, "ottla_log_dir_hung") == set()
     scene.repeat_stuck_requests()
@@ -227,7 +227,7 @@ def test_cleans_good_dir_when_cleaning_meets_a_hung_dir(new_watched):
             log_dirs.move(node, topic, [0], place)
             for _ in range(5):
                 client.produce((topic, 0), build_batch([bytes(600)], key=b"same"))
-    # Time alone makes the work due, because a change of settings would wait for the watchdog.
+    # The work becomes due only as time passes, because a configuration change would wait for the watchdog.
     for prefix, delay in (("hung", "3000"), ("good", "8000")):
         view.configure(node, view.TOPIC_CONFIGS, f"{prefix}-old", {"retention.ms": delay})
         view.configure(
@@ -241,7 +241,7 @@ def test_cleans_good_dir_when_cleaning_meets_a_hung_dir(new_watched):
 @pytest.mark.long
 @pytest.mark.parametrize("hung", ["metadata", "replicas"])
 def test_answers_forwarded_change_while_the_disk_hangs(new_watched, hung):
-    """The broker cannot store the change, or cannot create all of its logs. So it must give up its wait."""
+    """The broker cannot store the change, or cannot create all of its logs, so it must stop waiting for that."""
     machines = new_watched("1+2", overrides=DEFAULT, two_dirs=(2,))
     victim, other = machines.brokers
     Client(machines).create("hung", [[victim.number]] * 2)
@@ -275,7 +275,7 @@ def test_applies_metadata_when_a_move_meets_a_hung_dir(new_watched):
     ],
 )
 def test_moves_leaders_when_the_only_dir_hangs(new_watched, is_active, disk, times):
-    """The dir also has the node's metadata log."""
+    """The directory also holds the node's metadata log."""
     machines = new_watched("3", overrides=times, disk=disk)
     active = machines.until("an active controller", lambda: view.active_controller(machines))
     scene = Scene(machines, machines.nodes[active if is_active else active % 3 + 1])
@@ -313,7 +313,7 @@ def test_fails_no_write_when_a_single_node_hangs(new_watched, disk, acks):
             assert error_in(client.ask(node, *requests.fetch(11, "hung"))) == KAFKA_STORAGE_ERROR
             machines.watch(seconds=1)
         assert [error_in(connection.response()) for connection in (stuck, late)] == [0, 0]
-        # The response to a later request shows that the write has ended.
+        # The response to a later request shows that the write has completed.
         careless.ask("ApiVersions", 0, {})
     end = client.produce(partition, build_batch([b"after"])) + 1
     values = [record.value for record in checks.read_to(machines, client, partition, end).records]
@@ -336,7 +336,7 @@ def test_moves_no_leader_when_all_disks_pause(new_watched, layout):
             for partition, connection in zip(HUNG, stuck):
                 connection.send(Request("Produce", 8, produce_body({partition: build_batch([b"stuck"])})))
             machines.until("lines about the hung dirs", lambda: all(HANGS in node.log for node in brokers))
-            # The leaders would leave a single hung disk in this time.
+            # If only one disk hung, leadership would move away from it within this time.
             machines.watch(seconds=6)
         assert [error_in(connection.response()) for connection in stuck] == [0] * 3
     machines.until("lines about the return", lambda: all(ANSWERS in node.log for node in brokers))

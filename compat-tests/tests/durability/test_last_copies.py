@@ -45,7 +45,7 @@ def test_keeps_copy_until_remaining_replica_has_synced(new_machines, way):
 @LONG
 @pytest.mark.root("mounts file systems on loop devices")
 def test_leader_has_synced_when_a_new_replica_ends_a_move(new_machines):
-    """A new replica may return to the in-sync set without a sync, so its join is no evidence."""
+    """A new replica may join the ISR without a sync, so its joining does not prove that the records are durable."""
     machines = new_machines("1+3", "xfs", overrides={"min.insync.replicas": "1"})
     leader, removed, _ = machines.brokers
     numbers = Numbers(machines, [2, 3])
@@ -65,7 +65,7 @@ def test_copy_is_synced_when_a_log_has_changed_its_dir(new_watched):
     numbers.write(12)
     numbers.delete_before(2)
     log_dirs.move(node, TOPIC, [0], node.data)
-    # Only the first dir loses its unsynced pages, so the old log stays deleted.
+    # Only the first directory loses its unsynced pages, so the old log stays deleted.
     machines.cut_power(node)
     machines.boot()
     assert numbers.read() == list(range(2, 12))

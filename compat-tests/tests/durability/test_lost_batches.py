@@ -1,4 +1,4 @@
-"""A leader does not acknowledge the retry of a batch that the partition lacks."""
+"""A leader does not acknowledge a retried batch as a duplicate if the partition has lost the original."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from harness.nodes import view
 from harness.wire import requests
 from harness.wire.raw import build_batch
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka trusts its state of producers, whatever the log has")
+pytestmark = pytest.mark.only("ottla", reason="Kafka trusts its producer state, whatever the log contains")
 
 OUT_OF_ORDER_SEQUENCE_NUMBER, KAFKA_STORAGE_ERROR = 45, 56
 
@@ -92,7 +92,8 @@ def test_knows_duplicate_when_it_was_stored_and_deleted(new_machines):
 
 
 def test_repeats_log_start_when_a_follower_has_diverged(new_machines):
-    """Plays Kafka's follower, which ignores the first log start. With its old one, it could not get in sync."""
+    """Acts as a Kafka follower, which ignores the log start offset of the first response and could not catch up with
+    its old one."""
     machines = new_machines("1+2")
     (leader, follower), numbers = machines.brokers, Numbers(machines, [2, 3], {"min.insync.replicas": "1"})
     numbers.write(3)

@@ -1,6 +1,7 @@
-"""A broker starts without some of its segments. It copies them, or it waits for the operator (docs/adr/0081).
+"""A broker starts without some of its segments. It replicates them again, or waits for the operator (docs/adr/0081).
 
-Each topic is one case, so that the cases share their nodes."""
+Each topic is one case, so that the cases share their nodes.
+"""
 
 import re
 import shutil
@@ -54,7 +55,7 @@ def remove(node, topic: str, index: int) -> tuple[Path, bytes]:
 
 
 def run(node, command: str) -> None:
-    """Runs a command as a log line gives it."""
+    """Runs a command that a log line suggests."""
     arguments = command.replace("HOST:PORT", node.bootstrap).split()[1:]
     done = subprocess.run([*node.binary, *arguments], capture_output=True, text=True, timeout=settings.PATIENCE)
     assert done.returncode == 0, done.stdout + done.stderr

@@ -17,7 +17,7 @@ from harness.topics import reassign
 from harness.wire import markers
 from harness.wire.raw import build_batch
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka notices neither lost files nor damage")
+pytestmark = pytest.mark.only("ottla", reason="Kafka notices neither lost files nor corruption")
 
 SETTINGS = bit_rot.COLD | bit_rot.NO_SCRUB | markers.UNVERIFIED | {"min.insync.replicas": "1"}
 STORE, PARTITION = "__cluster_metadata-2147483647", ("t", 0)
@@ -43,7 +43,7 @@ def write(machines, replicas: list[int], segments=SEGMENTS) -> Client:
 
 
 def give_up(machines, node) -> None:
-    """Ends the wait of the partition, and waits until its salvaged log is served."""
+    """Lets the waiting partition continue without its lost records, and waits until its salvaged log is served."""
     consent.elect_uncleanly(node, "t")
     Client(machines).list_offset(PARTITION, LATEST)
 
@@ -140,7 +140,7 @@ def test_keeps_outcomes_when_a_commit_marker_is_removed(tmp_path):
 @pytest.mark.long
 @pytest.mark.root("strace kills the tool")
 def test_keeps_outcomes_when_a_salvage_is_killed(tmp_path):
-    """The transaction of `c` outlasts both gaps. The second gap is not filled yet at the kill."""
+    """The transaction of `c` spans both gaps. The second gap is not filled yet when the broker is killed."""
     with bit_rot.CorruptibleMachines(tmp_path, "1", SETTINGS) as machines:
         client = write(machines, [1], ["a0 c0", "a- d0 d+", "b0", "b+", "a1 a+"])
         machines.terminate(node := machines.nodes[1])
@@ -212,7 +212,7 @@ def test_writes_no_marker_when_compaction_left_the_gaps(tmp_path, holder):
 
 
 def vouch_for_gaps(machines, node) -> None:
-    """Checks that the log stays closed. Then declares that compaction has left its gaps, as the manual says."""
+    """Checks that the log stays closed. Then declares that its gaps come from compaction, as the manual describes."""
     files = {file: file.read_bytes() for file in node.segments("t")}
     machines.boot()
     machines.until_logged(node, "t-0 has lost records", "stays closed")
@@ -260,7 +260,7 @@ def test_keeps_the_log_when_a_file_returns_after_compaction(tmp_path):
         file.unlink()
         machines.boot()
         give_up(machines, node)
-        # This joins the empty batch to the segment before the gap.
+        # This merges the empty batch into the segment before the gap.
         compact(machines, node)
         machines.terminate(node)
         file.write_bytes(backup)

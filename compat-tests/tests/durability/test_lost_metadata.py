@@ -1,4 +1,4 @@
-"""A controller that has lost metadata returns by itself, and no acknowledged change is lost. This needs no root."""
+"""A controller that has lost metadata rejoins by itself, and no acknowledged change is lost. This needs no root."""
 
 from itertools import product
 
@@ -10,7 +10,7 @@ from harness.disks.logs import VOTER_CORRUPTIONS, flip_bit
 from harness.nodes import voters
 from harness.nodes.broker import STARTED
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka needs an operator after these faults")
+pytestmark = pytest.mark.only("ottla", reason="Kafka needs an operator after these failures")
 
 
 @pytest.mark.parametrize("quorum, damage", [*product(["static", "dynamic"], VOTER_CORRUPTIONS), ("dynamic", "new id")])

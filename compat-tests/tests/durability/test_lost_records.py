@@ -1,4 +1,5 @@
-"""A replica that has lost records gets them again, and never makes the others lose theirs. No test here needs root."""
+"""A replica that has lost records replicates them again, and never causes the other replicas to lose theirs.
+No test here needs root."""
 
 import pytest
 
@@ -8,7 +9,7 @@ from harness.disks.numbers import FIVE_PER_SEGMENT, TOPIC, Numbers
 from harness.nodes import view
 from harness.ports import free_port
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka lets a damaged replica lead, and has no recovery election")
+pytestmark = pytest.mark.only("ottla", reason="Kafka lets a corrupt replica lead, and has no recovery election")
 
 
 def metric(port: int, name: str) -> float | None:
@@ -21,7 +22,7 @@ def replicas_with_lost_records(port: int) -> float | None:
 
 @pytest.mark.parametrize("damage", CORRUPTIONS)
 def test_keeps_records_when_last_leader_was_corrupt(new_machines, damage):
-    """The damaged broker stops last and starts first. The controller is a node of its own."""
+    """The broker with the corrupt log stops last and starts first. The controller is a separate node."""
     machines = new_machines("1+3")
     corrupted, numbers = machines.nodes[2], Numbers(machines, [2, 3, 4], FIVE_PER_SEGMENT)
     numbers.write(28)

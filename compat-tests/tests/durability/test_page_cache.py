@@ -36,7 +36,7 @@ pytestmark = pytest.mark.root("mounts file systems on loop devices")
 
 @pytest.fixture
 def new_node(new_broker, slow_disk):
-    """Creates a broker on its own disk, without a start."""
+    """Creates a broker on its own disk, but does not start it."""
 
     def make(overrides: dict[str, str] | None = None) -> tuple[Broker, SlowDisk]:
         own = {"ottla.http.address": f"127.0.0.1:{free_port()}", "log.cleaner.backoff.ms": "100"}
@@ -67,7 +67,8 @@ def make_cold(broker: Broker, disk: SlowDisk, changes: dict[str, str] | None = N
 
 
 class Consumer:
-    """Reads partitions with the sizes of the Java client. As there, a partition with records moves to the end."""
+    """Reads partitions with the fetch sizes of the Java client.
+    As in that client, a partition that returned records moves to the end of the list."""
 
     def __init__(self, connection: Connection, partitions: range):
         self.connection = connection
@@ -120,7 +121,7 @@ def producing(broker: Broker) -> Iterator[None]:
                 assert raw.produce_v8(connection, "current", batch)[0] == 0
 
         connection.ask(*requests.create_topic(7, "current", [[1]]))
-        # The broker averages the syncs, and the first ones of a new log can be much slower than the rest.
+        # The broker averages the sync latency, and the first ones of a new log can be much slower than the rest.
         for _ in range(60):
             until("a write", lambda: raw.produce_v8(connection, "current", batch)[0] == 0)
         producer = pool.submit(produce)
@@ -230,7 +231,7 @@ def test_reads_a_backlog_once_when_the_container_is_small(new_node, memory_limit
     assert limit.kills == 0
 
 
-@pytest.mark.only("ottla", reason="Kafka's reads do not yield")
+@pytest.mark.only("ottla", reason="Kafka does not throttle reads in favor of producers")
 def test_delays_a_backlog_only_when_producers_wait(new_node):
     broker, disk = new_node()
     broker.start()
@@ -251,12 +252,12 @@ def test_delays_a_backlog_only_when_producers_wait(new_node):
             assert time.monotonic() - began >= metric(broker, THROTTLED_SECONDS) - throttled_before
         return metric(broker, THROTTLED_SECONDS) > 0
 
-    # A partition takes 0.4 seconds. If the machine stalls the producer for as long, no sync is delayed.
+    # Reading a partition takes 0.4 seconds. If the machine stalls the producer for that long, no sync is delayed.
     with producing(broker), Connection(broker) as connection:
         assert any(is_throttled(Consumer(connection, range(index, index + 1))) for index in range(1, partitions))
 
 
-@pytest.mark.only("ottla", reason="Kafka's cleaner does not yield")
+@pytest.mark.only("ottla", reason="Kafka's cleaner does not yield to producers")
 def test_cleaner_is_throttled_but_finishes_when_producers_wait(new_node):
     broker, disk = new_node()
     broker.start()

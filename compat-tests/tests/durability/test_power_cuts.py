@@ -1,4 +1,4 @@
-"""Acknowledged records survive power cuts and failed syncs on real file systems."""
+"""Acknowledged records survive power failures and failed syncs on real file systems."""
 
 import pytest
 
@@ -54,13 +54,14 @@ def test_keeps_records_when_restarted_after_failed_sync(new_machines, file_syste
 
 
 def test_ends_when_sync_fails_while_controller_waits(new_machines):
-    """A heartbeat to the node's own controller has no answer meanwhile."""
+    """Meanwhile, a heartbeat to the node's own controller gets no response."""
     machines = new_machines("1", "xfs")
     node, numbers = machines.nodes[1], Numbers(machines, [1])
     machines.disks[node].sync()
     machines.disks[node].refuse_writes()
     machines.expect_end(node)
-    # This change is larger than the blocks that the store has reserved. So it waits before the metadata log syncs.
+    # This change is larger than the blocks that the RocksDB store has reserved, so it waits before the metadata log
+    # syncs.
     rate = [{"Key": "producer_byte_rate", "Value": 1e9}]
     users = ([{"EntityType": "user", "EntityName": f"{number:030000}"}] for number in range(200))
     connection = Connection(node)
@@ -133,7 +134,8 @@ def test_most_complete_log_leads_when_all_lose_power(new_machines, late):
 def test_keeps_old_record_when_later_leader_committed_it(new_machines):
     """This is figure 8 of the Raft paper. A replaced leader has a record of a newer epoch at the same offset.
 
-    Paused brokers lose their places in the in-sync set, but stay eligible."""
+    Paused brokers drop out of the ISR, but remain eligible leader replicas.
+    """
     machines = new_machines("1+3", "xfs", overrides={"broker.session.timeout.ms": "6000"})
     (first, replaced, third), numbers = machines.brokers, Numbers(machines, [2, 3, 4])
 
@@ -179,7 +181,7 @@ def test_keeps_acks_1_records_when_synced_in_background(new_machines):
         file = node.data / "recovery-point-offset-checkpoint"
         return file.exists() and {"rolled 0 6", "large 0 6"} <= set(file.read_text().splitlines())
 
-    # Linux writes pages when they are 30 seconds old. The first sync comes 30 seconds after the start.
+    # Linux writes pages when they are 30 seconds old. The first sync comes 30 seconds after startup.
     machines.watch(seconds=15)
     control = node.data / "control"
     control.write_text("unsynced")

@@ -1,4 +1,4 @@
-"""With `ottla.acks.all.fsync=always`, a repeated batch is as safe as a new one."""
+"""With `ottla.acks.all.fsync=always`, a retried batch is as durable as a new one."""
 
 import pytest
 

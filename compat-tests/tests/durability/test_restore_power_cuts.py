@@ -1,4 +1,4 @@
-"""Power cuts during `ottla storage restore`, and directly after it."""
+"""Power failures during `ottla storage restore`, and directly after it."""
 
 import shutil
 import subprocess
@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 
-#: The number of cuts, which are spread over the duration of a restore.
+#: The number of power failures, which are spread over the duration of a restore.
 CUTS = 20
 
 
@@ -38,7 +38,7 @@ def test_restores_all_records_when_power_is_cut(new_machines, tmp_path, file_sys
     command = [*node.binary, "storage", "restore", "-c", str(node.config)]
 
     def restore_and_cut(seconds: float) -> float:
-        """Cuts the power after that time, or after the end of the command. Returns the time of the cut."""
+        """Cuts the power after that time, or after the command has finished. Returns the time of the power failure."""
         for entry in node.data.iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
         disk.sync()

@@ -1,4 +1,4 @@
-"""Replicas agree about the gap of a salvaged log, and give up no healthy copy (docs/adr/0081, docs/adr/0062)."""
+"""Replicas agree about the gap of a salvaged log, and never discard an intact copy (docs/adr/0081, docs/adr/0062)."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from harness.disks.numbers import FIVE_PER_SEGMENT, PARTITION, TOPIC, Numbers
 from harness.nodes import view
 from harness.topics import reassign
 
-pytestmark = [pytest.mark.long, pytest.mark.only("ottla", reason="Kafka notices neither lost files nor damage")]
+pytestmark = [pytest.mark.long, pytest.mark.only("ottla", reason="Kafka notices neither lost files nor corruption")]
 
 SETTINGS = bit_rot.COLD | bit_rot.NO_SCRUB | {"min.insync.replicas": "1"}
 ALL, GAP = list(range(28)), [7, 8, 9]
@@ -26,7 +26,7 @@ def filled(machines, replicas: list[int]) -> Numbers:
 
 
 def make_gap(node) -> None:
-    """The gap begins inside a segment, which a follower then cuts in place."""
+    """The gap begins inside a segment, which a follower then truncates in place."""
     file, position, _ = bit_rot.spots(*node.segments(TOPIC))[GAP[0]]
     file.write_bytes(file.read_bytes()[:position])
 

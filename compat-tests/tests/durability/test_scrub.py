@@ -1,4 +1,4 @@
-"""The scrub keeps to its rate, continues after a restart, and reports its progress."""
+"""The scrub respects its rate limit, continues after a restart, and reports its progress."""
 
 import time
 
@@ -51,7 +51,7 @@ def test_scrub_is_no_faster_than_its_rate(machines, sizes):
         nonlocal began
         asked, scrubbed = time.monotonic(), metric(SCRUBBED)
         began = began if scrubbed else asked
-        # The pause follows its step. A second segment allows for a first step that was under way at `began`.
+        # The scrub pauses after each step. The second segment allows for a step that was in progress at `began`.
         assert scrubbed <= rate * (time.monotonic() - began) + 2 * segment
         return scrubbed == sum(sizes)
 

@@ -1,4 +1,4 @@
-"""Outcomes of a share group never outlive their records."""
+"""The stored acknowledgements of a share group never outlive the records that they refer to."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from harness.wire.raw import build_batch
 from harness.wire.share import ShareGroup, ack, delivered
 
 pytestmark = [
-    pytest.mark.only("ottla", reason="Kafka syncs neither records nor outcomes"),
+    pytest.mark.only("ottla", reason="Kafka syncs neither records nor acknowledgements"),
     pytest.mark.root("mounts file systems on loop devices"),
 ]
 

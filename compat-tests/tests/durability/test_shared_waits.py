@@ -1,7 +1,7 @@
 """Many partitions share their waits for a slow disk (docs/adr/0051).
 
-A sync of ext4 waits for a commit of the journal, and the commits follow each other. So their number is the number of
-waits. Partitions that are synced one after the other need at least one commit each.
+On ext4, a sync waits for a journal commit, and commits run one after the other, so the number of commits equals the
+number of waits. Partitions that are synced sequentially need at least one commit each.
 """
 
 import os

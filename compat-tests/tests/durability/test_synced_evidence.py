@@ -1,4 +1,4 @@
-"""A fact is synced before a broker deletes records because of it (docs/deletions.md)."""
+"""A metadata record is synced before a broker deletes records because of it (docs/deletions.md)."""
 
 import shutil
 
@@ -28,7 +28,8 @@ def test_every_disk_knows_copies_when_segments_are_gone(new_machines, nodes, fsy
     tiering.configure(leader, topic, {"remote.storage.enable": "true"})
     machines.until("the offload", lambda: all(len(node.segments(topic)) == 1 for node in machines.brokers))
     machines.cut_power(*machines.brokers)
-    # Each of the three copies has two records. A read alone proves little, because leaders repair the catalog.
+    # Each of the three uploads writes two metadata records. A read alone proves little, because leaders repair the
+    # catalog.
     for node in machines.brokers:
         assert len(logs.surviving(node.segments(METADATA_TOPIC))) >= 6, node
     machines.boot()

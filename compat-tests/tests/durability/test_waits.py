@@ -90,7 +90,7 @@ def test_serves_readers_when_an_append_hangs(new_watched):
     with Connection(node) as consumer, Connection(node) as producer, Connection(node) as reader:
         consumer.send(requests.fetch(11, "good", MaxWaitMs=3_600_000))
         with disk.frozen():
-            # The first append wakes the consumer, and the second one keeps the worker.
+            # The first append wakes the consumer, and the second one blocks the worker.
             producer.send(Request("Produce", 8, {"Acks": 1, "TimeoutMs": 30_000, "TopicData": both}))
             assert fetched(consumer.response(), "good") == 1
             machines.until("the append to hang", lambda: is_frozen(node))

@@ -1,4 +1,4 @@
-"""Steps of the wall clock. libfaketime moves it for one broker, and leaves the monotonic clock alone."""
+"""Jumps of the wall clock. libfaketime shifts it for one broker, and leaves the monotonic clock alone."""
 
 import time
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The topics of dead letters (KIP-1191): their size limit, and settings that refuse a dead letter."""
+"""Dead letter topics (KIP-1191): their size limit, and settings that make them reject a dead letter."""
 
 import pytest
 
@@ -38,7 +38,7 @@ def test_omits_parts_when_letter_exceeds_the_topic(broker, topic, unique):
     ]
 
 
-@pytest.mark.only("ottla", reason="Kafka finishes a record whose dead letter is refused")
+@pytest.mark.only("ottla", reason="Kafka archives a record even if its dead letter is rejected")
 @pytest.mark.parametrize(
     ("key", "wrong", "right"),
     [("cleanup.policy", "compact", "delete"), ("errors.deadletterqueue.group.enable", "false", "true")],

@@ -29,12 +29,12 @@ SECRETS = {
     "KAFKA_SSL_TRUSTSTORE_PASSWORD": "secret",
 }
 
-#: Kafka's image drops its own defaults if any variable is set. In a cluster of one node, share groups then fail.
-#: Ottla's image keeps the defaults that fit the variables.
+#: Kafka's image drops its own defaults if any variable is set, which makes share groups fail in a single-node cluster.
+#: Ottla's image keeps the defaults that are compatible with the variables.
 KEPT = {"share.coordinator.state.topic.replication.factor": "1", "share.coordinator.state.topic.min.isr": "1"}
 
 
-#: The login file that `KAFKA_OPTS` names in the compose file with SASL.
+#: The JAAS file that `KAFKA_OPTS` names in the compose file with SASL.
 LOGIN = """KafkaServer {
     org.apache.kafka.common.security.plain.PlainLoginModule required
     username="admin" password="admin-secret" user_admin="admin-secret";
@@ -64,7 +64,7 @@ class Image:
             shutil.copy(script, copy)
             copy.write_text(self.moved(script.read_text()))
         (root / "etc/kafka/kafka.properties").symlink_to("docker/kafka.properties")
-        # The scripts end with the start of the broker. Here, it prints its configuration instead.
+        # The scripts end by starting the broker, which here only prints its configuration.
         ottla = root / "bin/ottla"
         ottla.write_text(f'#!/bin/sh\nexec {settings.OTTLA_BIN} --print-config "$@"\n')
         ottla.chmod(0o755)

@@ -129,7 +129,7 @@ def test_keeps_records_in_the_mounted_volume(container, volume, variables, place
 
 
 def unnamed(volume, place: str, name: str) -> dict[str, Path]:
-    """Returns the volume that the engine adds to a container with a volume at `place`."""
+    """Returns the anonymous volume that the engine adds to a container that has a volume at `place`."""
     return {} if place == "/var/lib/kafka/data" else {"/var/lib/kafka/data": volume(f"{name}/{UNNAMED}")}
 
 

@@ -41,8 +41,8 @@ def test_streams_group_counts_once_when_all_are_killed(new_broker, tmp_path):
     words.feed(2000)
     with words.instance("group.protocol=streams"):
         words.until_counted(200)
-    # A starting Kafka drops the abort markers of a transaction that times out before its partitions have leaders. The
-    # next commit then includes the aborted records. So this timeout is longer than a start.
+    # During startup, Kafka drops the abort markers of a transaction that times out before its partitions have leaders,
+    # and the next commit then includes the aborted records. This timeout is therefore longer than a startup.
     with words.instance("group.protocol=streams", "transaction.timeout.ms=120000"):
         words.until_counted(2000)
         words.feed(2000)

@@ -54,7 +54,7 @@ def test_refuses_late_request_of_previous_transaction(relayed, java, key, error)
 
 @pytest.mark.parametrize("version", [0, 1])
 def test_older_transaction_versions(new_broker, java, version):
-    """With them, the client adds the partitions itself, and keeps its epoch after a transaction."""
+    """With these versions, the client adds the partitions itself, and keeps its epoch after a transaction."""
     broker = new_broker()
     broker.format_options = lambda: ["--feature", f"transaction.version={version}"]
     broker.start()

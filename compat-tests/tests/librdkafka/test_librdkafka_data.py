@@ -132,7 +132,7 @@ def test_log_append_time(broker, topic, codec):
 def test_offsets_for_times_is_exact_inside_a_batch(broker, topic, codec):
     name = topic()
     start = 1_650_000_000_000
-    # All records are in one batch, with a hole between the timestamps and one step backwards.
+    # All records are in one batch, with a gap between the timestamps and one step backwards.
     times = [start, start + 10, start + 20, start + 15, start + 40]
     produce(
         broker.bootstrap, name, [{"value": "x", "timestamp": t} for t in times], linger_ms=300, compression_type=codec

@@ -52,8 +52,8 @@ def test_librdkafka_writes_a_batch_twice_after_a_gap(relayed):
 
 @pytest.mark.long
 def test_repeats_at_most_64_requests_after_an_election(new_cluster):
-    """The default producer is not idempotent. It repeats each request that the old leader has stored, but not answered.
-    Ottla stores up to 64 such requests, and Kafka one."""
+    """The default producer is not idempotent, so it resends each request that the old leader stored but did not respond
+    to. Ottla stores up to 64 such requests, and Kafka one."""
     cluster = new_cluster("1+3").start()
     leader, successor, slow = cluster.brokers
     writes.create(cluster, "t", [[node.number for node in cluster.brokers]])

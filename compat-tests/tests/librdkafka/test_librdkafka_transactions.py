@@ -106,7 +106,7 @@ def test_offsets_count_when_the_transaction_commits(broker, topic, unique):
         places = [TopicPartition(name, 0, 5), TopicPartition(name, 1, 6)]
         client.send_offsets_to_transaction(places, reader.consumer_group_metadata(), settings.PATIENCE)
         with pytest.raises(KafkaException):
-            # The offsets are not stable, so the client asks again until the timeout.
+            # The offsets are not stable, so the client retries until the timeout.
             reader.committed(places, timeout=0.5)
         outcome(settings.PATIENCE)
         assert offsets() == expected
@@ -219,7 +219,7 @@ def test_transactions_survive_a_killed_broker(new_broker):
         ended.begin_transaction()
         send(ended, name, outcome, outcome, outcome)
         getattr(ended, f"{outcome}_transaction")(settings.PATIENCE)
-    # A starting Kafka 4.4.0 can forget markers that are still due (KAFKA-20734).
+    # During startup, Kafka 4.4.0 can forget markers that it has yet to write (KAFKA-20734).
     until("the markers", lambda: transactions(broker)["ended"] == "CompleteCommit")
     broker.kill()
     broker.start()
@@ -231,7 +231,8 @@ def test_transactions_survive_a_killed_broker(new_broker):
 
 @pytest.mark.parametrize("others, stable", [(0, 4), (2, 3)])
 def test_start_forgets_transaction_of_an_empty_log(new_broker, others, stable):
-    """DeleteRecords removes the records of an open transaction. If no others follow them, the next start forgets it."""
+    """DeleteRecords removes the records of an open transaction.
+    If no others follow them, the next startup forgets it."""
     broker = new_broker().start()
     name = create_topic(broker.bootstrap, "t")
     client = transactional(broker.bootstrap, "open")

@@ -14,7 +14,7 @@ from harness.wire.connection import Connection
 from harness.wire.raw import build_batch, produce_v8
 
 PREFIX = "kafka_server_group_coordinator_metrics"
-#: Members stay without heartbeats, and assignments do not wait.
+#: Members remain in their groups without sending heartbeats, and assignments are not delayed.
 PROPERTIES = {"offsets.topic.num.partitions": "1", "group.streams.initial.rebalance.delay.ms": "0"} | {
     f"group.{kind}.{key}": value
     for kind in ("consumer", "streams")
@@ -53,7 +53,7 @@ def monitored(tmp_path_factory, java):
                 offsets = [{"Name": topic, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 2}]}]
                 body = {"GroupId": group, "MemberId": "a", "GenerationIdOrMemberEpoch": epoch, "Topics": offsets}
                 assert connection.ask("OffsetCommit", 9, body)["Topics"][0]["Partitions"][0]["ErrorCode"] == 0
-            # The first member never gives up a partition.
+            # The first member never revokes a partition.
             for member in "ab":
                 join(connection, "consumer-stuck", member, topic)
             join(connection, "streams-stuck", "a", "missing")
@@ -73,7 +73,7 @@ def test_counts_groups_by_protocol_and_state(monitored):
         return found if found.get(("group_count", "streams")) == 2 else None
 
     until("the numbers of groups", counts, patience=120)
-    # Kafka's metrics are read one by one, so the first result can have some from before its count.
+    # Kafka's metrics are read one by one, so the first result can contain values from before Kafka counted its groups.
     assert counts() == {
         ("group_count", "consumer"): 2,
         ("group_count", "streams"): 2,
@@ -110,7 +110,8 @@ def test_shows_lag_members_and_state_of_each_group(monitored):
 
 @pytest.mark.only("ottla", reason="Kafka has no metrics of single groups")
 def test_counts_no_lag_when_unread_records_are_deleted(new_broker):
-    """kafka_exporter counts them, and so do the metrics with its names. The log names the port."""
+    """kafka_exporter counts deleted records as lag, and so do the metrics that use its names.
+    The port comes from the log."""
     broker = new_broker(PROPERTIES | {"ottla.http.address": "127.0.0.1:0"}).start()
     write(broker, create(broker, "orders"), [{"value": "x"}] * 10)
     commit(broker, "readers", "orders", {0: 1})

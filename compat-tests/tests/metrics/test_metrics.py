@@ -33,7 +33,7 @@ NOT_OF_KAFKA = ("kafka_topic_", "kafka_consumergroup_", "kafka_broker", "kafka_s
 @pytest.fixture(scope="module")
 def monitored(tmp_path_factory, java):
     broker = Broker(tmp_path_factory.mktemp("monitored"))
-    # The dashboards also ask for the metrics of tiered storage. Kafka ignores the key.
+    # The dashboards also query the metrics of tiered storage. Kafka ignores the setting.
     broker.properties["ottla.remote.storage.url"] = tmp_path_factory.mktemp("bucket").as_uri()
     yield Monitored(broker, java)
     broker.kill()
@@ -50,7 +50,7 @@ def balanced(tmp_path):
 
 
 def add_mirror(source: Broker, destination: Broker) -> None:
-    """Copies two topics, and switches one. Each of the two states has its own metrics."""
+    """Mirrors two topics, and cuts one of them over, because each of the two states has its own metrics."""
     topics = [mirroring.filled(source, name) for name in ("copied", "switched")]
     mirror = mirroring.Mirror(source, destination).create()
     for topic in topics:
@@ -103,7 +103,7 @@ def test_own_dashboard_and_alerts_find_their_metrics(balanced, new_broker):
         assert len(asked) > 15 and "ottla_stale_groups" in asked
         until("the balancer", lambda: sample("ottla_balancer_active") in balanced.samples())
         assert asked - {name for name, _ in balanced.samples()} == set()
-        # Large clusters leave out the partitions.
+        # Large clusters omit the per-partition metrics.
         assert asked - {name for name, _ in parse(balanced.get("/metrics?detail=topic")[1])} == set()
 
 

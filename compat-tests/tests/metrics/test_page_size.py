@@ -1,4 +1,4 @@
-"""The page of metrics does not grow with the committed offsets."""
+"""The size of the metrics response does not grow with the number of committed offsets."""
 
 from collections import Counter
 
@@ -12,7 +12,7 @@ from harness.wire.groups import Client, Group
 from harness.wire.members import Consumer
 from harness.wire.raw import build_batch, produce_v8
 
-pytestmark = pytest.mark.only("ottla", reason="Kafka has no page of metrics")
+pytestmark = pytest.mark.only("ottla", reason="Kafka has no metrics endpoint")
 
 PARTITIONS = 10
 

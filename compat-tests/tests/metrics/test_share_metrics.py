@@ -55,7 +55,7 @@ def test_counts_outcomes_and_sessions_as_kafka(monitored):
     assert found[sample("kafka_server_sharepartitionmetrics_inflightmessagecount", **labels)] == 10
 
 
-@pytest.mark.only("ottla", reason="Kafka has no such metrics, and finishes a record without its dead letter")
+@pytest.mark.only("ottla", reason="Kafka has no such metrics, and archives a record without its dead letter")
 def test_shows_backlog_until_dead_letter_is_written(monitored):
     group = ShareGroup(Client(monitored.broker), "stuck", dead_letters_to("dlq.late"))
     topic = group.client.create("stuck", 1)
@@ -83,7 +83,7 @@ def test_shows_backlog_until_dead_letter_is_written(monitored):
 @pytest.mark.long
 @pytest.mark.only("ottla", reason="Kafka has no such metrics")
 def test_follows_state_when_it_is_reset_or_deleted(monitored):
-    """The leader compares its state with the stored one once a minute."""
+    """The leader compares its in-memory share state with the stored state once a minute."""
     client = Client(monitored.broker)
     topic = client.create("dropped", 1)
     groups = kept, reset, cleared, deleted = [ShareGroup(client, name) for name in ("kept", "reset", "cleared", "gone")]

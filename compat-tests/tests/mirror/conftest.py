@@ -1,4 +1,4 @@
-"""Fixtures for the tests of mirrors. `harness/mirroring.py` has the functions."""
+"""Fixtures for the tests of mirrors. `harness/mirroring.py` has the helper functions."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Logins, rights, ACLs and secrets, between two clusters with SASL_SSL."""
+"""Authentication, permissions, ACLs and secrets, between two clusters with SASL_SSL."""
 
 import re
 
@@ -55,7 +55,7 @@ def rights(cluster) -> set[tuple[str, str]]:
 
 
 def allow(cluster, operation: str, kind: str, name: str) -> None:
-    """Gives the user eve a right."""
+    """Grants the user eve a permission."""
     ask(cluster, "CreateAcls", 3, {"Creations": [acls.acl(operation, kind, name, "*") | {"Principal": "User:eve"}]})
     until("the ACL", lambda: (operation, name) in rights(cluster))
 

@@ -1,4 +1,4 @@
-"""A mirror copies batches, topics, configs and offsets, and clients cannot change the copy."""
+"""A mirror copies batches, topics, configs and offsets, and clients cannot change the mirror topic."""
 
 import re
 import time
@@ -126,7 +126,7 @@ def test_refuses_changes_when_the_topic_is_a_copy(pair):
         deleted = requests.only_partition(connection.ask("DeleteRecords", 2, deletion), "orders")
     written = tiering.append(destination, "orders", build_batch([b"local"]))
     assert [one["ErrorCode"] for one in (written, grown, deleted)] == [POLICY_VIOLATION] * 3
-    # The response to DeleteRecords has no text.
+    # The response to DeleteRecords has no error message.
     assert "mirror old" in written["ErrorMessage"] and "mirror old" in grown["ErrorMessage"]
     mirror.run("--delete", code=mirroring.ERROR)
     assert bounds(destination, "orders") == (0, 10)
@@ -191,7 +191,7 @@ def test_copies_offsets_unless_a_client_has_committed_here(pair):
     for group in ("local", "readers"):
         until_committed(destination, group, "orders", 4, "first")
     commit(destination, "local", "orders", 5, "mine")
-    # The stored offsets must tell which of them are copies.
+    # The stored offsets must record which of them were mirrored.
     assert destination.terminate() == 0
     destination.start()
 
@@ -245,7 +245,7 @@ def test_copies_one_batch_when_the_throttle_allows_no_more(pair):
     source, destination = pair()
     for topic in ("slow", "quick"):
         filled(source, topic, 500)
-    # With one byte per second, a batch lasts longer than any test.
+    # At one byte per second, a single batch uses up the throttle for longer than any test runs.
     slow = Mirror(source, destination, "slow").create(
         {"topics.include": "slow", "mirror.replication.throttled.rate": "1"}
     )
@@ -267,7 +267,7 @@ def test_stays_below_the_rate_when_it_is_throttled(pair):
 
     def is_copied() -> bool:
         size = sum(file.stat().st_size for index in range(4) for file in destination.segments("orders", index))
-        # The bytes of one second come at once. A slow machine can only stay further below the limit.
+        # One second's worth of bytes arrives at once. A slow machine can only stay further below the limit.
         assert size <= rate * (time.monotonic() - began + 1)
         return size == 4 * rate
 
@@ -289,7 +289,7 @@ def test_repeats_nothing_when_a_share_group_reads_the_copy(pair):
     for first in (0, 5):
         assert session.take(5) == delivered(first, first + 4)
         assert session.acknowledge(ack(first, first + 4, ACCEPT)) == 0
-        # The next batch has another epoch, although the copy's leader has not changed.
+        # The next batch has another epoch, although the leader of the mirrored partition has not changed.
         assert source.terminate() == 0
         tiering.fill(source.start(), "orders", 5)
     assert destination.terminate() == 0
@@ -308,7 +308,7 @@ def test_goes_on_when_the_copy_is_restored_from_its_bucket(pair, tmp_path):
     tiering.configure(
         destination, "orders", {key: tiering.TIERED[key] for key in ("internal.segment.bytes", "local.retention.bytes")}
     )
-    # The bucket ends within this transaction, which the restore must not abort.
+    # The records in the bucket end within this transaction, which the restore must not abort.
     history.write(7)
     for _ in range(6):
         history.fill(5)

@@ -1,4 +1,4 @@
-"""The planned switch, and the one for an emergency."""
+"""Planned and emergency cutovers."""
 
 import math
 import os
@@ -55,7 +55,7 @@ def read(broker, last: int) -> list[int]:
 def test_loses_and_repeats_nothing_when_the_cutover_drains(pair):
     source, destination = pair()
     filled(source, "orders")
-    # Only the switch itself can find the later topic and offsets.
+    # Only the cutover itself can discover the topic and the offsets that are added later.
     mirror = Mirror(source, destination).create(
         {f"refresh.{kind}.interval.ms": "3600000" for kind in ("topics", "offsets")}
     )
@@ -128,7 +128,7 @@ def test_defers_a_needless_marker_when_the_topic_is_starting(pair):
     with ThreadPoolExecutor() as threads:
         threads.submit(mirror.attempt, "--start", "--topics", "orders")
         mirror.until_partition("orders", state="WAITING")
-        # Without its source, the topic cannot become a copy.
+        # Without its source, the topic cannot become a mirror topic.
         source.kill()
         assert [abort(7), abort(8)] == [0, NOT_ENOUGH_REPLICAS]
         source.start()
@@ -210,7 +210,7 @@ def test_writes_the_markers_again_when_the_log_loses_them(pair, lost):
     [segment] = destination.segments("orders")
     os.truncate(segment, segment.stat().st_size - lost * MARKER_BYTES)
 
-    # The second start must find the markers, and must keep the producer's batch.
+    # The second startup must find the markers, and must keep the producer's batch.
     for attempt in ("write", "retry"):
         destination.start()
         if attempt == "write":
@@ -244,7 +244,7 @@ def test_writes_the_markers_again_when_no_producer_was_left(pair, deleted):
 
 
 def test_drops_no_record_when_an_expired_producer_returns(pair):
-    """The switch no longer knows the copied producer. A start that reads the whole log finds it again."""
+    """At the cutover, the mirrored producer has expired. A startup that reads the whole log finds it again."""
     expiry = {"producer.id.expiration.ms": "1", "producer.id.expiration.check.interval.ms": "100"}
     source, destination = pair(destination=expiry)
     header = {"producer_id": producer_id(destination), "epoch": 0, "sequence": 0}

@@ -1,4 +1,5 @@
-"""The source is foreign input. A partition that cannot follow keeps its copy, and names the cause."""
+"""The source cluster is untrusted input.
+A partition that cannot be mirrored any further keeps its records, and reports the cause."""
 
 import shutil
 import time
@@ -88,7 +89,7 @@ def test_truncates_only_with_consent_when_the_source_loses_a_tail(pair, tmp_path
     source.kill()
     shutil.rmtree(source.data)
     (tmp_path / "earlier").rename(source.data)
-    # The second start gives the new records a new leader epoch, as an unclean election does.
+    # The second startup gives the new records a new leader epoch, as an unclean election does.
     assert source.start().terminate() == 0
     tiering.fill(source.start(), "orders", 10)
     reason = mirror.until_partition("orders", state="FAILED", source_offset=20)["reason"]
@@ -192,7 +193,7 @@ def test_stops_before_a_batch_when_it_arrives_corrupt(relayed, new_broker):
 
 
 def compact_behind(source, destination) -> None:
-    """Stops the destination, and lets the source compact records that it has not copied."""
+    """Stops the destination, and lets the source compact records that the destination has not mirrored yet."""
     assert destination.terminate() == 0
     compaction.produce(source.bootstrap, "orders", map(compaction.record, range(400)))
     compaction.compacted(source, "orders")
@@ -206,7 +207,7 @@ def test_suspects_lost_tombstones_when_timestamps_run_ahead(pair):
     assert write(source, "orders", key=b"early", timestamp=int(1000 * (time.time() + 10))) == (0, 0)
     until_copied(source, destination, "orders")
     compact_behind(source, destination)
-    # The copy is now behind for longer than tombstones last, but its last timestamp is recent.
+    # The mirror has now lagged for longer than tombstones are retained, but its last timestamp is recent.
     time.sleep(10.5)
     destination.start()
     assert "has compacted offset 1 " in mirror.until_failed("orders")
@@ -218,7 +219,7 @@ def test_goes_on_when_an_old_compacted_copy_restarts(pair):
     filled(source, "orders", 0, compaction.COMPACTED | {"delete.retention.ms": "60000"})
     assert write(source, "orders", key=b"early") == (0, 0)
     mirror = Mirror(source, destination).create()
-    # After this, only the time in the metadata shows that the copy was current.
+    # After this, only the timestamp in the metadata shows that the mirror was caught up.
     time.sleep(61)
     compact_behind(source, destination)
     destination.start()

@@ -62,7 +62,7 @@ def old_kafka(request, new_broker, tmp_path):
 
 def test_counts_exactly_when_streams_moves_from_kafka(brokers, tmp_path):
     source, destination = brokers
-    # With an earlier producer here, the switch writes markers into the application's topics.
+    # Because this cluster has had a producer, the cutover writes markers into the application's topics.
     producer_id(destination)
     words = WordCount(source, "words", tmp_path)
     mirror = Mirror(source, destination).create()
@@ -127,7 +127,7 @@ def test_starts_kafka_when_the_cutover_has_reset_producers(pair, is_killed):
     for producer in [*early, producer_id(destination)]:
         assert write(destination, "orders", producer_id=producer, epoch=0, sequence=0)[0] == 0
     assert [value for _, value in tiering.consume(destination, "orders")[10:]] == [b"old"] * 2 + [b"new"] * 3
-    # The topic still has the hidden key of its switch.
+    # The topic still has the hidden config that its cutover set.
     tiering.configure(destination, "orders", {"retention.ms": "-1"})
 
 
@@ -175,7 +175,7 @@ def test_admits_a_kafka_broker_only_when_no_copy_exists(new_broker, new_cluster)
 
 
 def with_replaced_leader(new_cluster, new_broker, config: dict[str, str]) -> tuple:
-    """Cuts the only bootstrap server off from its cluster. Returns the mirror, and the old and the new leader."""
+    """Isolates the only bootstrap server from its cluster. Returns the mirror, and the old and the new leader."""
     source = new_cluster("1+2", kind="kafka", hosts="ipv4").start()
     old, new = source.brokers
     writes.create(source, "orders", [[old.number, new.number]])

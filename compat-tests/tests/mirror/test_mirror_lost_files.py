@@ -1,4 +1,4 @@
-"""A cluster with a mirror loses a file within a log."""
+"""A cluster with a mirror loses a segment file in the middle of a log."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -41,7 +41,7 @@ def remove_segment(broker) -> int:
 
 
 def lose_file(broker) -> int:
-    """Like `remove_segment`. Then starts the broker, and gives up the records."""
+    """Like `remove_segment`, but then starts the broker and accepts the loss of the records."""
     gap = remove_segment(broker)
     consent.elect_uncleanly(broker.start(), "orders")
     until("the leader", lambda: bounds(broker, "orders"))
@@ -80,7 +80,7 @@ def test_keeps_a_prefix_when_the_cutover_elects_a_gap(new_broker, new_cluster):
 @pytest.mark.long
 def test_copies_again_when_a_file_is_lost_after_the_drain(pair):
     source, destination = pair()
-    # With an earlier producer, a switch writes markers. They would keep the copy from going on.
+    # If the cluster has had a producer, a cutover writes markers, which would keep mirroring from continuing.
     producer_id(destination)
     copied(source, destination)
     drained, may_cut_over = threading.Event(), threading.Event()

@@ -1,4 +1,4 @@
-"""A mirror with many partitions. `-s` shows the time of its switch."""
+"""A mirror with many partitions. `-s` shows how long its cutover takes."""
 
 import time
 

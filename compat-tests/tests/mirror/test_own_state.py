@@ -42,7 +42,7 @@ def test_hides_and_keeps_its_state_when_clients_use_configs(pair):
             assert error(*requests.alter_configs(*resource, {key: "1:0"})) == tiering.INVALID_CONFIG
             assert error(*requests.alter_configs(*resource, {key: None})) == tiering.INVALID_CONFIG
             assert replace(*resource, {key: "1:0"}) == tiering.INVALID_CONFIG
-        # AlterConfigs removes all keys that it does not name. The cluster must keep min.insync.replicas.
+        # AlterConfigs removes all configs that it does not name, and the cluster must keep min.insync.replicas.
         assert replace(*resource, {"min.insync.replicas": "1"}) == 0
         assert own_state.stored(destination, *resource) == before
 

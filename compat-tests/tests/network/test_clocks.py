@@ -1,4 +1,5 @@
-"""One wrong wall clock destroys nothing: a node takes a large step only if the other nodes agree."""
+"""A single wrong wall clock destroys nothing, because a node accepts a large clock jump only if the other nodes
+agree."""
 
 import os
 import time
@@ -15,7 +16,7 @@ from harness.wire import raw, requests
 from harness.wire.connection import Connection
 
 pytestmark = [
-    pytest.mark.only("ottla", reason="each Kafka node believes its own clock"),
+    pytest.mark.only("ottla", reason="each Kafka node trusts its own clock"),
     pytest.mark.root("each node has its own network namespace"),
 ]
 
@@ -54,7 +55,8 @@ def first_offset(node, topic: str) -> int:
 
 
 def until_retention_ran(cluster, node) -> None:
-    """Waits until the node has deleted records that really are old. The second deletion ends a whole check."""
+    """Waits until the node has deleted records that really are old.
+    The second deletion proves that a full retention check has run."""
     for _ in range(2):
         old = {"value": b"x", "timestamp": int(time.time() - 8 * DAY) * 1000}
         (record,) = rdkafka.produce(cluster.bootstrap, STALE, [old], enable_idempotence=False)
@@ -163,7 +165,7 @@ def test_keeps_a_segment_when_a_slow_clock_dated_its_file(new_cluster):
     with Connection(node) as connection:
         answer = connection.ask(*requests.produce(8, "undated", raw.build_batch([b"x"], timestamp=-1), 0, Acks=-1))
     assert requests.only_partition(answer, "undated", 0)["ErrorCode"] == 0
-    # The step does not reach the kernel, which dates the files.
+    # The clock jump does not affect the kernel, which sets the modification times of files.
     os.utime(node.segments("undated")[0], (time.time() - MONTH,) * 2)
     until("the metric", lambda: skew(node) == -30)
     cluster.network.heal()
@@ -204,7 +206,8 @@ def test_accepts_timestamps_when_a_step_is_not_confirmed(new_cluster):
 
 @pytest.mark.long
 def test_keeps_an_undated_segment_when_a_slow_node_restarts(new_cluster):
-    """The kernel dates the files. So node 1 keeps the kernel's time, and the true time is a month later."""
+    """The kernel sets the modification times of files, so node 1 keeps the kernel's time, and the true time is a month
+    later."""
     cluster = new_cluster("3", hosts="ipv4")
     for number in (2, 3):
         cluster.network.set_clock(number, MONTH)
@@ -242,5 +245,5 @@ def test_keeps_producers_when_a_slow_clock_recovers_them(new_cluster):
     cluster.network.set_clock(1, -MONTH)
     node.start()
     until("the metric", lambda: skew(node) == -30)
-    time.sleep(2)  # The broker looks for expired producers.
+    time.sleep(2)  # The broker checks for expired producers.
     assert until("the retry", send)["BaseOffset"] == 0

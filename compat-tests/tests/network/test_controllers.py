@@ -23,9 +23,9 @@ pytestmark = [
 TOPIC = "numbers"
 REGISTERED = "Successfully registered broker"
 SHORT_SESSIONS = {"broker.heartbeat.interval.ms": "300", "broker.session.timeout.ms": "4000"}
-#: No session ends during a test.
+#: No broker session expires during a test.
 ENDLESS_SESSIONS = {"broker.session.timeout.ms": "3600000"}
-#: No election is caused by silence.
+#: No election is triggered by a timeout.
 PATIENT = {"controller.quorum.fetch.timeout.ms": "30000"}
 
 
@@ -53,7 +53,7 @@ def with_topic(cluster: Cluster) -> Cluster:
 
 
 def current_partitions(cluster: Cluster) -> dict[int, view.Partition]:
-    """Returns the partitions once a broker has all decisions so far."""
+    """Returns the partitions once a broker has applied all metadata changes so far."""
     broker, mark = cluster.brokers[0], str(time.time_ns())
     view.configure(broker, view.TOPIC_CONFIGS, TOPIC, {"retention.bytes": mark})
     until("the mark", lambda: view.config_by(broker, view.TOPIC_CONFIGS, TOPIC, "retention.bytes") == mark)
@@ -219,7 +219,7 @@ def test_moves_all_but_last_replicas_when_active_node_dies(new_cluster):
     until("a write to the only replica", lambda: writes.accepts(lost, "alone", 0))
 
 
-# ---- pauses and cuts
+# ---- pauses and network partitions
 
 
 def test_keeps_leader_when_pause_is_below_fetch_timeout(new_cluster):
@@ -284,7 +284,7 @@ def test_keeps_leader_when_one_follower_cannot_reach_it(new_cluster, fault):
 
 
 def block_leader(cluster: Cluster, fault: str) -> Node:
-    """Keeps the active controller from the ports of the other voters. Returns it after its warnings."""
+    """Blocks the active controller from connecting to the other voters, and returns it once it has logged warnings."""
     leader, others = active(cluster), standbys(cluster)
     for other in others:
         getattr(cluster.network, fault)(leader.number, other.number, other.controller_port)

@@ -1,4 +1,4 @@
-"""Leaders move when a link passes no records, and stay when it is only slow (ADR 0048)."""
+"""Leadership moves when a link drops the packets with records, but not when the link is merely slow (ADR 0048)."""
 
 import os
 import threading
@@ -64,7 +64,7 @@ def test_hands_over_once_when_large_packets_are_lost(new_cluster):
 @hosts
 @pytest.mark.long
 def test_fences_itself_when_it_misses_its_own_hand_over(new_cluster):
-    """The new leaders of so many partitions do not fit into a small packet."""
+    """The metadata that names the new leaders of so many partitions does not fit into a small packet."""
     cluster = start(new_cluster, {})
     victim = cluster.nodes[2]
     writes.create(cluster, "wide", [[2, 3, 4]] * 40)
@@ -114,7 +114,7 @@ def test_keeps_the_leader_when_all_handshakes_are_too_slow(new_cluster):
     sidecars = [Sidecar(cluster.network, node.number, (node.port, 6)) for node in cluster.brokers]
     writes.create(cluster.start(), "t", [[2, 3, 4]])
     until("a write", lambda: writes.accepts(cluster.nodes[2], "t", 0) or state(cluster).epoch > 0)
-    # A report can still name the leader after the first write.
+    # Followers can still report the leader as unreachable after the first write.
     time.sleep(12)
     assert "followers cannot reach broker" not in cluster.nodes[1].log
     assert state(cluster).epoch == 0

@@ -1,4 +1,5 @@
-"""The faults of the private network really happen. Otherwise, the tests that use them could not fail."""
+"""The failures that are injected into the private network really happen.
+Otherwise, the tests that use them could not fail."""
 
 import os
 import socket

@@ -1,4 +1,4 @@
-"""The cluster tells a replaced machine from its successor, and a stopped or idle node from a lost one."""
+"""The cluster distinguishes a replaced machine from its successor, and a stopped or idle node from a lost one."""
 
 import socket
 import subprocess
@@ -18,7 +18,7 @@ with_hosts = pytest.mark.root("each node has its own network namespace")
 
 TOPIC = "kept"
 REGISTERED = "Successfully registered broker"
-#: No session ends during a test, and a refused broker keeps trying.
+#: No session expires during a test, and a rejected broker keeps retrying.
 PATIENT = {"broker.session.timeout.ms": "3600000", "initial.broker.registration.timeout.ms": "3600000"}
 
 
@@ -63,7 +63,7 @@ def test_refuses_the_old_disk_when_it_leads_the_quorum(new_cluster):
 
     until("its first attempt", lambda: "Retrying" in node.log[earlier:])
     until("its election", leads)
-    time.sleep(4)  # The broker asks again.
+    time.sleep(4)  # The broker retries.
     assert REGISTERED not in node.log[earlier:]
 
     node.kill()
@@ -127,7 +127,7 @@ def test_kafka_starts_when_snapshots_name_replaced_disks(new_cluster):
 
 
 def test_resets_an_idle_connection_when_it_was_never_used(new_broker):
-    """A controller would take an orderly close for the end of the broker's process."""
+    """A controller would interpret an orderly close as the exit of the broker's process."""
     broker = new_broker({"connections.max.idle.ms": "500"}).start()
     with pytest.raises(ConnectionResetError):
         with socket.create_connection((broker.host, broker.port), settings.PATIENCE) as unused:

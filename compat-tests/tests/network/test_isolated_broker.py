@@ -1,4 +1,4 @@
-"""A broker that is cut off from its cluster ends its jobs, and sends its clients elsewhere (ADR 0048)."""
+"""A broker that is isolated from its cluster stops its jobs, and sends its clients to other brokers (ADR 0048)."""
 
 import subprocess
 import time
@@ -19,7 +19,7 @@ from harness.wire import raw, requests
 from harness.wire.connection import Connection, Request
 
 pytestmark = [
-    pytest.mark.only("ottla", reason="a Kafka broker goes on with its old metadata"),
+    pytest.mark.only("ottla", reason="a Kafka broker continues with its old metadata"),
     pytest.mark.root("each node has its own network namespace"),
 ]
 
@@ -89,7 +89,7 @@ def test_sends_librdkafka_elsewhere_when_isolated(new_cluster, fault):
         parked.send(requests.produce(8, "t", raw.build_batch([b"parked"]), led, Acks=-1, TimeoutMs=600_000))
         until_self_fenced(victim)
         assert parked.receive() is None
-        # franz-go retries after a reset, but fails its records if a new connection is closed in order.
+        # franz-go retries after a reset, but fails its records if a new connection is closed gracefully.
         with Connection(victim) as fresh, pytest.raises(ConnectionResetError):
             fresh.send(Request("ApiVersions", 0))
             fresh.socket.recv(1)
@@ -106,7 +106,7 @@ def test_sends_librdkafka_elsewhere_when_isolated(new_cluster, fault):
 def test_sends_java_clients_elsewhere_when_isolated(new_cluster, tmp_path):
     cluster = start(new_cluster, "3")
     with Steady(cluster.bootstrap, "t", 3, tmp_path) as load:
-        # Each broker gets its turn, so the cuts hit the coordinators and each client's source of metadata.
+        # Each broker is isolated in turn, which affects the coordinators and each client's source of metadata.
         for victim in cluster.brokers:
             load.until_flowing()
             cluster.network.isolate(victim.number)
@@ -142,7 +142,7 @@ def test_writes_no_backup_when_its_session_is_over(new_cluster, tmp_path):
     writes.create(cluster, "tiered", [[2, 3, 4]], {"remote.storage.enable": "true"})
     victim = cluster.brokers[0]
     until("a backup", lambda: gauge(victim, BACKUP_TIME))
-    # Without a quorum the leaders stay, so only the session can stop the backups.
+    # Without a quorum the leaders do not change, so only the expiry of the session can stop the backups.
     cluster.network.isolate(1)
     outlast_session()
     last = gauge(victim, BACKUP_TIME)
@@ -165,7 +165,7 @@ def test_goes_on_without_quorum_when_brokers_are_connected(new_cluster, secure):
     outlast_session()
     until_writable()
     assert not any("has fenced itself" in node.log for node in cluster.brokers)
-    # Brokers that have all stepped aside find each other again.
+    # Brokers that have all fenced themselves find each other again.
     for node in cluster.brokers:
         cluster.network.isolate(node.number)
     until_self_fenced(*cluster.brokers)

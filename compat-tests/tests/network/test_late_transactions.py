@@ -1,4 +1,4 @@
-"""Requests of transactions that a fault has delayed or lost. Some end with a fatal error, as in Kafka."""
+"""Transaction requests that a network failure has delayed or lost. Some end with a fatal error, as in Kafka."""
 
 import pytest
 
@@ -59,7 +59,8 @@ def cluster(new_cluster):
 
 
 def answer_after_election(cluster, request: Request, topic: str, partition: int, replicas: list[int]) -> dict:
-    """Asks broker 2. While that broker waits for the transaction's coordinator, a partition gets another leader."""
+    """Sends a request to broker 2.
+    While that broker waits for the transaction's coordinator, a partition gets another leader."""
     move = {"Name": topic, "Partitions": [{"PartitionIndex": partition, "Replicas": replicas}]}
     cluster.nodes[4].pause()
     with Connection(cluster.nodes[2]) as waiting, Connection(cluster.nodes[2]) as admin:

@@ -1,4 +1,4 @@
-"""Clients go on when a fault separates brokers that the controller does not fence (ADR 0048)."""
+"""Clients keep working when a network partition separates brokers that the controller does not fence (ADR 0048)."""
 
 import time
 from contextlib import closing
@@ -15,7 +15,7 @@ from harness.wire import raw, requests
 from harness.wire.connection import Connection, Request
 
 pytestmark = [
-    pytest.mark.only("ottla", reason="Kafka has no rules for cut links"),
+    pytest.mark.only("ottla", reason="Kafka does not handle partial network partitions"),
     pytest.mark.root("each node has its own network namespace"),
 ]
 
@@ -42,7 +42,7 @@ def test_commits_when_a_joining_follower_is_isolated(new_cluster):
     until("a first write", lambda: writes.accepts(leader, "t", 0))
     cluster.network.cut(2, 3)
     offset = write(leader, b"without the follower")["BaseOffset"]
-    # This is the follower's last fetch. It keeps up, but is one record short of joining.
+    # This is the follower's last fetch. It keeps up, but is one record short of joining the ISR.
     assert ask(leader, requests.fetch(11, "t", offset, ReplicaId=3))["ErrorCode"] == 0
     # The timeout is below replica.lag.time.max.ms.
     assert write(leader, b"during", 22_000)["ErrorCode"] == 0

@@ -1,4 +1,5 @@
-"""A broker that wakes from a pause beyond its session refuses acks=1 until it has current metadata (ADR 0048)."""
+"""A broker that resumes from a pause longer than its session timeout rejects acks=1 until it has current metadata (ADR
+0048)."""
 
 import time
 from contextlib import ExitStack
@@ -63,6 +64,6 @@ def test_takes_writes_when_it_wakes_without_a_quorum(new_cluster):
     time.sleep(SESSION_SECONDS + 1)
     leader.resume()
     until("a write with acks=1", lambda: writes.accepts(leader, "t", 0, acks=1))
-    # The writes must also go on after the session has lapsed for the running process.
+    # Writes must also continue after the session has expired while the process is running.
     time.sleep(SESSION_SECONDS)
     assert writes.accepts(leader, "t", 0, acks=1)

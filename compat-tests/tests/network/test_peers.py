@@ -143,7 +143,7 @@ def test_does_not_warn_when_a_node_stops_cleanly(new_cluster):
     active = start(cluster)
     before = [lines(node, "Cannot reach") for node in cluster.brokers]
     active.terminate()
-    # The address of a deleted pod is silent.
+    # The address of a deleted pod does not respond at all.
     cluster.network.isolate(active.number)
     time.sleep(2 * WARNING_IS_DUE)
     assert [lines(node, "Cannot reach") for node in cluster.brokers] == before

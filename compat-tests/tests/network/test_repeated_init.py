@@ -1,4 +1,4 @@
-"""A producer that raises its epoch (KIP-360) must survive a second copy of its InitProducerId."""
+"""A producer that bumps its epoch (KIP-360) must survive a duplicate of its InitProducerId request."""
 
 import pytest
 

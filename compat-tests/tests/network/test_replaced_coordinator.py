@@ -1,5 +1,5 @@
-"""A transaction coordinator that does not know of its successor must neither end a healthy producer, nor confirm
-a transaction that it does not know."""
+"""A transaction coordinator that is unaware of its successor must neither fail a healthy producer, nor confirm a
+transaction that it does not know."""
 
 import socket
 from contextlib import suppress
@@ -14,7 +14,7 @@ from harness.wire.connection import Connection, Request
 from harness.wire.transactional import Client
 
 pytestmark = [
-    pytest.mark.only("ottla", reason="a Kafka broker goes on with its old state"),
+    pytest.mark.only("ottla", reason="a Kafka broker continues with its old state"),
     pytest.mark.root("each node has its own network namespace"),
 ]
 

@@ -1,4 +1,4 @@
-"""Partitions take writes again when followers cannot reach a leader whose heartbeats go on (ADR 0048)."""
+"""Partitions accept writes again when followers cannot reach a leader that still sends heartbeats (ADR 0048)."""
 
 import time
 

@@ -113,7 +113,8 @@ def test_keeps_connection_when_a_new_one_would_not_help(new_cluster):
         def is_closed() -> bool:
             assert write(leaderless, 1) == write(verified, 2) == NOT_LEADER_OR_FOLLOWER
             try:
-                # Neither the accepted partition nor the leaderless one may hide the third.
+                # Neither the partition that this broker leads nor the leaderless one may hide that the third is
+                # misrouted.
                 write(misled, 0, 1, 2)
             except AssertionError:
                 return True
@@ -125,7 +126,8 @@ def test_keeps_connection_when_a_new_one_would_not_help(new_cluster):
 
 @pytest.mark.heavy
 def test_keeps_members_connected_when_no_coordinator_exists(new_cluster, new_member):
-    """The coordinator loses its only replica with a log dir, and runs on. Its members are at the right address."""
+    """The coordinator loses its only replica when a log directory fails, but keeps running.
+    Its members are connected to the right broker."""
     cluster = new_cluster("1+2", overrides=PROPERTIES)
     former, other = cluster.brokers
     former.overrides["ottla.http.address"] = f"127.0.0.1:{free_port()}"
@@ -139,7 +141,8 @@ def test_keeps_members_connected_when_no_coordinator_exists(new_cluster, new_mem
     refusals = metrics.sample("kafka_network_requestmetrics_errors_total", request="Heartbeat", error="NOT_COORDINATOR")
     until("refused heartbeats", lambda: metrics.of(former).get(refusals, 0) >= len(members))
 
-    # The end of a misled connection to the other broker shows that the members' time would be over, too.
+    # Once the other broker has closed a misrouted connection, enough time has passed that the members' connections
+    # would have been closed, too.
     with closing(Client(cluster)) as misled:
         until("the end of the misled connection", lambda: not misled.ask(other, *requests.list_offsets(5, "t", -1)))
     assert WRONG_BROKER in other.log and WRONG_BROKER not in former.log

@@ -1,4 +1,4 @@
-"""Producer ids, groups, offsets and transactional ids share one part of the memory budget."""
+"""Producer ids, groups, offsets and transactional ids share one memory pool."""
 
 import itertools
 import re
@@ -33,7 +33,7 @@ SMALL = {"ottla.memory.bytes": str(64 << 20)}
 
 @pytest.fixture
 def node(new_broker):
-    """Creates a broker with metrics and small internal topics, without a start."""
+    """Creates a broker with metrics and small internal topics, but does not start it."""
 
     def make(more: dict[str, str]) -> Broker:
         few = {"offsets.topic.num.partitions": "2", "transaction.state.log.num.partitions": "2"}
@@ -47,12 +47,12 @@ def used(broker: Broker) -> float:
 
 
 def share(broker: Broker) -> float:
-    """Returns the used share of the memory for the state of clients."""
+    """Returns the used fraction of the memory pool for client state."""
     return used(broker) / metrics.of(broker)[sample("ottla_memory_limit_bytes", pool="client_state")]
 
 
 def warnings(broker: Broker, state: str, client: str) -> list[str]:
-    """Returns the verdicts of the warnings that name a client, without repetitions."""
+    """Returns whether each warning about a client says "will soon be" or "are" refused, without duplicates."""
     pattern = f'New {state} of client "{client}" of "User:ANONYMOUS" at 127.0.0.1:\\d+ (will soon be|are) refused'
     found = re.findall(pattern, broker.log)
     assert len(found) < 20, "warnings are limited"
@@ -236,7 +236,7 @@ def test_refuses_new_groups_but_not_existing_ones(node):
     groups = fill_with_groups(broker)
     assert warnings(broker, "groups", "job-1") == ["will soon be", "are"]
     client = Client(broker)
-    # These commits also fill the gap below the limit.
+    # These commits also use up the remaining memory below the limit.
     for name in groups[:20]:
         assert codes(client.ask(*commit(name, "read", [0, 10], offset=9, metadata="m" * 4000))) == [0, 0]
     until("the limit", lambda: share(broker) > 1)

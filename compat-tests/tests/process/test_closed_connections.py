@@ -1,4 +1,4 @@
-"""Some requests end their connection without a response, so only the broker's log can tell the reason."""
+"""Some requests close their connection without a response, so only the broker's log can give the reason."""
 
 import contextlib
 import http.client

@@ -1,4 +1,4 @@
-"""Compacted log directories go from one broker to the other. Either continues and completes what the other began."""
+"""Compacted logs move between Kafka and Ottla. Each continues and completes the compaction that the other began."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""A full disk: Ottla refuses writes, serves reads, makes room, and takes writes again without a restart."""
+"""A full disk: Ottla rejects writes, serves reads, frees space, and accepts writes again without a restart."""
 
 import os
 import subprocess
@@ -90,7 +90,7 @@ def test_other_files_can_fill_the_disk(broker):
     fill_with_zeros(other)
     until("writes to be refused", lambda: not accepts(broker, name))
     kept = range_of(broker, name)[1]
-    # Even Ottla's reserve is used up. Then changes of the metadata wait for room.
+    # Even Ottla's reserve file is used up, so metadata changes wait for free space.
     more = broker.data / "more.bin"
     fill_with_zeros(more)
     client = admin(broker.bootstrap)
@@ -154,7 +154,7 @@ def test_starts_and_deletes_when_inodes_are_used_up(broker):
 
 def test_refuses_writes_while_inodes_are_used_up(broker):
     name, _ = use_up_inodes(broker)
-    # The broker checks its disks several times meanwhile. It has freed one inode, that of its reserve.
+    # The broker checks its disks several times meanwhile. It has freed one inode, that of its reserve file.
     time.sleep(3)
     assert "accepts writes again" not in broker.log and not accepts(broker, name)
     subprocess.run(["mount", "-o", "remount,nr_inodes=10000", broker.data], check=True)
@@ -173,7 +173,8 @@ def test_names_inodes_when_a_full_disk_also_loses_them(broker):
 def test_sigterm_stops_the_broker_on_a_full_disk(broker):
     name = create_topic(broker.bootstrap, "kept")
     assert accepts(broker, name)
-    # The first file leaves Ottla's reserve. When that is free, the second file takes it, too.
+    # The first file cannot take the space of Ottla's reserve file. Once the broker has freed that, the second file
+    # takes it.
     files = [broker.data / "other.bin", broker.data / "more.bin"]
     for file in files:
         fill_with_zeros(file)

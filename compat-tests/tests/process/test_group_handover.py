@@ -1,4 +1,4 @@
-"""A data directory with live groups goes from one kind of broker to the other, and back."""
+"""A data directory with live groups moves between Kafka and Ottla, and back."""
 
 import pytest
 
@@ -95,7 +95,7 @@ def compact(broker, bystander: Group, topic: str, names: list[str]) -> None:
 
 
 def test_kafka_loads_groups_after_classic_use_on_ottla(new_broker):
-    """Old members once came back after a compaction, and Kafka could not load the partition with all its groups.
+    """Old members once reappeared after a compaction, so that Kafka could not load the partition and all its groups.
     Classic consumers use the `used` ids. The `corrupted` ids have a classic record without tombstones, as Ottla 0.1
     wrote it."""
     broker = new_broker(ONE_PARTITION | BUSY | sessions(600_000), target="kafka").start()

@@ -1,4 +1,5 @@
-"""The memory budget follows a key or the cgroup. Beyond it, clients wait or are refused, and the node lives on."""
+"""The memory budget comes from a setting or the cgroup.
+Beyond it, clients wait or are rejected, and the node keeps running."""
 
 import gzip
 import re
@@ -218,7 +219,7 @@ def test_lets_a_medium_request_pass_when_large_ones_wait(new_broker, slow_disk):
 @IN_CGROUP
 @pytest.mark.long
 def test_survives_consumers_that_stall_at_the_log_end(new_broker, memory_limit):
-    """Each consumer asks for other records that are still in the tail cache. Together, these have 240 MB."""
+    """Each consumer fetches different records that are still in the tail cache. Together, these have 240 MB."""
     broker = new_broker({"socket.send.buffer.bytes": 65536})
     limit = memory_limit(broker, 128)
     topic = create_topic(broker.start().bootstrap, "fresh")

@@ -1,4 +1,4 @@
-"""A node on a cloud disk lives within a small container, under all loads that press on its memory."""
+"""A node on a cloud disk stays within the limit of a small container, under all loads that cause memory pressure."""
 
 from contextlib import suppress
 from subprocess import TimeoutExpired

@@ -40,7 +40,7 @@ def refused(broker: Broker) -> str:
     return broker.log
 
 
-# ---- stop
+# ---- shutdown
 
 
 def test_sigterm_stops_cleanly(new_broker):
@@ -79,7 +79,7 @@ def test_kill_leaves_no_clean_marker_and_no_lock(new_broker):
     broker.start()
 
 
-# ---- refused starts
+# ---- refusals to start
 
 
 def test_a_used_port(new_broker):
@@ -368,8 +368,8 @@ def test_storage_format_info_random_uuid(new_broker):
 @pytest.mark.timeout(300)
 @pytest.mark.heavy
 def test_kafka_can_use_the_directory_and_give_it_back(new_broker):
-    """After a clean stop, Kafka can use the directory with the same topics, records and offsets. Then Ottla can use it
-    again."""
+    """After a clean shutdown, Kafka can use the directory with the same topics, records and offsets.
+    Then Ottla can use it again."""
     ours = new_broker().start()
     create_topic(ours.bootstrap, "moved", 2, {"retention.ms": "999999999"})
     values = [f"v{i}" for i in range(100)]

@@ -1,4 +1,4 @@
-"""Log directories with deleted records go from one broker to the other. Both know the same log starts."""
+"""Log directories with deleted records move between Kafka and Ottla, and both report the same log start offsets."""
 
 import pytest
 from confluent_kafka import TopicPartition

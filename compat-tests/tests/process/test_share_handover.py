@@ -1,4 +1,4 @@
-"""A data directory with share groups goes from one kind of broker to the other, and back."""
+"""A data directory with share groups moves between Kafka and Ottla, and back."""
 
 import pytest
 
@@ -15,7 +15,7 @@ pytestmark = [
     pytest.mark.only("ottla", reason="it runs both brokers"),
 ]
 
-#: Members stay during a restart, and the state log has snapshots and updates.
+#: Members remain in the group during a restart, and the state log has snapshots and updates.
 PROPERTIES = ONE_PARTITION | {
     "group.share.session.timeout.ms": "600000",
     "group.share.max.session.timeout.ms": "600000",
@@ -57,7 +57,7 @@ def test_keeps_records_and_members_when_handed_over(new_broker, first, second):
             assert session.take(2) == {base + 2: 2, base + 5: 2}
             assert session.acknowledge(ack(base + 5, base + 5, RELEASE)) == 0
             before = observed(member, topic)
-            # A clean stop would close the session first, and might store a release of the held records.
+            # A clean shutdown would close the session first, and might store a release of the acquired records.
             broker.kill()
         hand_over(broker, client, target)
         assert observed(member, topic) == before
@@ -73,7 +73,8 @@ def test_keeps_records_and_members_when_handed_over(new_broker, first, second):
 
 
 def test_serves_group_on_kafka_when_it_has_own_keys(new_broker):
-    """Kafka ignores the keys, so the released record comes at once. It also writes the missing dead letter."""
+    """Kafka ignores Ottla's group configs, so the released record is redelivered at once.
+    It also writes the missing dead letter."""
     broker = new_broker(PROPERTIES, target="ottla").start()
     client = Client(broker)
     topic, group = client.create("jobs", 1), ShareGroup(client, "group", OWN_KEYS | {dead_letters.TOPIC: "dlq.jobs"})

@@ -1,4 +1,4 @@
-"""Keys that tune a broker take effect."""
+"""Tuning settings of a broker take effect."""
 
 import selectors
 import socket
@@ -17,9 +17,9 @@ from harness.wire.raw import batches
 from harness.wire.schema import messages
 
 NOT_LEADER, ZSTD = 6, 4
-#: The APIs of a played controller, by key: name and version.
+#: The APIs of the mock controller, by key: name and version.
 APIS = {1: ("Fetch", 17), 18: ("ApiVersions", 4), 59: ("FetchSnapshot", 1), 62: ("BrokerRegistration", 4)}
-PLAYED = pytest.mark.only("ottla", reason="the played controller knows only the requests of Ottla's brokers")
+PLAYED = pytest.mark.only("ottla", reason="the mock controller knows only the requests of Ottla's brokers")
 
 
 def follower(new_broker, properties: dict[str, str]) -> Broker:
@@ -45,7 +45,7 @@ def frames(listener: socket.socket) -> Iterator[tuple[socket.socket, Reader]]:
 
 
 def play_controller(broker: Broker, partition: dict) -> Iterator[tuple[str, dict]]:
-    """Starts the broker, and yields its requests for the metadata log. Each Fetch gets `partition` as its answer."""
+    """Starts the broker, and yields its requests for the metadata log. Each Fetch gets `partition` as its response."""
     versions = [{"ApiKey": key, "MinVersion": 0, "MaxVersion": version} for key, (_, version) in APIS.items()]
     with socket.create_server(("127.0.0.1", broker.controller_port)) as listener:
         broker.begin()
@@ -53,7 +53,7 @@ def play_controller(broker: Broker, partition: dict) -> Iterator[tuple[str, dict
             key, version, correlation, _, _ = reader.i16(), reader.i16(), reader.i32(), reader.string(), reader.tags()
             name, header = APIS[key][0], Writer().i32(correlation)
             if name == "BrokerRegistration":
-                # The broker waits for the answer. A controller without this API would end the broker.
+                # The broker waits for the response. It would exit if the controller lacked this API.
                 continue
             if name == "ApiVersions":
                 answer = {"ApiKeys": versions}
@@ -83,7 +83,7 @@ def test_fetches_metadata_at_once_when_backoff_is_zero(new_broker):
 
 
 def test_writes_empty_metadata_when_an_idle_interval_is_set(new_broker):
-    """Without the key, Kafka writes two empty records per second, and Ottla writes none."""
+    """Without the setting, Kafka writes two empty records per second, and Ottla writes none."""
     broker = new_broker({"metadata.max.idle.interval.ms": "2"}).start()
     request = {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]}
     with Connection(broker) as connection:

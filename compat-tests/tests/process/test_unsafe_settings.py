@@ -1,4 +1,4 @@
-"""Settings that restrict clients are obeyed, or refuse the start. Open listeners cause a warning."""
+"""Settings that restrict clients are either enforced or prevent startup. Open listeners cause a warning."""
 
 import subprocess
 

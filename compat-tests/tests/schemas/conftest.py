@@ -9,7 +9,7 @@ from harness.ports import free_port
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    """Replaces the shared broker, so the fixture `topic` uses this one."""
+    """Overrides the shared broker, so that the fixture `topic` uses this one."""
     properties = {"offsets.topic.num.partitions": "2", "ottla.http.address": f"127.0.0.1:{free_port()}"}
     made = Broker(tmp_path_factory.mktemp("schemas"), registries.address() | properties)
     yield made.start()

@@ -26,7 +26,7 @@ NOT_LEADER, DENIED, INVALID_RECORD = 6, 31, 87
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Two brokers with SASL_SSL and ACLs. Both have a registry, so one of them asks the other."""
+    """Two brokers with SASL_SSL and ACLs. Both have a registry, so one of them sends requests to the other."""
     made = SecureCluster(tmp_path_factory.mktemp("secure"), "2", TLS)
     with closing(made):
         enable(*made.brokers)
@@ -101,7 +101,7 @@ def test_revokes_an_authentication_when_its_scram_password_changes(cluster):
     admin = rdkafka.admin(cluster.bootstrap, cluster.auth_of("node"))
     sasl.add_scram(admin, "sam", "old", ("SCRAM-SHA-512",))
     old, new = as_user(cluster, "sam", "old"), as_user(cluster, "sam", "new")
-    # Early logins would count as guesses.
+    # Attempts before the user exists would count as password guessing.
     with connect(cluster, "node") as client:
         question = ("DescribeUserScramCredentials", 0, {"Users": [{"Name": "sam"}]})
         until("the user on node 1", lambda: client.ask(*question)["Results"][0]["ErrorCode"] == 0)

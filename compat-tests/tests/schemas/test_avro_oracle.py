@@ -1,4 +1,4 @@
-"""Random pairs of Avro schemas get the same answers from the registry as from Apache Avro's Java library.
+"""Random pairs of Avro schemas get the same results from the registry as from Apache Avro's Java library.
 
 That library also writes payloads. It must read them after each accepted change, and the broker must accept them.
 """
@@ -24,7 +24,7 @@ INVALID_RECORD = 87
 
 @pytest.fixture(scope="module")
 def avro(tmp_path_factory):
-    """A JVM with Apache Avro. Without limits, a damaged payload could make it allocate gigabytes."""
+    """A JVM with Apache Avro. Without limits, a corrupt payload could make it allocate gigabytes."""
     limits = [f"-Dorg.apache.avro.limits.{kind}.maxLength=10000" for kind in ("collectionItems", "bytes", "string")]
     with Jvm("avro", tmp_path_factory.mktemp("avro"), " ".join(limits)) as jvm:
         yield jvm
@@ -41,7 +41,7 @@ def references(registry) -> list[dict]:
 
 
 def judge(registry, subjects: list[str], bodies: list[dict]) -> list[dict]:
-    """Returns the registry's answers for a pair, in the form of java/avro/AvroOracle.java."""
+    """Returns the registry's results for a pair, in the form of java/avro/AvroOracle.java."""
     answers = []
     for subject, body in zip(subjects, bodies):
         answer = registry.answered("POST", f"/subjects/{subject}/versions", body)
@@ -71,7 +71,7 @@ def test_judges_and_prints_random_schemas_like_java(registry, avro, references, 
         ours = judge(registry, [f"first-{seed}", f"second-{seed}"], bodies)
         assert without_reasons(ours) == without_reasons(java), f"seed {seed}: {pair}\nOttla: {ours}\nJava: {java}"
 
-    # The generator must keep making all three outcomes.
+    # The generator must keep producing all three outcomes.
     outcomes = Counter("invalid" if "error" in second else second.get("reads") for _, second in expected)
     assert min(outcomes[outcome] for outcome in ("invalid", True, False)) > len(seeds) / 10, outcomes
 
@@ -114,7 +114,8 @@ def test_reads_old_data_in_java_when_a_change_is_accepted(registry, avro):
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_judges_payloads_at_the_broker_like_java(broker, registry, avro, topic):
-    """Java tolerates some damage, such as bytes that are no UTF-8. So only an exact payload must be accepted."""
+    """Java tolerates some corruption, such as invalid UTF-8, so the broker has to accept only payloads that are exactly
+    valid."""
     name = topic(config={"ottla.value.payload.validation": "true"})
     registry.ok("PUT", f"/config/{name}-value", {"compatibility": "NONE"})
     # Serializers write no length if the whole schema is `bytes`, but the library does.

@@ -1,4 +1,4 @@
-"""Several nodes serve one registry, also while nodes, links and power fail."""
+"""Several nodes serve one registry, even while nodes, links and power fail."""
 
 import itertools
 import random

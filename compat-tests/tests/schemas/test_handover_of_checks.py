@@ -1,4 +1,4 @@
-"""A topic that checks its records goes to Kafka, and back."""
+"""A topic with schema validation moves to Kafka, and back."""
 
 import pytest
 from confluent_kafka import KafkaError
@@ -32,7 +32,7 @@ RETRIED = KafkaError.NOT_LEADER_FOR_PARTITION, KafkaError.UNKNOWN_TOPIC_OR_PART,
 
 
 def test_checks_again_when_the_topic_returns_from_kafka(new_broker):
-    """Kafka ignores the keys and the notes of the ids, and keeps them."""
+    """Kafka ignores the validation configs and the id reservations, but keeps them."""
     broker = new_broker(ONE_PARTITION | address(), target="ottla").start()
     name, client = rdkafka.create_topic(broker.bootstrap, "checked", config=KEYS), Client(broker)
     good = b"\0" + Api(broker).register("Order", record("Order")).to_bytes(4)
@@ -57,7 +57,7 @@ def test_checks_again_when_the_topic_returns_from_kafka(new_broker):
 
     hand_over(broker, client, "ottla")
     with Connection(broker) as connection:
-        # The controller accepts this write only if it still has the note.
+        # The controller accepts this write only if it still has the reservation.
         assert own_state.send(connection, own_state.change(own_state.NOTE, note, note)) == 0
     assert codes() == [0, KafkaError.INVALID_RECORD]
     assert [it.value() for it in rdkafka.read_all(broker.bootstrap, name)] == [good, good, b"plain", good]

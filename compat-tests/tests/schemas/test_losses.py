@@ -1,4 +1,4 @@
-"""No id names a second schema, also after `_schemas` has lost records."""
+"""No id is ever assigned to a second schema, even after `_schemas` has lost records."""
 
 import shutil
 from concurrent.futures import ThreadPoolExecutor
@@ -80,7 +80,7 @@ def import_far(node, context: str, schema_id: int) -> None:
 
 
 def lose_and_restore(broker, *options: str) -> None:
-    """Loses the disk without a last backup, and starts the restored broker."""
+    """Wipes the disk without a final backup, and starts the restored broker."""
     broker.kill()
     shutil.rmtree(broker.data)
     restores.restore(broker, "--offsets", "newest", *options)
@@ -108,7 +108,7 @@ def test_continues_the_ids_when_the_topic_is_deleted(new_broker):
     assert Api(broker).call("GET", "/schemas/ids/1").error == (404, 40403)
     assert import_error(broker, 1) == (422, 42205)
 
-    # These are the manual's steps for a new beginning.
+    # These are the manual's steps for starting with an empty registry.
     switch_off(broker)
     admin.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
     assert balancing.run(broker, "forget", "schema-ids", "--yes").status == 0
@@ -176,7 +176,7 @@ def test_gives_no_id_twice_when_one_backup_is_restored_twice(new_broker, tmp_pat
     store = tiering.properties(tmp_path / "store")
     broker, ids = new_broker(store | restores.BACKUPS | restores.with_metrics() | address()).start(), Ids()
     ids.add(broker, *CONTEXTS)
-    # A taken-over registry may be far beyond the distance of a restore.
+    # The ids of an imported registry may be far higher than the number of ids that a restore skips.
     api = Api(broker)
     api.ok("PUT", "/mode/:.team:high", {"mode": "IMPORT"})
     api.register(":.team:high", record("High") | {"id": FAR})
@@ -258,7 +258,7 @@ def test_gives_no_id_twice_when_the_bucket_is_newer_than_the_ids(new_broker, tmp
     admin = rdkafka.admin(broker.bootstrap)
     admin.delete_topics(["input"])["input"].result(settings.PATIENCE)
 
-    # Without backups, a restore from the new bucket has no notes.
+    # Without backups, a restore from the new bucket has no id reservations.
     new = tmp_path / "new"
     assert owners.claim(restart(broker, tiering.properties(new) | {INTERVAL: "-1"})).returncode == 0
     tiering.offloaded(broker, "moved")
@@ -302,7 +302,8 @@ def test_forgets_old_ids_when_the_manual_begins_anew(new_broker, tmp_path):
     admin.delete_topics([TOPIC])[TOPIC].result(settings.PATIENCE)
     assert balancing.run(broker, "forget", "schema-ids", "--yes").status == 0
     restores.until_backed_up(broker)
-    # A broker stores its ceilings again after each start. Only its end proves that no such write is still under way.
+    # A broker uploads its id ceilings again after each startup. Only its shutdown proves that no such write is still in
+    # progress.
     assert broker.terminate() == 0
     shutil.rmtree(store / "ottla-schema-ids")
     switch_on(broker.start())
@@ -364,7 +365,7 @@ def test_refuses_only_first_and_far_ids_when_the_store_is_down(new_broker, proxy
         assert [send_import(broker, team, FAR + step).status for step in (1, 2, 100_000)] == [200] * 3
 
     lose_and_restore(broker)
-    # After a start, the topic is served only when the store has listed its objects (OT-32).
+    # After startup, the topic is served only once the objects in remote storage have been listed (OT-32).
     Api(broker).get("/subjects")
     with proxy.faulty(Fault.REFUSE):
         assert min(ids.add(broker, "", ":.late:")) > 1_000_000

@@ -1,4 +1,5 @@
-"""The registry notes its ids in hidden defaults of the brokers, beside the tools that manage the others."""
+"""The registry stores its id reservations in hidden cluster-wide broker configs, which must coexist with tools that
+manage the other configs."""
 
 import itertools
 import random
@@ -30,7 +31,7 @@ def defaults(node) -> dict[str, str | None]:
 
 
 def test_keeps_the_notes_when_a_tool_writes_all_defaults_back(registry, broker):
-    """Before Kafka 4.0, `kafka-configs` does that with each change. It gives up if a value is secret."""
+    """Before Kafka 4.0, `kafka-configs` does that with each change. It fails if a value is secret."""
     contexts = ["", ":.ssl.key.password:", f":.{'x' * 254}:", ":..:"]
     assert [registry.register(f"{context}a", record("A")) for context in contexts] == [1] * len(contexts)
     old = defaults(broker)
@@ -70,7 +71,7 @@ def test_notes_ids_when_brokers_have_only_cluster_action(new_cluster):
     rewrite = own_state.change(NOTE, note, note)
     assert error(rewrite) == error(setting, source=operator) == 0
     assert error(rewrite, source=operator) == error(rewrite, source="127.0.0.9") == DENIED
-    # The right to write state covers no setting.
+    # The permission to write Ottla's own state does not extend to ordinary configs.
     assert error(rewrite, setting) == error(own_state.change("log.roll.ms", "", "1")) == INVALID_REQUEST
 
 
@@ -80,7 +81,7 @@ def test_skips_an_abandoned_id_while_other_changes_go_on(new_cluster):
     enable(*cluster.brokers)
     waiting, busy = (Api(node) for node in cluster.start().brokers)
     assert waiting.register("a", record("A")) == 1
-    # A node has noted the id 2, and has died.
+    # A node reserved the id 2 and then died.
     abandoned = {"skipped": 0, "highest": 2, "mark": 0, "count": 2, "last": [2, "AVRO-other"]}
     own_state.write(cluster.brokers[0], NOTE, abandoned)
     ends = threading.Event()

@@ -70,7 +70,7 @@ def test_carries_json_when_it_has_a_reference(client, carry, unique):
 
 
 def protobuf_order() -> type:
-    """Returns the class of the second message of a file, which imports an own file and a well-known one."""
+    """Returns the class of the second message of a file, which imports a custom file and a well-known one."""
     pool = descriptor_pool.DescriptorPool()
     pool.AddSerializedFile(timestamp_pb2.DESCRIPTOR.serialized_pb)
 

@@ -1,4 +1,4 @@
-"""Brokers check the records of a topic against their schemas."""
+"""Brokers validate the records of a topic against their schemas."""
 
 import json
 import os
@@ -211,7 +211,7 @@ def test_needs_little_memory_when_many_checks_are_large(new_broker, memory_limit
 
 @pytest.mark.long
 def test_keeps_no_memory_when_patterns_are_hostile(new_broker):
-    """An engine with caches gets a new state for nearly each letter of these strings."""
+    """A regex engine with caches would add a new state for nearly every letter of these strings."""
     broker = new_broker(address() | {"ottla.memory.bytes": str(256 << 20)}).start()
     rdkafka.create_topic(broker.bootstrap, "json", config=PAYLOADS)
     schema = {"anyOf": [{"pattern": f"a[ab]{{{16 + i // 16}}}[c-{chr(100 + i % 16)}]"} for i in range(64)]}
@@ -280,7 +280,8 @@ def test_checks_on_a_broker_that_has_no_registry(new_cluster):
 
 
 def _waits_for_the_copy(api: Api, connection: Connection) -> None:
-    """The first request finds no copy. It has no response, and later requests must not overtake it."""
+    """The first request arrives before the broker has a copy of the schema.
+    It gets no response (acks=0), and later requests must not overtake it."""
     first = framed(api.register("strict-value", record("Growing")))
     topics = [{"Name": name, "PartitionData": [{"Records": build_batch([first])}]} for name in ("strict", "free")]
     connection.send(Request("Produce", 9, {"Acks": 0, "TopicData": topics}))

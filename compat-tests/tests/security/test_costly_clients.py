@@ -1,4 +1,5 @@
-"""The requests of `scripts/costs` stay within their limits, and clients that repeat them stop no other client."""
+"""The expensive requests of `scripts/costs` stay within their limits, and clients that repeat them block no other
+client."""
 
 import itertools
 import select
@@ -71,7 +72,8 @@ class Producer:
 
 
 def attack(directory, readers: list[tuple], non_readers: list[tuple], divisor: int, rounds: int) -> None:
-    """Produces until each reader has got `rounds` responses. Attackers are like EXPENSIVE, maybe with a size."""
+    """Produces until each reader has received `rounds` responses.
+    Attackers have the form of EXPENSIVE, with an optional size."""
     with StatefulBroker(directory) as broker, Connection(broker) as connection:
         known, apis, producer = state.fill(broker, divisor), served_by(broker), Producer(connection)
         # The measured broker has these topics, too. Its worst Produce request may be for one of them.
@@ -124,7 +126,7 @@ def test_bounds_memory_when_clients_read_no_responses(new_broker):
     metric = lambda name: parse(get(port, "/metrics")[1])[sample(name)]
     large = slow_readers.large_request(broker)
     with ExitStack() as connections:
-        # The broker needs some seconds to disconnect each budget's worth of clients.
+        # Each time the clients fill the budget, the broker needs a few seconds to disconnect them.
         connect = lambda: connections.enter_context(Connection(broker, 5 * settings.PATIENCE))
         producer, reader = Producer(connect()), connect()
         reader.send(large)

@@ -36,7 +36,7 @@ def secured(tmp_path_factory):
 
 @pytest.fixture
 def run(secured, tools, tmp_path):
-    """Runs a tool with a login, by default that of the broker's user."""
+    """Runs a tool with credentials, by default those of the broker's user."""
 
     def run(main: str, *arguments: str, auth: str | None = None):
         file = tmp_path / "client.properties"

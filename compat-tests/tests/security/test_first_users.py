@@ -1,4 +1,4 @@
-"""Users that formatting creates (KIP-900): they can log in to a broker that has just started."""
+"""Users that are created by formatting (KIP-900) can authenticate to a broker that has just started."""
 
 from confluent_kafka.admin import AdminClient
 
@@ -8,7 +8,7 @@ from harness.nodes import sasl
 
 
 class Formatted(sasl.SaslBroker):
-    """A broker whose user exists since formatting, with both hashes."""
+    """A broker whose user was created by formatting, for both SCRAM mechanisms."""
 
     def format_options(self) -> list[str]:
         return [

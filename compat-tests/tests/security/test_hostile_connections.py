@@ -1,5 +1,5 @@
-"""A client is served while 2000 connections without authentication send slowly, or announce 100 MB.
-Random frames let nobody in."""
+"""A client is served while 2000 unauthenticated connections send slowly or announce 100 MB. Random frames never
+authenticate anyone."""
 
 import random
 import socket

@@ -42,7 +42,7 @@ def secured(kdc, tmp_path_factory):
 
 
 def test_java(secured, kdc, tools, tmp_path, monkeypatch):
-    """Rules give user names to principals, and these users have permissions."""
+    """Rules map principals to user names, and those users have permissions."""
     monkeypatch.setenv("KAFKA_OPTS", kdc.options)
     file = tmp_path / "client.properties"
 

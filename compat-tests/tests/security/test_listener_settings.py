@@ -51,7 +51,7 @@ def place(broker, listener: str, certificate=None) -> Place:
 
 
 def accepts(broker, listener: str, certificate=None) -> bool:
-    """True if the listener answers a client with this certificate."""
+    """True if the listener responds to a client with this certificate."""
     try:
         with Connection(place(broker, listener, certificate)) as connection:
             return connection.ask("ApiVersions", 0)["ErrorCode"] == 0

@@ -138,7 +138,7 @@ def test_own_tools(signed, provider, tmp_path):
     ids=["read-and-first-wait", "connect-and-longest-wait"],
 )
 def test_asks_a_silent_provider_often_when_waits_are_short(signed, new_broker, scheme, keys, cause):
-    """With the default of the timeout or of the wait, attempts soon come only every ten seconds."""
+    """With the default timeout or the default backoff, attempts would soon be ten seconds apart."""
     with socket.create_server(("127.0.0.1", 0)) as silent, ExitStack() as attempts:
         url = f"{scheme}://127.0.0.1:{silent.getsockname()[1]}/token"
         own, module = "listener.name.controller.oauthbearer", f"{PACKAGE}.OAuthBearerLoginModule"
@@ -148,7 +148,7 @@ def test_asks_a_silent_provider_often_when_waits_are_short(signed, new_broker, s
             "node.id": "2",
             "listeners": f"PLAINTEXT://{broker.bootstrap}",
             "listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
-            # No login succeeds, so any listener with this mechanism can be the controller.
+            # No authentication succeeds, so any listener with this mechanism can be the controller.
             "controller.quorum.voters": f"1@{signed.secure_bootstrap}",
             "sasl.mechanism.controller.protocol": "OAUTHBEARER",
             f"{own}.sasl.jaas.config": f'{module} required clientId="{CLIENT[0]}" clientSecret="{CLIENT[1]}";',

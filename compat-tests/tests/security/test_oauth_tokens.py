@@ -96,7 +96,7 @@ def test_refuses_token_when_a_claim_is_malformed(signed, provider, case):
     assert not accepts(signed, provider.token(**MALFORMED[case]))
 
 
-@pytest.mark.only("ottla", reason="the key is special only for a library of Rust")
+@pytest.mark.only("ottla", reason="the JSON key is special only to a Rust library")
 def test_survives_when_a_token_nests_json_in_strings(signed, provider):
     """With its feature `raw_value`, serde_json parses the string after this key with a new limit of depth."""
     claims = ""
@@ -111,7 +111,7 @@ def test_survives_when_a_token_nests_json_in_strings(signed, provider):
 
 @pytest.mark.long
 def test_refuses_endless_token_when_sessions_are_limited(provider, tmp_path):
-    """Kafka accepts the token, although it could be used for ever."""
+    """Kafka accepts the token, although it could be used forever."""
     broker = SaslBroker(tmp_path, provider.listener("SASL") | {"connections.max.reauth.ms": "3600000"})
     broker.options = provider.allow()
     try:

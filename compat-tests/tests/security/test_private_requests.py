@@ -1,4 +1,4 @@
-"""Ottla's own requests and tags do not let a client pass for a node, or for another user."""
+"""Ottla's own requests and tagged fields do not let a client impersonate a node or another user."""
 
 import base64
 import hmac

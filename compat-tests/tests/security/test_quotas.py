@@ -14,7 +14,7 @@ from harness.wire.quotas import NOTHING, PLENTY, alter, change, fetched, produce
 
 USER = "ANONYMOUS"
 MISSING_INTERNAL_TOPICS = 3
-#: A question of a partition's leader to the coordinator of a transaction.
+#: The request that a partition's leader sends to a transaction coordinator.
 TRANSACTION = {
     "TransactionalId": "t",
     "ProducerId": 1,
@@ -65,7 +65,7 @@ def test_most_specific_quota_applies(limited, unique):
         change(limited, level, producer_byte_rate=value)
         until(f"the effect of {value} on {level}", lambda: is_delayed() == (value == NOTHING))
         value = PLENTY if value == NOTHING else NOTHING
-    # Another client id has only the quotas of the others.
+    # For another client id, only the quotas that do not name this client id apply.
     assert throttle(limited, unique("other"), "Produce", 9, produced(topic)) > 0
     change(limited, levels[1], producer_byte_rate=PLENTY)
     until("the quota for other clients", lambda: not throttle(limited, unique("other"), "Produce", 9, produced(topic)))
@@ -84,7 +84,7 @@ def test_answer_comes_first_and_the_next_request_waits(limited, unique):
         assert other.ask("Produce", 9, produced(topic))["ThrottleTimeMs"] == 0
     readable, _, _ = select.select([delayed.socket], [], [], 0)
     assert not readable, "the broker has read a request of a delayed client"
-    # With acks=0, there is no answer, but the client is delayed, too.
+    # With acks=0, there is no response, but the client is delayed, too.
     silent = Connection(limited, client_id=name)
     silent.send(Request("Produce", 9, produced(topic, acks=0)))
     silent.send(Request("ApiVersions", 3, {"ClientSoftwareName": "a", "ClientSoftwareVersion": "1"}))
@@ -301,7 +301,7 @@ def test_listener_accepts_connections_slowly(new_broker):
     clients = []
 
     def is_waiting() -> bool:
-        """True if some of eight new clients get no answer, while another connection is served."""
+        """True if some of eight new clients get no response, while another connection is served."""
         new = [Connection(broker) for _ in range(8)]
         clients.extend(new)
         for client in new:

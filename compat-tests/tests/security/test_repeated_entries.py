@@ -1,4 +1,5 @@
-"""The entries of a request do not multiply with each other, with a long name, or with the broker's state."""
+"""The cost of a request does not grow with the product of its entries and other entries, a long name, or the broker's
+state."""
 
 import re
 from pathlib import Path

@@ -25,7 +25,7 @@ from harness.waiting import until
 
 pytestmark = pytest.mark.xdist_group("sasl")
 
-#: The clients for each kind of login.
+#: The clients for each kind of authentication.
 CLIENTS = {
     **{mechanism: [Librdkafka, Java, KafkaPython, Kafkajs] for mechanism in (*sasl.MECHANISMS, "OAUTHBEARER")},
     "GSSAPI": [Kcat, Java, KafkaPython],
@@ -37,7 +37,7 @@ every_protocol = pytest.mark.parametrize("protocol", ["SASL_PLAINTEXT", "SASL_SS
 
 class Secured:
     """A broker with all mechanisms on two listeners.
-    All right logins are the same user, and other users may do nothing."""
+    All valid credentials belong to the same user, and other users may do nothing."""
 
     def __init__(self, new_directory, stack: ExitStack):
         self.kdc = stack.enter_context(closing(Kdc(new_directory("kdc"))))
@@ -82,7 +82,7 @@ class Secured:
         broker.write_config()
 
     def _create_credentials(self) -> dict[str, tuple[Credentials, Credentials]]:
-        """Returns a right and a wrong login of each kind."""
+        """Returns valid and invalid credentials of each kind."""
         user, password = self.broker.user, self.broker.password
         auth = {name: (Credentials(name, user, password), Credentials(name, user, "wrong")) for name in sasl.MECHANISMS}
         # The wrong token has the right claims, and the signature of another token.
@@ -98,7 +98,7 @@ class Secured:
         owner = Java(self.broker.secure_bootstrap, auth["PLAIN"][0], self.jvm)
         created = owner.run("DelegationTokenCommand", "--create", "--max-life-time-period", "-1").ok().out
         identifier, hmac = re.search(r"^(\S+)\s+(\S+==)\s+User:", created, re.MULTILINE).groups()
-        # The broker learns the token after the users of SCRAM.
+        # The broker learns of the token after it has learned of the SCRAM users.
         until(
             "the token",
             lambda: (

@@ -50,7 +50,7 @@ def authenticate(connection: Connection, text: bytes) -> tuple[int, str | None, 
 
 
 def metadata(connection: Connection) -> dict | None:
-    """Asks for the metadata of no topic. Returns None if the broker has closed the connection."""
+    """Requests the metadata of no topic. Returns None if the broker has closed the connection."""
     request = Request("Metadata", 1)
     connection.write(request.frame(9))
     answer = connection.receive()

@@ -1,4 +1,4 @@
-"""A small request can stand for much state. Many such requests together still need little memory."""
+"""A small request can refer to a lot of state. Many such requests together must still need little memory."""
 
 import select
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""Fixtures for the tests of tiered storage. `harness/tiering.py` has the functions."""
+"""Fixtures for the tests of tiered storage. `harness/tiering.py` has the helper functions."""
 
 import shutil
 
@@ -27,7 +27,7 @@ def shared_store(tmp_path_factory):
 @pytest.fixture(scope="session")
 def tiered(tmp_path_factory, shared_store):
     """A broker with tiered storage. Only tests that neither stop nor configure it share it."""
-    # A Fetch waits for its download also on a slow machine.
+    # Even on a slow machine, a Fetch waits for its download.
     patient = {"remote.fetch.max.wait.ms": "30000", "offsets.topic.num.partitions": "1"}
     shared = Broker(tmp_path_factory.mktemp("tiered"), tiering.properties(shared_store) | UNVERIFIED | patient).start()
     yield shared

@@ -51,7 +51,7 @@ def test_keeps_remote_state_when_broker_restarts(new_broker, store, stop):
     cut = tiering.offloaded(broker, "cut")
     tiering.delete_records(broker, cut, 13)
     if checkpoints:
-        # Kafka stores a new log start some time after its response.
+        # Kafka stores a new log start offset some time after its response.
         until("the checkpoint", lambda: "cut 0 13" in (broker.data / "log-start-offset-checkpoint").read_text())
 
     restart(broker, stop, history.topic, cut, idempotent)

@@ -1,4 +1,5 @@
-"""Replicas of tiered partitions: followers that start from the store, reads from followers, moves between log dirs."""
+"""Replicas of tiered partitions: followers that start from remote storage, reads from followers, moves between log
+dirs."""
 
 import pytest
 
@@ -23,7 +24,7 @@ SETTINGS = UNVERIFIED | {
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """Three nodes with one store. Each has two log dirs."""
+    """Three nodes that share their remote storage. Each has two log dirs."""
     directory = tmp_path_factory.mktemp("tiered-cluster")
     made = Cluster(directory, "3", overrides=tiering.properties(directory / "store", 3) | SETTINGS)
     try:
@@ -48,7 +49,7 @@ def test_new_replica_starts_from_store_and_leads(cluster, unique, from_last_tier
     configure(second, BROKER_CONFIGS, "2", {"follower.fetch.last.tiered.offset.enable": str(from_last_tiered).lower()})
     topic = tiering.create(first, unique("moved"))
     history = tiering.History(first, topic).mix()
-    # From now on the copied segments stay local, so that the two possible starts differ.
+    # From now on the uploaded segments stay local, so that the two offsets at which a follower could start differ.
     tiering.configure(first, topic, {"local.retention.bytes": "-1"})
     end = history.fill(30)
     until("the copies", lambda: tiering.offset(first, topic, FIRST_PENDING) >= end - 10)

@@ -18,13 +18,13 @@ from harness.wire.share import REJECT, ShareGroup, ack, acquired, delivered, res
 pytestmark = pytest.mark.xdist_group("tiered")
 
 OUT_OF_ORDER_SEQUENCE_NUMBER = 45
-#: The time of the first batch of `orders`. Each later batch is a second younger.
+#: The time of the first batch of `orders`. Each later batch is a second newer.
 FIRST_TIME = 1_700_000_000_000
 
 
 @pytest.fixture(scope="module")
 def orders(tiered):
-    """A topic with three partitions. Each has the offsets 0 to 29 only in the store, and 30 to 34 on the disk."""
+    """A topic with three partitions. Each has the offsets 0 to 29 only in remote storage, and 30 to 34 on the disk."""
     topic = tiering.create(tiered, "reads", replicas=[[1]] * 3)
     for partition in range(3):
         for batch in range(7):
@@ -61,7 +61,7 @@ def place(broker, topic: str, timestamp: int) -> tuple[int, int]:
 
 
 def test_librdkafka_reads_across_the_local_start(tiered, orders):
-    # A broker moves the local start first, and removes the files afterwards.
+    # A broker first advances the local log start offset, and removes the files afterwards.
     until("the removal of the files", lambda: [int(file.stem) for file in tiered.segments(orders)] == [30])
     tiering.check(tiered, orders, 0, 35)
 
@@ -134,7 +134,7 @@ def test_finds_offsets_by_time_in_both_tiers(tiered, orders):
 def test_lists_offsets_when_nothing_is_copied(tiered, unique):
     special = lambda topic: [place(tiered, topic, which) for which in (EARLIEST_LOCAL, LAST_TIERED, FIRST_PENDING)]
     topic = tiering.create(tiered, unique("young"))
-    # The next offset to copy is hidden while it has no record, like the result of a search by time.
+    # As in a search by timestamp, the next offset to upload is not returned until a record has that offset.
     assert special(topic) == [(0, 0), (-1, -1), (-1, -1)]
     tiering.fill(tiered, topic, 5)
     tiering.until_offset(tiered, topic, FIRST_PENDING, 0)
@@ -163,7 +163,7 @@ def test_hides_aborted_records_of_both_tiers(history):
 def test_names_transaction_whose_marker_is_in_later_segment(tiered, history):
     local_start = tiering.offset(tiered, history.topic, EARLIEST_LOCAL)
     last_remote = max(at for at in history.aborted if at < local_start)
-    # The first marker is in the store, and the second on the disk.
+    # The first marker is in remote storage, and the second on the disk.
     for start, producer in [(0, 1000), (last_remote, 1002)]:
         found = tiering.fetch_records(tiered, history.topic, start, limit=1, IsolationLevel=1)
         first = batches(found["Records"])[0].base_offset

@@ -1,4 +1,4 @@
-"""Topic configs decide when a segment is copied, leaves the disk, and leaves the store."""
+"""Topic configs decide when a segment is uploaded, deleted from the disk, and deleted from remote storage."""
 
 import pytest
 
@@ -13,7 +13,7 @@ from harness.wire.groups import Client
 pytestmark = pytest.mark.xdist_group("tiered")
 
 HOUR = "3600000"
-#: Two of the three sealed segments of `aged` can go, and this many bytes are still left.
+#: Two of the three sealed segments of `aged` can be deleted, and this many bytes are still left.
 TWO_GO = "1800"
 KEEP_LOCAL = {"local.retention.bytes": None}
 
@@ -27,14 +27,15 @@ def aged(broker, topic: str, config: dict[str, str | None]) -> str:
 
 
 def places(broker, topic: str) -> list[tuple[int, int]]:
-    """Returns offset and leader epoch of the log start, the local start, the last copied offset, and the next one."""
+    """Returns offset and leader epoch of the log start, the local log start, the last uploaded offset, and the next
+    one."""
     found = [tiering.list_offset(broker, topic, at) for at in (EARLIEST, EARLIEST_LOCAL, LAST_TIERED, FIRST_PENDING)]
     return [(one["Offset"], one["LeaderEpoch"]) for one in found]
 
 
 # ---- validation
 
-#: Configs of a tiered topic, and a part of the refusal.
+#: Configs of a tiered topic, and a substring of the error message.
 REFUSED = [
     ("cleanup.policy=compact", "cleanup.policy=delete"),
     ("cleanup.policy=compact,delete", "cleanup.policy=delete"),
@@ -82,14 +83,14 @@ def test_refuses_tiered_topic_when_broker_has_no_store(broker, unique):
     assert made["ErrorCode"] == INVALID_CONFIG, made
 
 
-# ---- copies and local retention
+# ---- uploads and local retention
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("limit", [{"local.retention.ms": HOUR}, {"local.retention.bytes": TWO_GO}], ids=str)
 def test_deletes_local_segments_beyond_local_limit(tiered, shared_store, unique, limit):
     topic = aged(tiered, unique("local"), KEEP_LOCAL)
-    # An earlier limit could roll an old segment before it is full.
+    # If it were set earlier, the limit could roll an old segment before it is full.
     tiering.configure(tiered, topic, limit)
     tiering.until_remote(tiered, topic, 20)
     tiering.let_tasks_run(tiered, topic)
@@ -139,7 +140,7 @@ def test_keeps_reading_when_copying_is_disabled(tiered, shared_store, unique):
     tiering.check(tiered, topic, 0, 55)
 
 
-# ---- deletion from the store
+# ---- deletion from remote storage
 
 
 @pytest.mark.parametrize(

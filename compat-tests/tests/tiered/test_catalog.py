@@ -17,7 +17,7 @@ START, END = 550, 605
 
 
 def with_snapshot(leader, topic: str = "orders") -> str:
-    """Copies 60 segments and deletes 55. That makes enough facts for a snapshot."""
+    """Uploads 60 segments and deletes 55, which writes enough metadata records to trigger a snapshot."""
     tiering.fill(leader, tiering.create(leader, topic), END)
     tiering.until_remote(leader, topic, END - 5)
     tiering.delete_records(leader, topic, START)

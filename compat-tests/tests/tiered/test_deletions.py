@@ -1,4 +1,5 @@
-"""Objects leave the bucket only on evidence and after a grace period. `ottla remote` brings topics back."""
+"""Objects are deleted from the bucket only with proof that they are unneeded, and after a grace period.
+`ottla remote` recovers deleted topics."""
 
 import shutil
 import subprocess
@@ -107,7 +108,7 @@ def test_keeps_objects_when_clock_of_broker_is_ahead(node, store):
     until_marked(store, "off", ALL_SEGMENTS)
     until_topics(node, "deleted", 1)
     node.terminate()
-    # Otherwise the active segments seem overdue, and are copied.
+    # Otherwise the active segments seem overdue, and are uploaded.
     node.properties["ottla.remote.copy.max.delay.ms"] = "-1"
     node.write_config()
     ahead = ("FAKETIME=+2d", "NO_FAKE_STAT=1", "FAKETIME_DONT_FAKE_MONOTONIC=1")
@@ -137,7 +138,7 @@ def test_keeps_objects_when_metadata_is_outdated(node, store, tmp_path):
     (tmp_path / "copy").rename(tmp_path / "metadata")
 
     until_topics(node.start(), "orphaned", 3)
-    # This ends the general hold on deletions, so only the lack of evidence protects the objects.
+    # This lifts the general suspension of deletions, so only the lack of proof protects the objects.
     remote(node, "claim")
     assert "--yes" in remote(node, "purge", "--topic", "unwanted", code=1)
     assert remote(node, "list").count("orphaned") == 2
@@ -245,7 +246,7 @@ def test_refuses_undelete_when_a_broker_runs_kafka(new_cluster, store):
     delete(node, tiering.offloaded(node, "orders"))
     cluster.add(2, "broker", "kafka", version(KAFKA_OLD))
     cluster.start()
-    # Right after its start with tiered storage, Kafka needs a minute for a clean stop.
+    # Right after a startup with tiered storage, Kafka needs a minute for a clean shutdown.
     cluster.nodes[2].kill()
     until("the fenced broker", lambda: "Fenced broker 2" in node.log)
     assert "Broker 2 runs Kafka" in remote(node, "undelete", "--topic", "orders", code=1)
@@ -280,6 +281,6 @@ def test_deletes_upload_when_it_lands_after_the_purge(node, store):
     until("the end of the purge", lambda: not list(store.glob("ottla-topics/*")))
     late.parent.mkdir(parents=True, exist_ok=True)
     late.write_bytes(b"records")
-    # Each deletion causes a sweep. Otherwise, the next one is ten minutes away.
+    # Each deletion triggers a sweep of the bucket. Otherwise, the next sweep is ten minutes away.
     delete(node, tiering.create(node, "other"))
     tiering.until_segments(store, "orders", [])

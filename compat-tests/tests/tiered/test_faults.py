@@ -1,4 +1,5 @@
-"""A store that is slow, down, throttling or wrong. `tests/campaign/test_bucket.py` has kills under load."""
+"""Object storage that is slow, down, throttling, or returns wrong data.
+`tests/campaign/test_bucket.py` has kills under load."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -41,7 +42,8 @@ def prefix(unique) -> str:
 
 @pytest.fixture
 def start(new_broker, proxy, prefix):
-    """Starts a broker that tiers through the proxy. It has metrics, no backups, and short pauses after errors."""
+    """Starts a broker that reaches its remote storage through the proxy, with metrics, no backups, and short backoffs
+    after errors."""
 
     def make(overrides: dict[str, str] | None = None):
         own = {
@@ -56,18 +58,19 @@ def start(new_broker, proxy, prefix):
 
 
 def metric(broker, name: str) -> float:
-    """Returns a metric of the whole broker. Kafka's names are given without their beginning."""
+    """Returns a metric of the whole broker. Kafka's names are given without their prefix."""
     name = name if name.startswith("ottla_") else f"kafka_server_brokertopicmetrics_{name}"
     return metrics.of(broker)[metrics.sample(name)]
 
 
 def values(broker, topic: str, end: int) -> list[bytes]:
-    """Returns the values before an offset. Repeats each Fetch that gets an error."""
+    """Returns the values before an offset. Retries each Fetch that gets an error."""
     return [record.value for batch in tiering.fetch_batches(broker, topic, 0, end) for record in logs.records(batch)]
 
 
 def is_not_for_owner(request) -> bool:
-    """A broker begins no upload while it cannot write its heartbeat, or list the claims."""
+    """Spares the requests about ownership, because a broker starts no upload while it cannot write its heartbeat or
+    list the claims."""
     return "ottla-owner" not in request.name + request.query
 
 
@@ -80,7 +83,7 @@ def delete_topic(broker, topic: str) -> None:
         assert error_in(connection.ask("DeleteTopics", 3, {"TopicNames": [topic], "TimeoutMs": 30_000})) == 0
 
 
-# ---- a slow store
+# ---- slow object storage
 
 
 def test_serves_local_records_and_stops_when_store_hangs(start, proxy):
@@ -160,7 +163,7 @@ def test_serves_all_consumers_when_limits_are_tiny(start):
         list(consumers.map(tiering.History.check, histories))
 
 
-# ---- a failing store
+# ---- failing object storage
 
 
 @pytest.mark.parametrize(
@@ -224,7 +227,7 @@ def test_counts_cache_hits_and_throttled_fetches(start):
     until("a throttled Fetch", lambda: not tiering.fetch(broker, "orders", 0)["Records"] and throttled())
 
 
-# ---- wrong bytes
+# ---- corrupt data
 
 
 def _overwrite_end(file: Path) -> None:
@@ -304,7 +307,7 @@ def test_keeps_an_interrupted_copy_when_it_is_whole(start, new_broker, bucket, p
         tiering.fill(live, "orders", 35)
         until("a stored manifest", lambda: held and held[0] in proxy.answered)
         live.kill()
-    # The drill knows only the copy that the live cluster has not finished.
+    # The restore test knows only the upload that the live cluster has not finished.
     restore_test = new_broker(tiering.QUICK | BACKUPS | s3.properties(proxy.endpoint, prefix))
     restore(restore_test, "--test")
 
@@ -325,7 +328,7 @@ def test_deletes_only_own_objects_of_a_deleted_topic(start, bucket, proxy, prefi
     of_orders = lambda: bucket.names(f"{prefix}/orders-")
     directory, _, file = min(of_orders()).rpartition("/")
     foreign = {f"{prefix}/notes.txt", f"{directory}/notes.txt", f"{prefix}/orders-ASNFZ4mrze_-3LqYdlQyEQ/0/{file}"}
-    # The catalog lacks this part of a copy.
+    # This object belongs to an upload that the catalog does not know.
     bucket.put(f"{directory}/{30:020}-ASNFZ4mrze_-3LqYdlQyEQ.log", b"from a late upload")
     for name in foreign:
         bucket.put(name, b"not from a broker")

@@ -24,7 +24,7 @@ class Orders(tiering.History):
         self.times: dict[int, int] = {}
 
     def grow(self) -> None:
-        """Writes three batches that are younger than all earlier ones, then transactions. Offloads them."""
+        """Writes three batches that are newer than all earlier ones, and then transactions. Offloads them all."""
         for _ in range(3):
             previous = tiering.minutes_ago(0)
             now = until("the next millisecond", lambda: (seen := tiering.minutes_ago(0)) > previous and seen)

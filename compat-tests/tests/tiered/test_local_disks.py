@@ -58,7 +58,7 @@ def machines(tmp_path, store):
 
 
 def test_keeps_objects_when_hung_replica_misses_switch(machines, store):
-    """The old leader's replica hears neither of the new leader, nor of the new config."""
+    """The old leader's replica learns of neither the new leader nor the new config."""
     victim, other = machines.nodes[1], machines.nodes[2]
     disk = machines.second_disks[victim]
     assert tiering.try_create(other, tiering.METADATA_TOPIC, {"retention.ms": "-1"}, [[2]])["ErrorCode"] == 0
@@ -71,7 +71,7 @@ def test_keeps_objects_when_hung_replica_misses_switch(machines, store):
         tiering.until_served(other, topic)
         tiering.configure(other, topic, {"remote.storage.enable": "true"})
         tiering.until_remote(other, topic, 30)
-        # The victim looks for segments to delete twice a second.
+        # The victim checks for segments to delete twice a second.
         machines.watch(seconds=2)
         assert tiering.segments(store, topic) == [0, 10, 20]
     tiering.let_tasks_run(victim, topic)

@@ -33,7 +33,7 @@ def test_goes_on_when_metadata_has_unusable_records(new_broker, store):
 
 
 def test_uses_the_listener_of_the_metadata_manager(new_cluster, store):
-    """Only broker 2 knows the listener. So it cannot reach the topic on broker 1, until that one has it too."""
+    """Only broker 2 knows the listener, so it cannot reach the topic on broker 1 until that broker has it too."""
     one_replica = {"rlmm.config.remote.log.metadata.topic.replication.factor": "1"}
     cluster = new_cluster("2", overrides=tiering.properties(store) | ONE_PARTITION | one_replica)
     first, second = cluster.nodes.values()

@@ -1,4 +1,5 @@
-"""Objects with a newer format are no damage: Ottla refuses them, and leaves them as they are (docs/formats.md)."""
+"""Objects in a newer format are not treated as corrupt: Ottla rejects them and leaves them unchanged
+(docs/formats.md)."""
 
 import json
 import shutil
@@ -37,7 +38,7 @@ def sealed(name: object, body: bytes) -> bytes:
 
 
 def make_newer(store: Path, path: Path) -> str:
-    """Gives an object the format 2. Returns the refusal."""
+    """Changes an object's format version to 2. Returns the expected error message."""
     name, before = path.relative_to(store), path.read_bytes()
     newer = b'{"format":2,"formatCopy":2}'
     match name.parts[0]:
@@ -63,7 +64,7 @@ def test_restore_refuses_when_any_object_is_newer(node, store):
     restores.lose(node)
     backups = [f"ottla-backup/*/{part}.*" for part in ("metadata", "offsets-0", "starts-1")]
     others = ["ottla-logs/*/0/*.whole", "ottla-topics/*.json", "ottla-owner/claim-1", "orders-*/0/*.rsm-manifest"]
-    # A drill does not wait for the heartbeats.
+    # A restore test does not wait for the heartbeats.
     for pattern, *options in [(one, "--test") for one in backups + others] + [("ottla-owner/heartbeat-1-1",)]:
         path = max(tiering.matching(store, pattern))
         intact, refusal = path.read_bytes(), make_newer(store, path)
@@ -147,7 +148,7 @@ def test_repairs_lost_log_only_when_no_object_is_newer(node, store, topic, patte
     until("the refusal", lambda: bit_rot.lines(node, f"{topic}-0 serves no client", refusal))
     assert tiering.offset(node, topic, tiering.LATEST) is None
     assert contents(path.parent) == before
-    # The repair would take a half-written object for damage.
+    # The repair would mistake a half-written object for corruption.
     intact.replace(path)
     tiering.until_offset(node, topic, tiering.LATEST, end)
     tiering.check(node, topic, 0, end)

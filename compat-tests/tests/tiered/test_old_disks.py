@@ -28,7 +28,7 @@ TIERED = {"remote.storage.enable": "true"}
 
 @pytest.fixture
 def node(new_broker, store):
-    """A running node. The offsets 0 to 29 of `orders` are only in the store."""
+    """A running node. The offsets 0 to 29 of `orders` are only in remote storage."""
     node = new_broker(tiering.properties(store) | BACKUPS | UNVERIFIED | with_metrics()).start()
     tiering.offloaded(node, "orders")
     return node
@@ -94,7 +94,7 @@ def test_waits_when_disk_is_new_and_store_is_not_mounted(start, store):
 
 
 def go_back_before_tiering(node) -> None:
-    """Stops the node. Its disk has the offsets 0 to 4 of the untiered `late`, and the store has 0 to 29."""
+    """Stops the node. Its disk has the offsets 0 to 4 of the untiered `late`, and remote storage has 0 to 29."""
     for topic in ("late", "local"):
         tiering.fill(node, tiering.create(node, topic, {"remote.storage.enable": None}), 5)
     copy_disk(node)
@@ -201,7 +201,7 @@ def test_holds_deletions_when_old_metadata_log_has_grown(start, store):
     broker.kill()
     shutil.rmtree(broker.data)
     put_old_disk_back(controller)
-    # Each start adds records to the log.
+    # Each startup adds records to the log.
     for _ in range(10):
         controller.start().terminate()
     cluster.start()

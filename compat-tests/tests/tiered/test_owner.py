@@ -1,4 +1,5 @@
-"""A bucket has one owner: drills, restores beside a live cluster, clones, and brokers with different stores."""
+"""A bucket has one owner.
+Covers restore tests, restores beside a live cluster, clones, and brokers with different buckets."""
 
 import json
 import shutil
@@ -23,13 +24,13 @@ COPY_ERRORS = "kafka_server_brokertopicmetrics_remotecopyerrors_total"
 
 @pytest.fixture
 def make(new_broker, store):
-    """Makes the only broker of another cluster with the same store, and does not start it."""
+    """Creates the only broker of another cluster with the same bucket, but does not start it."""
     return lambda: new_broker(tiering.properties(store) | BACKUPS | RETRIES | with_metrics())
 
 
 @pytest.fixture
 def live(make):
-    """The owner. The offsets 0 to 29 of `orders` are only in the store."""
+    """The owner. The offsets 0 to 29 of `orders` are only in remote storage."""
     broker = make().start()
     tiering.offloaded(broker, "orders")
     until_backed_up(broker)
@@ -60,7 +61,7 @@ def test_allows_only_a_restore_test_when_the_owner_runs(live, make, store):
     assert "Cluster ottla-rtest-" in restore(restore_test, "--test")
     assert claims(store) == ["claim-1"]
 
-    # The drill does not even take a bucket that has no owner.
+    # A restore test does not even claim a bucket that has no owner.
     live.terminate()
     shutil.rmtree(store / "ottla-owner")
     before = contents(store)

@@ -42,7 +42,7 @@ def until_metric(broker, name: str, expected: int) -> None:
 
 
 def check_continues(leader, topic: str, start: int, end: int) -> None:
-    """Checks the leader's first answer about its end. Then checks old and new records from the store."""
+    """Checks the first log end offset that the leader reports. Then checks old and new records from remote storage."""
     tiering.until_served(leader, topic)
     assert tiering.offset(leader, topic, LATEST) == end
     tiering.fill(leader, topic, 15)
@@ -142,7 +142,7 @@ def test_serves_lost_first_segment_when_log_is_ahead(start):
 @pytest.mark.long
 @pytest.mark.parametrize("local_bytes", ["-2", "1"], ids=["local", "offloaded"])
 def test_keeps_copies_when_a_later_lost_segment_has_none(start, local_bytes):
-    """The marker of an aborted transaction is lost. Its producer commits another one in the remaining log."""
+    """The marker of an aborted transaction is lost. Its producer commits another transaction in the remaining log."""
     broker = start()
     history = tiering.History(broker, tiering.create(broker, "orders", {"local.retention.bytes": local_bytes}))
     history.fill(5)
@@ -305,7 +305,7 @@ def test_deletes_objects_when_no_log_uses_them(start, store):
     object_of(store, topic, 10, ".rsm-manifest").unlink()
     forgotten = set(tiering.objects(store, topic))
     broker.start()
-    # A drill may read the whole copy at offset 0, so it stays as long as its records.
+    # A restore test may read the complete remote segment at offset 0, so it is kept as long as its records.
     whole = {file for file in forgotten if int(file.name[:20]) == 0}
     until("the partial copy to go", lambda: forgotten & set(tiering.objects(store, topic)) == whole)
     until("the check of the whole copy", lambda: "interrupted upload of offsets 0 to 9" in broker.log)
@@ -319,7 +319,7 @@ def test_deletes_objects_when_no_log_uses_them(start, store):
 
 @pytest.mark.long
 def test_copies_again_when_the_copy_takes_several_timeouts(start, store):
-    """The quota makes the second copy wait for about ten seconds."""
+    """The quota makes the second upload wait for about ten seconds."""
     quota = {"remote.log.manager.copy.max.bytes.per.second": "1"}
     broker = start(SCRUBS | quota | {"ottla.remote.request.timeout.ms": "1500"})
     topic = tiering.create(broker, "orders", {"local.retention.bytes": "-1"})

@@ -1,4 +1,4 @@
-"""`ottla storage restore`: all disks are lost, and the store is left."""
+"""`ottla storage restore`: all disks are lost, and only remote storage is left."""
 
 import json
 import shutil
@@ -49,7 +49,7 @@ def test_restores_records_and_offsets_twice(node, store):
     history.fill(20)
     history.write(7)
     history.fill(10)
-    # The marker is in the active segment, which the store does not get.
+    # The marker is in the active segment, which is not uploaded.
     history.end(7, commit=False)
     tiering.until_remote(node, "orders", 30)
     tiering.delete_records(node, "orders", 15)
@@ -222,7 +222,8 @@ def test_refuses_when_a_restore_could_do_harm(node, store):
     [backup] = (store / "ottla-backup").iterdir()
     assert "does not name this node" in refusal(node, "--brokers", "2,3")
 
-    # An empty cluster with the same id claims the bucket by mistake. It neither replaces the backup nor wins.
+    # An empty cluster with the same id claims the bucket by mistake. It must not replace the backup, and a restore must
+    # not choose it.
     tiering.fill(node, tiering.create(node.start(), "mistake"), 35)
     until("the refusal of the bucket", lambda: metric(node, "ottla_remote_not_owner"))
     assert owners.claim(node).returncode == 0

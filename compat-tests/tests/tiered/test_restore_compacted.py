@@ -1,4 +1,4 @@
-"""Compacted topics come back in a restore, and applications with state go on."""
+"""A restore brings back compacted topics, and stateful applications continue."""
 
 import shutil
 from pathlib import Path
@@ -28,7 +28,7 @@ COMPACT = {"cleanup.policy": "compact"}
 
 @pytest.fixture
 def node(new_broker, store) -> Broker:
-    """A running broker with backups, which copies tiered records at once."""
+    """A running broker with backups, which uploads tiered records at once."""
     prompt = {"ottla.remote.copy.max.delay.ms": "1000"}
     return new_broker(
         tiering.properties(store) | BACKUPS | UNVERIFIED | compaction.BUSY | prompt | with_metrics()
@@ -154,7 +154,7 @@ def test_keeps_key_deleted_when_backup_missed_the_tombstone(node, store):
 
         until("the removal of the tombstone", is_forgotten)
         expected = table(node, topic)
-    # The second restore reads the copy that the restored cluster has written.
+    # The second restore reads the backup that the restored cluster has written.
     for _ in range(2):
         lose(node)
         restore(node)
@@ -217,7 +217,8 @@ def test_continues_the_copy_when_the_leader_changes(new_cluster, store):
 
 
 def until_all_is_stored(broker, partitions: dict[str, int]) -> None:
-    """Waits until the bucket has all records of these tiered topics, and positions that they cover."""
+    """Waits until the bucket has all records of these tiered topics, and the consumer offsets that those records
+    cover."""
     at = lambda time: [tiering.offset(broker, topic, time, p) for topic, n in partitions.items() for p in range(n)]
     until("copies of all records", lambda: [last + 1 for last in at(LAST_TIERED)] == at(LATEST))
     until_compacted_backed_up(broker)

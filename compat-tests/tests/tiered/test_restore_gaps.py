@@ -1,4 +1,5 @@
-"""A restore neither opens the cluster nor skips input, also if the backup was late or the nodes differ."""
+"""A restore neither leaves the cluster open to everyone nor skips input, even if the backup was late or the nodes
+differ."""
 
 import shutil
 import subprocess
@@ -41,7 +42,7 @@ def change(node: Broker, request: tuple, port: int | None = None) -> dict:
 
 
 def wipe(*nodes: Broker) -> None:
-    """Loses the disks without a last backup."""
+    """Wipes the disks without a final backup."""
     for node in nodes:
         node.kill()
     for node in nodes:
@@ -137,7 +138,7 @@ def test_stops_open_node_when_its_format_could_not_compare(new_broker, store):
     tiering.offloaded(node, "input")
     unreachable = tiering.QUICK | s3.properties(f"http://127.0.0.1:{free_port()}", "cluster")
     further = further_broker(new_broker, node, unreachable)
-    # This cluster was not restored, so it takes any node.
+    # This cluster was not restored, so it accepts any node.
     wipe(further.start())
     until_backed_up(node)
     lose(node)
@@ -157,7 +158,7 @@ def test_stops_open_node_when_its_format_could_not_compare(new_broker, store):
 def test_skips_nothing_when_group_began_during_an_outage(new_broker, proxy, unique):
     node = new_broker(tiering.QUICK | s3.properties(proxy.endpoint, unique("cluster")) | BACKUPS | with_metrics())
     tiering.offloaded(node.start(), "input")
-    # After two rounds, nothing in the bucket hints at a later change.
+    # After two backup rounds, nothing in the bucket hints at a later change.
     until_backed_up(node)
     until_backed_up(node)
     with proxy.faulty(Fault.REFUSE, lambda _: True):

@@ -30,13 +30,13 @@ pytestmark = pytest.mark.only("ottla", reason="Kafka has no restore")
 
 DELAY = "ottla.remote.copy.max.delay.ms"
 GRACE = "ottla.remote.delete.grace.ms"
-#: With this config, a topic copies no further segment. So its new records are lost with the disks.
+#: With this config, a topic uploads no further segment, so its new records are lost with the disks.
 STALLED = {"local.retention.bytes": None, "remote.log.copy.disable": "true"}
 
 
 @pytest.fixture
 def node(new_broker, store) -> Broker:
-    """A running broker. The store has all 40 records of the topic `input`, and `output` is empty."""
+    """A running broker. Remote storage has all 40 records of the topic `input`, and `output` is empty."""
     node = new_broker(tiering.properties(store) | BACKUPS | UNVERIFIED | with_metrics() | {DELAY: "200"}).start()
     tiering.create(node, "output")
     tiering.fill(node, tiering.create(node, "input"), 40)
@@ -49,13 +49,14 @@ def until_copied(leader: Broker, topic: str) -> None:
 
 
 def keep_in_history(*brokers: Broker) -> None:
-    """Lets the present positions last for a while. The history drops those that last only for a moment."""
+    """Keeps the current consumer offsets for a while, because the backup's history drops offsets that last only for a
+    moment."""
     for _ in range(15):
         until_backed_up(*brokers)
 
 
 def stall_output(leader: Broker, *others: Broker) -> None:
-    """Brings the present output and positions into the store. Later output stays on the disk."""
+    """Gets the current output and consumer offsets into remote storage. Later output stays on the disk."""
     until_copied(leader, "output")
     tiering.configure(leader, "output", STALLED)
     keep_in_history(leader, *others)
@@ -101,7 +102,7 @@ def test_repeats_input_when_its_output_is_lost(node):
 
 @pytest.mark.long
 def test_keeps_positions_when_restored_cluster_is_lost(node):
-    """The restored cluster has uncopied records before its first backup."""
+    """Before its first backup, the restored cluster has records that are not uploaded yet."""
     commit(node, "app", 17)
     stall_output(node)
     lose(node)
@@ -166,7 +167,7 @@ def test_repeats_input_when_the_restore_aborts_its_output(new_broker, store):
     commit(node, "app", 8)
     keep_in_history(node)
     history.fill(10)
-    # The marker is in the active segment, which the store does not get.
+    # The marker is in the active segment, which is not uploaded.
     history.end(7, commit=False)
     tiering.until_remote(node, "input", 20)
     lose(node)
@@ -254,7 +255,7 @@ def test_counts_default_delay_from_the_first_record(new_broker, store):
 
 @pytest.fixture
 def between_rounds(new_broker, store) -> Broker:
-    """A running broker whose next round of the backup is an hour away. The store has the offsets 0 to 29 of `input`."""
+    """A running broker whose next backup is an hour away. Remote storage has the offsets 0 to 29 of `input`."""
     hourly = {"ottla.remote.backup.interval.ms": "3600000"}
     node = new_broker(tiering.properties(store) | BACKUPS | hourly | with_metrics()).start()
     tiering.create(node, "output")

@@ -1,4 +1,4 @@
-"""A restore with another `server.properties`, and from a backup that is old, damaged or missing."""
+"""A restore with another `server.properties`, and from a backup that is old, corrupt or missing."""
 
 import json
 import shutil
@@ -31,14 +31,14 @@ def node(new_broker, store) -> Broker:
 
 
 def edit(node: Broker, changes: dict[str, str | None]) -> Broker:
-    """Changes the node's file. None removes a key."""
+    """Changes the node's properties file. None removes a setting."""
     node.properties = {key: value for key, value in (node.properties | changes).items() if value is not None}
     node.write_config()
     return node
 
 
 def wipe(node: Broker) -> None:
-    """Loses the disk without a last backup."""
+    """Wipes the disk without a final backup."""
     node.kill()
     shutil.rmtree(node.data)
 
@@ -50,7 +50,7 @@ def described(store, topic: str) -> dict:
 
 
 def generations(store, part: str) -> list:
-    """Returns the objects of a part, oldest first."""
+    """Returns the objects of one part of the backup, oldest first."""
     files = tiering.matching(store, f"ottla-backup/*/{part}.*")
     return sorted(files, key=lambda file: [int(number) for number in file.name.split(".")[1:]])
 
@@ -119,7 +119,7 @@ def test_heals_and_falls_back_when_backup_is_corrupt(node, store):
     for file in newest:
         corrupt(file)
         assert "first, second, third" in restore(node, "--dry-run")
-        # The second flip of the bit mends the object.
+        # Flipping the bit again repairs the object.
         corrupt(file)
     for file in newest:
         corrupt(file)

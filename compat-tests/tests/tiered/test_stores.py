@@ -20,13 +20,14 @@ from harness.waiting import until
 from harness.wire import requests
 from harness.wire.connection import Connection
 
-pytestmark = [pytest.mark.only("ottla", reason="Kafka has no stores of its own"), pytest.mark.xdist_group("s3")]
+pytestmark = [pytest.mark.only("ottla", reason="Kafka has no object storage client"), pytest.mark.xdist_group("s3")]
 
 URL, OPTIONS = "ottla.remote.storage.url", "ottla.remote.storage.options"
 
 
 def round_trip(broker, names) -> None:
-    """Tiers, reads and deletes small segments, and one of 20 MB that needs several parts. `names` lists the store."""
+    """Uploads, reads and deletes small segments, and one of 20 MB that needs a multipart upload.
+    `names` lists the objects."""
     size, large = 100_000, {"internal.segment.bytes": None, "segment.bytes": "20100000"}
     tiering.fill(broker, tiering.create(broker, "large", large), 205, size=size)
     tiering.until_remote(broker, "large", 200)

@@ -1,4 +1,5 @@
-"""Uploads and downloads over a slow or damaging link, their memory, and settings that no request can have."""
+"""Uploads and downloads over a link that is slow or corrupts data, their memory use, and settings that would make every
+request invalid."""
 
 import json
 import subprocess
@@ -21,7 +22,7 @@ from harness.wire.groups import Client
 from harness.wire.raw import build_batch
 from harness.wire.share import ShareGroup
 
-pytestmark = [pytest.mark.only("ottla", reason="Kafka has no stores of its own"), pytest.mark.xdist_group("s3")]
+pytestmark = [pytest.mark.only("ottla", reason="Kafka has no object storage client"), pytest.mark.xdist_group("s3")]
 
 TIMEOUT = "ottla.remote.request.timeout.ms"
 MEMORY = "ottla.remote.cache.bytes"
@@ -30,13 +31,13 @@ OPTIONS = "ottla.remote.storage.options"
 LARGE = 100_000
 #: The longest time in seconds for which a new group waits for its backup.
 BACKUP_WAIT = 2
-#: A segment has 100 such records, and needs two parts.
+#: A segment has 100 such records, and is uploaded in two parts.
 TWO_PARTS = {"internal.segment.bytes": None, "segment.bytes": "10100000"}
 
 
 @pytest.fixture
 def configured(new_broker, proxy, unique):
-    """Creates a broker that tiers through the proxy. It has metrics, and no backups."""
+    """Creates a broker that reaches its remote storage through the proxy. It has metrics, and no backups."""
 
     def make(overrides: dict[str, str] | None = None):
         own = {"ottla.http.address": f"127.0.0.1:{free_port()}", "ottla.remote.backup.interval.ms": "-1"}
@@ -125,7 +126,8 @@ def test_assigns_share_partitions_after_their_backup(configured, proxy):
         for count, group in enumerate(("first", "second", "third"), start=1):
             began = time.monotonic()
             ShareGroup(client, group).join(topic)
-            # A backup that was too slow for one group is not awaited for the next, until the store has caught up.
+            # If the backup was too slow for one group, later groups do not wait for it until remote storage has caught
+            # up.
             has_given_up |= time.monotonic() - began >= BACKUP_WAIT
             assert has_given_up or sum(map(writes_positions, proxy.answered)) >= count
         with proxy.faulty(Fault.HANG, writes_positions) as hung:
@@ -133,7 +135,7 @@ def test_assigns_share_partitions_after_their_backup(configured, proxy):
             until("the backup's request", lambda: hung)
 
 
-# ---- damaged uploads
+# ---- corrupt uploads
 
 
 @pytest.mark.parametrize("checks_md5", [True, pytest.param(False, marks=pytest.mark.long)], ids=["md5", "no-md5"])

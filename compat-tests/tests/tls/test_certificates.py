@@ -53,7 +53,7 @@ REFUSED = {
     ],
     "unknown-critical-extension": [f"{POLICY}\n1.2.3.4=critical,ASN1:NULL"],
 }
-#: MUTUAL demands certificates of clients. The others have unusual key stores.
+#: MUTUAL requires client certificates. The others have unusual key stores.
 LISTENERS = ["MUTUAL", "CA", "LARGECURVE", "JCEKS"]
 #: ApiVersions of version 0, with the correlation id 7.
 REQUEST = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff"

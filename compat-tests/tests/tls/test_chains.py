@@ -1,4 +1,4 @@
-"""Brokers accept and refuse the prepared chains of clients and of other nodes."""
+"""Brokers accept or reject the prepared certificate chains of clients and of other nodes."""
 
 from dataclasses import replace
 
@@ -26,7 +26,7 @@ def test_decides_each_chain_of_a_client(new_broker, tmp_path, begin):
                 until(f"the cause for {name!r} in the log", lambda: not accepts(case) and cause in broker.log[before:])
 
 
-@pytest.mark.only("ottla", reason="the cause is in Ottla's words")
+@pytest.mark.only("ottla", reason="the logged cause is Ottla's wording")
 def test_refuses_client_when_it_sends_eleven_certificates(new_broker, tmp_path):
     broker, cases = new_broker(), chains.cases()
     port = chains.add_listener(broker)
@@ -43,7 +43,8 @@ def test_refuses_client_when_it_sends_eleven_certificates(new_broker, tmp_path):
 
 @pytest.mark.long
 def test_decides_each_chain_of_a_node(new_broker):
-    """Nodes wait between their attempts. So this leaves out most chains with the same result as a client's."""
+    """Nodes back off between their attempts, so this test omits most chains that have the same result as for a
+    client."""
     cases = {
         name: case
         for name, case in chains.cases().items()

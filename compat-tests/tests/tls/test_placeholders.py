@@ -74,7 +74,7 @@ def test_opens_key_store_when_password_is_a_placeholder(site):
     assert site.placeholder("new").encode() in metadata and b"-hush" not in metadata
 
 
-@pytest.mark.only("ottla", reason="Kafka reads dynamic values at the start only if a metadata snapshot has them")
+@pytest.mark.only("ottla", reason="Kafka reads dynamic values at startup only if a metadata snapshot has them")
 def test_reads_placeholder_again_when_broker_restarts(site):
     before = site.certificate()
     assert site.use_new_store(site.placeholder("new"))["ErrorCode"] == 0

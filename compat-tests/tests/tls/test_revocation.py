@@ -22,7 +22,7 @@ CASES = chains.cases()
 
 
 class Secure:
-    """A started broker whose listener SSL demands certificates."""
+    """A started broker whose listener SSL requires certificates."""
 
     def __init__(self, broker, options: str = ""):
         self.broker, self.http = broker, free_port()

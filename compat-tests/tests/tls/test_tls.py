@@ -17,7 +17,7 @@ from harness.waiting import until
 from harness.wire.connection import Connection
 
 TOOLS = "org.apache.kafka.tools."
-#: Listeners with TLS. Only MUTUAL demands certificates of clients.
+#: Listeners with TLS. Only MUTUAL requires client certificates.
 LISTENERS = ["SSL", "MUTUAL", "OLD", "OTHERHOST", "EXPIRED", "TWOKEYS"]
 
 pytestmark = pytest.mark.xdist_group("tls")
@@ -204,7 +204,7 @@ def test_closes_plaintext_clients(secure):
 
 
 def serial_at(address: str) -> str:
-    """Returns the serial number of the certificate that a listener shows. Empty if it does not answer."""
+    """Returns the serial number of the certificate that a listener presents. Empty if it does not respond."""
     shown = subprocess.run(
         ["openssl", "s_client", "-connect", address], stdin=subprocess.DEVNULL, capture_output=True, text=True
     )
@@ -214,7 +214,7 @@ def serial_at(address: str) -> str:
 
 
 def test_changes_certificate_without_restart(secure, tools, tmp_path):
-    """KIP-226: the new certificate has the same names, as Kafka demands."""
+    """KIP-226: the new certificate has the same names, as Kafka requires."""
 
     def serial() -> str:
         return serial_at(secure.at("SSL"))
@@ -280,7 +280,7 @@ def test_accepts_store_when_the_old_one_has_expired(new_broker, tmp_path):
     assert validate(key_store(ca.issue("renewed"))) == 0
 
 
-@pytest.mark.only("ottla", reason="Kafka reads dynamic values at the start only if a metadata snapshot has them")
+@pytest.mark.only("ottla", reason="Kafka reads dynamic values at startup only if a metadata snapshot has them")
 def test_starts_with_dynamic_certificate_alone(new_broker, tools, tmp_path):
     """The file that server.properties names may be gone, and a new listener with TLS is open again."""
     ca, ports = CA(tmp_path / "ca"), [free_port(), free_port()]

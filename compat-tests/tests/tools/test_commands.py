@@ -1,9 +1,9 @@
-"""Ottla's command line tools print the same as Kafka's, and Ottla the broker answers both in the same way.
+"""Ottla's command line tools print the same as Kafka's, and Ottla's broker responds to both in the same way.
 
-`commands/*.txt` are recorded from Kafka (`harness/checks/commands.py` has the format).
-To add a case, write its `$` line and record the file again:
+`commands/*.txt` are recorded from Kafka (`harness/checks/commands.py` has the format). To add a case, write its `$`
+line and record the file again:
 
-    RECORD=1 TARGET=kafka compat-tests/run -n0 tests/tools/test_commands.py -k "kafka-topics and java"
+RECORD=1 TARGET=kafka compat-tests/run -n0 tests/tools/test_commands.py -k "kafka-topics and java"
 """
 
 from pathlib import Path

@@ -46,7 +46,7 @@ def test_consumer_commits_only_what_was_read(broker, topic, unique):
         assert consumer.wait(settings.PATIENCE) == 0
     finally:
         consumer.kill()
-    # The pipe has room for 64 KiB, and this process has read a little more.
+    # The pipe holds 64 KiB, and this process has read a little more.
     assert committed(broker, group, name) < 200
 
 

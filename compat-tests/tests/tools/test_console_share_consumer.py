@@ -34,7 +34,7 @@ def test_leaves_the_rest_when_it_reaches_max_messages(broker, shares, jobs):
     with shares.session(jobs) as session:
         rest = session.take(3)
     assert rest.keys() == {2, 3, 4}
-    # Kafka's tool acquires the whole batch, which uses up a delivery of each record.
+    # Kafka's tool acquires the whole batch, which uses up a delivery attempt of each record.
     assert settings.TARGET == "kafka" or set(rest.values()) == {1}
 
 
@@ -57,7 +57,7 @@ def test_accepts_no_unwritten_record_when_pipe_closes(broker, shares, jobs):
         assert process.stdout.readline() == "x" * 1000 + "\n"
         process.stdout.close()
         assert process.wait(settings.PATIENCE) == 0
-    # The pipe has room for 64 KiB, and this process has read a little more.
+    # The pipe holds 64 KiB, and this process has read a little more.
     assert shares.progress(jobs)[1] > 1800
     with shares.session(jobs) as session:
         assert min(session.take()) < 200
@@ -98,5 +98,5 @@ def test_goes_on_when_the_broker_restarts(new_broker):
         broker.terminate()
         broker.start()
         rdkafka.produce(broker.bootstrap, "jobs", [{"value": "after"}])
-        # The first record comes again if its acknowledgement was lost.
+        # The first record is redelivered if its acknowledgement was lost.
         assert "after\n" in iter(process.stdout.readline, "")

@@ -1,4 +1,4 @@
-"""Ottla's tools help on standard error where Kafka's are silent. test_commands.py compares all other output."""
+"""Ottla's tools print hints on standard error where Kafka's are silent. test_commands.py compares all other output."""
 
 import subprocess
 from contextlib import contextmanager
@@ -26,7 +26,7 @@ def run(broker, line: str, stdin: str = "") -> subprocess.CompletedProcess:
 
 @contextmanager
 def waiting(broker, line: str, words: str, directory):
-    """Starts a tool that does not end, and waits until its standard error has the words."""
+    """Starts a tool that does not exit, and waits until its standard error contains the words."""
     name, *arguments = line.split()
     file = directory / "stderr"
     with file.open("w") as err, running(name, broker.bootstrap, *arguments, stdout=subprocess.PIPE, stderr=err) as tool:

@@ -16,7 +16,7 @@ PAGE = "queues.md"
 SECTIONS = ["Try it", "Monitor a queue", "Resend dead letters", "Reset or delete a group"]
 
 
-@pytest.mark.only("ottla", reason="the guide uses the built-in tools, and a wait before retries")
+@pytest.mark.only("ottla", reason="the guide uses the built-in tools, and a retry backoff")
 def test_retries_and_gives_up_when_guide_is_followed(new_broker):
     broker = new_broker(ONE_PARTITION).start()
     *setup, read, describe, replay, reset, delete = (line for title in SECTIONS for line in recipes.recipe(title, PAGE))

@@ -81,7 +81,7 @@ def test_deletes_records_as_kafka_does(new_broker, tools, tmp_path):
         CONFIGS, "--alter", "--entity-type", "topics", "--entity-name", "kept", "--add-config", "retention.ms=1"
     )
     until("all records to go", lambda: range_of(broker, "kept") == (5, 5))
-    # The log start moves before the segments go, and each partition has its own turn.
+    # The log start offset advances before the segments are deleted, and partitions are handled one at a time.
     until(
         "the segments to go",
         lambda: [[int(file.stem) for file in broker.segments("kept", p)] for p in (0, 1)] == [[5], [3]],

@@ -1,7 +1,8 @@
 """librdkafka, Java and franz-go recover from the errors and disconnects that only Ottla causes (docs/client-errors.md).
 
-Each test causes the real fault, waits until each client has met it, and ends it. The same clients must then work again.
-Many tests put a tap between the clients and the brokers, which shows the errors that each client gets.
+Each test causes the real failure, waits until each client has encountered it, and ends it. The same clients must then
+work again. Many tests put a tap (a recording proxy) between the clients and the brokers, which shows the errors that
+each client gets.
 """
 
 import itertools
@@ -47,11 +48,11 @@ TOPIC = "t"
 BROKER_LOGGERS = 8
 NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS = 6, 7, 14
 NOT_ENOUGH_REPLICAS, NOT_ENOUGH_REPLICAS_AFTER_APPEND, REBOOTSTRAP_REQUIRED = 19, 20, 129
-#: A silent broker stays in the cluster and in the ISR.
+#: An unresponsive broker stays in the cluster and in the ISR.
 PATIENT = {"broker.session.timeout.ms": "600000", "replica.lag.time.max.ms": "600000"}
 #: The default client ids of the three clients.
 CLIENT_IDS = ["rdkafka", "(producer|consumer)-.*", "kgo"]
-#: A fault may outlast a client's timeout, and only idempotent producers promise to write each record once.
+#: A failure may outlast a client's timeout, and only idempotent producers promise to write each record once.
 TOLERATED = re.compile(r".* errors|(.*-consumer|librdkafka-producer|librdkafka-acks-1) duplicates")
 
 
@@ -89,7 +90,7 @@ def new(new_cluster, layout: str, overrides: dict[str, str] | None = None, **opt
 
 
 def until_answered(node: Node, *apis: str) -> None:
-    """Waits until the node has answered two more requests of each API from each client."""
+    """Waits until the node has responded to two more requests of each API from each client."""
     since = len(node.log)
 
     def is_answered() -> bool:
@@ -362,7 +363,7 @@ def test_admins_recover_when_a_revocation_is_backed_up(new_cluster, new_taps, pr
         with proxy.faulty(Fault.REFUSE, lambda request: request.method == "PUT"):
             answers = dict(zip(CLIENTS, revoke()))
             assert tap.clients_with(REQUEST_TIMED_OUT, "DeleteAcls") >= {"librdkafka", "java"}, answers
-            # franz-go reports a timeout of its own, because it gives up before the broker answers.
+            # franz-go reports a timeout of its own, because it gives up before the broker responds.
             assert "ok" not in answers.values(), answers
         until("the revocations", lambda: set(revoke()) == {"ok"})
 
@@ -391,7 +392,7 @@ def test_workers_recover_when_other_share_sessions_end(new_cluster, new_taps, re
     admin.create(TOPIC, 1)
     groups = [ShareGroup(admin, client) for client in CLIENTS]
     groups[0].write(TOPIC)
-    # This budget has room for 4096 partitions, and those of a session need not exist.
+    # This budget is enough for 4096 partitions, and the partitions of a session need not exist.
     greedy = ShareGroup(admin, "greedy").session(TOPIC, indexes=range(4096))
     assert greedy.fetch()["ErrorCode"] == 0
     workers = [Worker(tap.bootstrap, name, TOPIC, name, share_acknowledgement_mode="implicit") for name in CLIENTS]
@@ -442,7 +443,8 @@ def test_clients_recover_when_a_hand_over_refuses_acks_1(new_cluster, new_taps):
     taps = new_taps(cluster)
     # The broker remains the leader of the applications' topic, so it has no other reason for the error.
     start_with(cluster, [3, 4], [3, 4], [[2]] * PARTITIONS, {"min.insync.replicas": "1"})
-    # The new leaders of so many partitions do not fit into a small packet, so the broker does not learn of them.
+    # The metadata that names the new leaders of so many partitions does not fit into a small packet, so the broker does
+    # not receive it.
     writes.create(cluster, "handed-over", [[2, 3, 4]] * 40)
     controller, node, *_ = cluster.nodes.values()
     with Applications(",".join(tap.bootstrap for tap in taps), TOPIC, "acks=1") as applications:
@@ -467,7 +469,7 @@ def test_clients_recover_when_a_pause_refuses_acks_1(new_cluster, new_taps):
         # Without a controller, the broker remains the leader, so it has no other reason for the error.
         cluster.nodes[1].pause()
         node.pause()
-        # The broker's session ends after 9 seconds.
+        # The broker's session expires after 9 seconds.
         time.sleep(10)
         tap.outcomes.clear()
         node.resume()

@@ -1,7 +1,7 @@
-"""Ordinary applications suffer no more from everyday trouble on Ottla than on Kafka.
+"""Ordinary applications suffer no more from everyday trouble, such as restarts and pauses, on Ottla than on Kafka.
 
-`RECORD=1 TARGET=kafka compat-tests/run -n0 tests/trouble/test_everyday_trouble.py` adds a run to kafka.json.
-The sleeps in this file are the durations of the events. The test waits for each recovery with `until`.
+`RECORD=1 TARGET=kafka compat-tests/run -n0 tests/trouble/test_everyday_trouble.py` adds a run to kafka.json. The sleeps
+in this file are the durations of the events. The test waits for each recovery with `until`.
 """
 
 import json
@@ -112,7 +112,7 @@ class Trouble:
             time.sleep(14)
 
     def reassignment(self) -> None:
-        """Each partition leaves its leader, and is then copied back."""
+        """Each partition is moved away from its leader, and then back."""
         before = {index: list(p.replicas) for index, p in view.partitions(self.cluster, topics.TOPIC).items()}
         present = lambda: {index: list(p.replicas) for index, p in view.partitions(self.cluster, topics.TOPIC).items()}
         for wanted in {index: replicas[1:] for index, replicas in before.items()}, before:
@@ -128,7 +128,7 @@ class Trouble:
         self.cluster.network.heal()
 
     def cpu_throttling(self) -> None:
-        """All nodes stand still for 80 of each 100 ms, like containers that use up their quota early in each period."""
+        """All nodes stall for 80 of each 100 ms, like containers that use up their quota early in each period."""
         for _ in range(150):
             for number, seconds in (signal.SIGSTOP, 0.08), (signal.SIGCONT, 0.02):
                 for node in self.cluster.brokers:
@@ -136,7 +136,8 @@ class Trouble:
                 time.sleep(seconds)
 
     def churn(self) -> None:
-        """After the week, the applications are deployed again, so they need new members and new producer ids."""
+        """After a simulated week of short-lived clients, the applications are redeployed, so they need new members and
+        new producer ids."""
         for clients in refused_in_a_week(self.cluster):
             self.applications.note("error", clients, f"{clients} refused")
         self.applications.stop()

@@ -1,4 +1,4 @@
-"""`ottla --check-data` lists all that stands in the way of a start. Each call also proves that no file changes."""
+"""`ottla --check-data` lists everything that would prevent startup. Each call also verifies that no file changes."""
 
 import os
 import random
@@ -65,7 +65,7 @@ def test_lists_errors_of_settings_and_directories_together(new_cluster):
     for directory in node.data.glob("__cluster_metadata-*"):
         shutil.rmtree(directory)
     finds("as strays")
-    # Only the last segment may have a torn end.
+    # Only the last segment may end in a torn write.
     first = node.segments("orders")[0]
     first.write_bytes(first.read_bytes()[:100])
     finds("as strays")
@@ -163,7 +163,7 @@ def test_finds_zookeeper_its_authorizer_and_old_messages(new_cluster, tmp_path):
         node.write_config()
         node.spawn()
         until("Kafka's start", lambda: "[KafkaServer id=1] started" in node.log, 3 * settings.PATIENCE)
-        # The broker learns of its controller later. librdkafka would wait minutes before it asks again.
+        # The broker learns of its controller later. librdkafka would wait minutes before it retries.
         until("the controller", lambda: "Recorded new ZK controller" in node.log)
         # Each batch gets a segment of its own.
         for topic, old in (("format-0", "0.9.0"), ("format-1", "0.10.2"), ("format-2", "2.8")):

@@ -1,4 +1,4 @@
-"""Ottla takes the place of Kafka 3 and gives it back, by the steps of docs/migration.md."""
+"""Ottla replaces Kafka 3, and Kafka 3 replaces it again, following the steps of docs/migration.md."""
 
 import shutil
 

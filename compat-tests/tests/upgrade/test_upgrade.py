@@ -55,7 +55,7 @@ def check_acl(broker) -> None:
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.removesuffix(".tar.gz"))
 def test_keeps_all_data_when_it_opens_a_stored_directory(new_broker, archive):
-    """The second start opens files that both builds have written."""
+    """The second startup opens files that both builds have written."""
     broker = new_broker(stored.PROPERTIES)
     subprocess.run(["tar", "--no-same-owner", "-xzf", archive, "-C", broker.directory], check=True)
     added: list[str] = []

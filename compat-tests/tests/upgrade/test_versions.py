@@ -20,7 +20,8 @@ NUMBER = "__cluster_metadata-2147483647/FORMAT"
 
 
 def own_build() -> tuple[str, str, str | None]:
-    """Returns the binary's text for people, its version and its commit. Only a release binary has a commit."""
+    """Returns the binary's human-readable version string, its version and its commit.
+    Only a release binary has a commit."""
     printed = subprocess.run([settings.OTTLA_BIN, "--version"], check=True, capture_output=True, text=True).stdout
     return re.fullmatch(r"ottla ((\d+\.\d+\.\d+\S*)(?: \((\S+)\))?)\n", printed).groups()
 
@@ -70,7 +71,7 @@ def test_no_log_dir_changes_when_one_has_another_format(new_broker, tmp_path):
         assert f"{other} has format {number}, but this version of Ottla reads only format 1: start" in broker.log
         assert state(first.parent) == before
 
-    # A flipped bit has made a 3 of the 1, so the checksum does not fit.
+    # A flipped bit has turned the 1 into a 3, so the checksum does not match.
     (other / NUMBER).write_text((first / NUMBER).read_text().replace("1", "3", 1))
     broker.start()
     assert [message.value() for message in read_all(broker.bootstrap, "kept")] == [b"record"]

@@ -64,7 +64,7 @@ def test_follows_subscription_when_it_changes(group, source, unique):
 
 
 def test_assigns_topic_when_it_is_created_later(broker, group, unique):
-    """kfake, February 2026: a heartbeat with older metadata hid a new topic for ever."""
+    """kfake, February 2026: a heartbeat with older metadata hid a new topic forever."""
     names = [unique("late") for _ in range(5)]
     member = Consumer(group, "a", names).join()
     assert member.owned == set()
@@ -193,7 +193,8 @@ def test_refuses_subscription_when_an_acl_is_missing(strict, strict_group, uniqu
 
 @pytest.fixture
 def half_allowed(strict, strict_group):
-    """A member whose regex matches two topics. It may describe the first one. The function allows the other one."""
+    """A member whose regex matches two topics, of which it may describe only the first.
+    The returned function allows the other one."""
     group, client = strict_group, strict_group.client
     topics = [client.create(f"{group.name}.{name}") for name in ("allowed", "secret")]
     member = matching(group, rf"{group.name}\..*")

@@ -1,4 +1,4 @@
-"""Coordinators that load consumer groups and Streams groups, also from logs with gaps or damage.
+"""Coordinators that load consumer groups and Streams groups, also from logs with gaps or corruption.
 Tests copy the records of a real group to another id, in the order that a compaction could leave."""
 
 import struct
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.xdist_group("group-loading")
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    """A broker that tests may restart. It looks for expired groups every 100 ms."""
+    """A broker that tests may restart. It checks for expired groups every 100 ms."""
     overrides = group_log.ONE_PARTITION | {"offsets.retention.check.interval.ms": "100"}
     made = Broker(tmp_path_factory.mktemp("group-loading"), overrides).start()
     yield made
@@ -79,7 +79,7 @@ def test_loads_group_when_offsets_come_first(kind, broker, group, source):
 
 
 def test_loads_group_when_a_revocation_was_compacted(kind, broker, group, source):
-    """Kafka PR 20907: the record in which a member gave up a partition was gone, and the loader saw two owners."""
+    """Kafka PR 20907: the record in which a member revoked a partition was gone, and the loader saw two owners."""
     first, second = pair(kind, group, source)
     records = group_log.read(broker, group.name)
     own = [record for record in records if record[:2] == (CURRENT[kind.TYPE], b"\0\x01a")]

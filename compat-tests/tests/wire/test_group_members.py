@@ -11,7 +11,7 @@ from harness.wire.members import KINDS, Classic, pair, settle
 
 
 def revoking(kind, group: Group, topic: str) -> tuple:
-    """Returns two members. The first one has been told to give up one of two partitions, and has not confirmed it."""
+    """Returns two members. The first one has been told to revoke one of two partitions, and has not confirmed it."""
     first, second = (kind(group, name, [topic]).join() for name in "ab")
     first.beat()
     assert (first.epoch, len(first.owned), second.epoch, second.owned) == (2, 1, 3, set())
@@ -193,7 +193,7 @@ def test_removes_member_when_its_session_ends(kind, strict_group, unique, is_awa
     first.beat()
     if is_away:
         assert first.send(MemberEpoch=-2)["ErrorCode"] in (0, groups.UNKNOWN_MEMBER_ID)
-    # The default session is longer than this patience.
+    # The default session timeout is longer than this wait.
     until("an empty group", lambda: group.listed()[2] == "Empty", patience=40)
     assert first.send()["ErrorCode"] == groups.UNKNOWN_MEMBER_ID
 

@@ -209,7 +209,7 @@ def test_rebalances_after_downgrade_if_target_is_stale(group, source, is_stale):
         assert (old.heartbeat(), successor.sync(), successor.owned) == (0, 0, new.owned)
 
 
-@pytest.mark.only("ottla", reason="Kafka 4.4.0 has the fault")
+@pytest.mark.only("ottla", reason="Kafka 4.4.0 has this bug")
 def test_lets_member_rejoin_when_sync_follows_downgrade(group, source):
     """KAFKA-21858: the SyncGroup named the protocol of its JoinGroup response, and got a fatal error."""
     new = Consumer(group, "a", [source]).join()

@@ -10,7 +10,7 @@ from harness.wire.transactional import Client
 
 
 def test_accepts_older_epoch_when_partition_was_kept(kind, group, source):
-    """KIP-1251, KAFKA-19779: a heartbeat raised the epoch while a commit was on its way."""
+    """KIP-1251, KAFKA-19779: a heartbeat bumped the epoch while a commit was in flight."""
     first, second = pair(kind, group, source)
     [kept], [moved] = first.owned, second.owned
     assert [first.commit(kept, epoch, offset=epoch) for epoch in (1, 3, 2, 4)] == [113, 0, 0, 113]

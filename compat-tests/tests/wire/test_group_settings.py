@@ -1,4 +1,5 @@
-"""Broker keys of consumer groups and Streams groups: defaults and limits for single groups, and changes at run time."""
+"""Broker configs of consumer groups and Streams groups: defaults and limits for individual groups, and changes at run
+time."""
 
 import pytest
 

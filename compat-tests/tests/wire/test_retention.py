@@ -1,4 +1,4 @@
-"""Retention: segments are deleted by time and size, and readers go on meanwhile."""
+"""Retention: segments are deleted by time and size, and readers continue meanwhile."""
 
 import os
 import threading
@@ -59,7 +59,7 @@ def test_records_without_timestamps_are_as_old_as_their_file(busy):
 def test_deletes_by_size(busy):
     name = create_topic(busy.bootstrap, "by-size", 1, SMALL)
     append(busy, name, 6)
-    # One record takes 220 bytes. Segments go while the rest still has the configured size.
+    # Each record takes 220 bytes. Segments are deleted as long as the remaining ones still have the configured size.
     configure(busy, name, retention_bytes="441")
     until("old segments to go", lambda: range_of(busy, name) == (3, 6))
     configure(busy, name, retention_bytes="440")
@@ -154,7 +154,8 @@ def test_readers_go_on_while_segments_are_deleted_and_compacted(new_broker):
                 assert {message.key(): message.offset() for message in seen} == written
                 keys |= {message.offset(): message.key() for message in sent}
                 last |= written
-                # No newer record excuses a miss of this read. The next read overlaps with the next round.
+                # This read has no newer record that could excuse a missed key. The next read overlaps with the next
+                # round.
                 until("a read to the end", lambda: reader.done() or (reads and reads[-1][0] == first + 399))
         finally:
             done.set()

@@ -109,7 +109,7 @@ def test_throttles_fetch_when_quota_is_exceeded(broker, shares, jobs, session, u
     shares.write(jobs, 100)
     assert session.next()["ThrottleTimeMs"] == 0
     assert session.acknowledge(ack(0, 99)) == 0
-    # A broker does not read from a throttled connection. So only the end of the lock may free its records.
+    # A broker does not read from a throttled connection, so only the expiry of the lock may release its records.
     shares.configure(SHORT_LOCKS)
     shares.write(jobs, 100)
     with Session(Connection(broker, client_id=limited), shares.name, "b", session.topic_id) as slow:

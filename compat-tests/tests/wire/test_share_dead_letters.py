@@ -70,7 +70,7 @@ def test_finishes_record_when_topic_is_missing(shares, jobs, session):
     until("the end of the record", lambda: shares.progress(jobs)[1] == 0)
 
 
-@pytest.mark.only("ottla", reason="Kafka finishes the record without a dead letter")
+@pytest.mark.only("ottla", reason="Kafka archives the record without a dead letter")
 @pytest.mark.parametrize("fault", ["missing", "not-enabled", "checks-schemas"])
 def test_keeps_record_until_dead_letter_is_written(broker, shares, jobs, session, unique, fault):
     dead = unique("dlq.late")
@@ -96,7 +96,7 @@ def test_keeps_record_until_dead_letter_is_written(broker, shares, jobs, session
 
 
 @pytest.mark.long
-@pytest.mark.only("ottla", reason="Kafka finishes the records without dead letters")
+@pytest.mark.only("ottla", reason="Kafka archives the records without dead letters")
 @pytest.mark.parametrize("rejected", [1, 1500])
 def test_stops_at_lock_limit_until_letters_have_a_topic(broker, shares, jobs, session, unique, rejected):
     dead, locks, total, taken = unique("dlq.late"), 2000, 3000, {}
@@ -131,7 +131,7 @@ def test_keeps_own_headers_in_dead_letter(broker, shares, jobs, session, dead, c
 
 @pytest.mark.only("ottla", reason="the header about omitted parts is Ottla's")
 def test_writes_dead_letters_when_batch_is_malformed(new_broker):
-    """Produce refuses such a batch. So the test changes the segment, and corrects the checksum."""
+    """Produce refuses such a batch, so the test changes the segment and corrects the checksum."""
     broker = new_broker().start()
     group = ShareGroup(Client(broker), "workers", {COPY: "true"})
     topic, dead = group.client.create("jobs", 1), create(group, "dlq.jobs")
@@ -142,7 +142,7 @@ def test_writes_dead_letters_when_batch_is_malformed(new_broker):
     first, second = batches(segment.read_bytes())
     # The value of the second record now claims 63 bytes.
     segment.write_bytes(resealed(first.data.replace(b"\x10record 1", b"\x7erecord 1")) + second.data)
-    # The stored indexes would show the change as damage.
+    # The stored indexes would reveal the change as corruption.
     shutil.rmtree(broker.data / "__cluster_metadata-2147483647")
     group.client.connect(broker.start())
     with group.consumer(topic) as session:

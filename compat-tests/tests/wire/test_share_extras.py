@@ -1,4 +1,4 @@
-"""Ottla's own configs of share groups: waits before retries, order per key, the count of open records, long locks."""
+"""Ottla's own share group configs: retry backoff, per-key ordering, the count of unfinished records, and long locks."""
 
 import time
 
@@ -65,7 +65,7 @@ def test_refuses_config_when_out_of_bounds(shares, config):
     assert shares.client.alter(shares.name, config) == INVALID_CONFIG
 
 
-# ---- waits before retries. Brokers count whole milliseconds, so a wait may seem a little shorter.
+# ---- retry backoff. Brokers count whole milliseconds, so a backoff may seem a little shorter.
 
 
 def test_waits_before_each_retry_when_backoff_is_fixed(shares, jobs, session):
@@ -75,7 +75,7 @@ def test_waits_before_each_retry_when_backoff_is_fixed(shares, jobs, session):
 
 
 def test_doubles_wait_when_backoff_is_exponential(shares, jobs, session):
-    """A wait varies by up to 20 %."""
+    """A backoff has a jitter of up to 20%."""
     shares.configure({MODE: "exponential", FIRST_MS: "100"})
     shares.write(jobs)
     found = waits(session, 3)
@@ -150,7 +150,7 @@ def test_holds_back_key_until_dead_letter_is_written(shares, jobs, session, uniq
 
 @pytest.mark.parametrize("is_held", [False, True], ids=["new", "held"])
 def test_keeps_order_when_aborted_batch_is_hidden(broker, shares, jobs, session, other, unique, is_held):
-    """A member can hold an aborted record from the time before `read_committed`."""
+    """A member can hold an aborted record that it acquired before the group was set to `read_committed`."""
     producer = transactional.Client(broker, unique("producer"))
     with producer.connection:
         assert (producer.add(jobs), producer.produce(jobs, b"aborted")) == (0, 0)
@@ -165,7 +165,7 @@ def test_keeps_order_when_aborted_batch_is_hidden(broker, shares, jobs, session,
     assert session.take() == {2: 1}
 
 
-# ---- the count of open records
+# ---- the count of unfinished records
 
 
 def test_goes_on_when_one_record_stays_open(shares, jobs, session):
@@ -195,7 +195,7 @@ def test_stops_when_too_many_records_are_open(shares, jobs, session):
 
 
 def test_extends_lock_while_member_is_in_group(shares, jobs, session, other):
-    """The member `b` never joined. Its lock is younger, so its end shows that the first lock was extended."""
+    """The member `b` never joined. Its lock is newer, so its expiry shows that the first lock was extended."""
     shares.configure(SHORT_LOCKS | {LOCK_MAX: "3600000"})
     member = shares.join(jobs, session.name)
     shares.write(jobs, 2)
@@ -220,7 +220,7 @@ def test_ends_lock_of_live_member_at_its_limit(shares, jobs, other):
 
 
 def test_keeps_usual_lock_when_limit_is_shorter(shares, jobs, session, other):
-    """The lock of `b` is younger than the limit of `a`. So its end shows that this limit has passed."""
+    """The lock of `b` expires after the limit of `a`, so its expiry shows that this limit has passed."""
     shares.configure({LOCK_MAX: "1"})
     shares.write(jobs)
     session.take()
@@ -238,7 +238,7 @@ def test_keeps_idle_connection_during_long_work(new_broker):
     shares.write(jobs)
     with shares.session(jobs, "a") as session:
         session.take()
-        # Both connections are younger than the session's last request.
+        # Both connections are opened after the session's last request.
         for _ in range(2):
             with Connection(broker) as idle:
                 assert idle.closed()

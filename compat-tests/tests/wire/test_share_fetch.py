@@ -56,7 +56,7 @@ def test_fixes_start_offset_with_first_fetch(shares, jobs, session):
     shares.configure({RESET: None})
     shares.write(jobs, 5)
     assert shares.progress(jobs) == (-1, -1)
-    # Kafka fixes the offset after it has read the state, which may be after its response.
+    # Kafka determines the offset after it has read the state, which may be after its response.
     until("a record that was written after the first fetch", lambda: session.poll() or not shares.write(jobs))
     assert session.acknowledge(ack(0, 4)) == 0, "the older records are below the start offset"
     with shares.session(jobs, "b") as other:
@@ -139,8 +139,8 @@ AT_ONCE = pytest.mark.only("ottla", reason="A release does not wake the waiting 
 
 @pytest.mark.parametrize("cause", ["write", "window", pytest.param("release", marks=AT_ONCE)])
 def test_wakes_waiting_fetch_when_records_are_free(shares, jobs, session, other, cause):
-    """KAFKA-20505, KAFKA-18129: a finished write woke waiting fetches, and the broker deadlocked.
-    The wait is longer than the patience of the connection."""
+    """KAFKA-20505, KAFKA-18129: a completed write woke waiting fetches, and the broker deadlocked.
+    The wait is longer than the timeout of the connection."""
     shares.configure({"share.partition.max.record.locks": "100"})
     count = 100 if cause == "window" else 1
     shares.write(jobs, count)

@@ -116,7 +116,7 @@ def test_skips_released_records_when_they_are_deleted(shares, jobs, session, oth
 
 @pytest.mark.parametrize("kind", [share.ACCEPT, RELEASE])
 def test_takes_acknowledgement_when_record_is_deleted(shares, jobs, session, kind):
-    """KAFKA-19476: the log start moved while a record was held, and its old state came back."""
+    """KAFKA-19476: the log start moved while a record was acquired, and its old state came back."""
     shares.write(jobs, 5)
     session.take(5)
     shares.write(jobs, 5)

@@ -153,14 +153,14 @@ def test_removes_member_when_its_heartbeats_end(strict_shares):
     assert member.send()["ErrorCode"] == groups.UNKNOWN_MEMBER_ID
 
 
-@pytest.mark.only("kafka", reason="Ottla creates the state before it answers")
+@pytest.mark.only("kafka", reason="Ottla creates the state before it responds")
 def test_assigns_nothing_in_first_response(shares, unique):
     assert Sharer(shares, "a", [shares.client.create(unique("jobs"))]).join().owned == set()
 
 
 @pytest.mark.only("ottla", reason="Kafka assigns new partitions with a later heartbeat")
 def test_assigns_partitions_in_first_response(shares, jobs, unique):
-    """The fixture `jobs` has made the state topic."""
+    """The fixture `jobs` has created the state topic."""
     topic = shares.client.create(unique("jobs"))
     assert Sharer(shares, "a", [topic]).join().owned == partitions(topic)
 

@@ -110,7 +110,7 @@ _WAITS = pytest.mark.only("ottla", reason="Kafka does not wait for a dead letter
 @pytest.mark.parametrize("config", [{}, pytest.param({dead_letters.TOPIC: "dlq.missing"}, marks=_WAITS)], ids=str)
 @pytest.mark.parametrize("creation", ["join", "reset"])
 def test_forgets_outcomes_when_group_is_created_again(shares, unique, config, creation):
-    """Both groups have the same history, so their epochs may be equal. A waiting dead letter keeps the leader busy."""
+    """Both groups have the same history, so their epochs may be equal. A pending dead letter keeps the leader busy."""
     topic = shares.client.create(unique("jobs"), 1)
     shares.configure(config)
     shares.write(topic, 4)

@@ -190,7 +190,7 @@ def test_warns_once_when_groups_fetch_without_state(new_broker):
 
 
 def test_keeps_state_when_pruned_and_killed(new_broker):
-    """The idle group's only records are at the start of the log. So pruning needs a new snapshot of them."""
+    """The idle group's only records are at the start of the log, so pruning needs a new snapshot of them."""
     prefix = "share.coordinator."
     often = {"state.topic.prune.interval.ms": "100", "cold.partition.snapshot.interval.ms": "200"}
     small = {"state.topic.num.partitions": "1", "snapshot.update.records.per.snapshot": "3"}

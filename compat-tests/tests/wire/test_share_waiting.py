@@ -1,4 +1,5 @@
-"""Records that wait for a retry or for their key: the bytes that they cost, and the good records beside them."""
+"""Records that wait for a retry or for an earlier record with their key: the bytes that they cost, and their effect on
+other records."""
 
 import random
 
@@ -58,7 +59,7 @@ def shown(node, group, topic: str, *names: str) -> list[float | None]:
 
 
 def work(session, good: int, fails=lambda offset: False) -> list[bytes]:
-    """Works until this number of jobs is accepted. Returns the batches of each response."""
+    """Consumes until this number of jobs is accepted. Returns the batches of each response."""
     sent = []
     while good > 0:
         response = session.next()
@@ -92,7 +93,7 @@ def test_sends_at_most_three_times_the_bytes(node, group, jobs, spread, batch, c
 @pytest.mark.parametrize("batch", [1, *(pytest.param(size, marks=pytest.mark.long) for size in (2, 3, 7, 60, 300))])
 @pytest.mark.parametrize("size", [8, *(pytest.param(size, marks=pytest.mark.long) for size in (20, 40, 1000))])
 def test_adds_only_one_header_to_three_times_the_bytes(node, group, unique, size, batch):
-    """No response can do without a header of 61 bytes. Jobs of 40 bytes and more make up for it."""
+    """Every response needs a batch header of 61 bytes. Jobs of 40 bytes or more make up for that overhead."""
     group.configure(ORDER)
     noise, count = random.Random(1), max(20, batch)
     for name, key in (SPREADS | {"own keys": lambda at: at}).items():
@@ -106,7 +107,7 @@ def test_adds_only_one_header_to_three_times_the_bytes(node, group, unique, size
 @pytest.mark.long
 @pytest.mark.parametrize("size, codec", [(4_000, "none"), (10_000, "lz4")])
 def test_sends_few_bytes_when_a_batch_exceeds_the_cache(new_broker, size, codec):
-    """One batch has 0.8 or 2 MB. The cache of unpacked batches has 1.5 MiB, and one batch may take half of it."""
+    """One batch has 0.8 or 2 MB. The cache of decompressed batches has 1.5 MiB, and one batch may take half of it."""
     node = new_broker({"ottla.memory.bytes": str(128 << 20), "message.max.bytes": str(4 << 20)}).start()
     group, noise = ShareGroup(Client(node), "workers", ORDER), random.Random(1)
     jobs = [{"key": str(at % 4), "value": noise.randbytes(size // 2) * 2} for at in range(200)]
@@ -144,7 +145,7 @@ def test_goes_on_when_a_frequent_key_is_blocked(node, group, jobs):
 
 @pytest.mark.long
 def test_delays_large_loads_while_memory_is_exceeded(new_broker):
-    """Each stored state needs about 2 of the 3 MiB for queues, as if it came from a larger broker."""
+    """Each stored state needs about 2 of the 3 MiB of the memory pool `queues`, as if it came from a larger broker."""
     broker = metrics.Monitored(new_broker({"ottla.memory.bytes": str(128 << 20)}), None).broker
     group, indexes = ShareGroup(Client(broker), "workers", LONG_WAIT), range(4)
     jobs = group.client.create("jobs", len(indexes))
@@ -203,7 +204,8 @@ def test_sends_second_attempt_alone_when_worker_has_died(group, jobs):
 @pytest.mark.long
 @pytest.mark.parametrize("index", [0, 1], ids=["same-partition", "other-partition"])
 def test_delivers_new_record_beside_many_last_attempts(group, unique, index):
-    """A new record waits for one response for each last attempt, but only in the partition of these attempts."""
+    """A record on its last delivery attempt gets a response of its own.
+    A new record waits for these responses, but only in the same partition."""
     topic, count = group.client.create(unique("jobs"), 2), 2000
     group.configure({"share.delivery.count.limit": "2"})
     for _ in range(count // 100):
@@ -222,7 +224,7 @@ def test_delivers_new_record_beside_many_last_attempts(group, unique, index):
 
 @pytest.mark.long
 def test_frees_waiting_records_when_their_workers_are_gone(new_broker):
-    """The memory lets only one group read as far as the third key."""
+    """The memory limit allows only one group to read as far as the third key."""
     node = new_broker({"ottla.memory.bytes": str(128 << 20)}).start()
     client = Client(node)
     add(node, client.create("jobs", 1), [{"key": "a"}, {"key": "b"}] * 2_400 + [{"key": "c"}], 100)
@@ -232,7 +234,7 @@ def test_frees_waiting_records_when_their_workers_are_gone(new_broker):
 
 
 def test_shows_queue_without_workers_after_restart(node, group, jobs, unique):
-    """The dead letter needs no worker either. A group that has never fetched must not get a start."""
+    """Writing the dead letter needs no consumer either. A group that has never fetched must not get a start offset."""
     dead = unique("dlq.late")
     rejecting = ShareGroup(group.client, unique("rejecting"), {dead_letters.TOPIC: dead})
     new = ShareGroup(group.client, unique("new"))

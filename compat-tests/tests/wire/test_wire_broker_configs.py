@@ -170,7 +170,7 @@ def test_responds_as_kafka_does(new_broker, script):
 
 
 def _answers(port: int) -> bool:
-    """True if a broker answers on this port."""
+    """True if a broker responds on this port."""
     try:
         with Connection(SimpleNamespace(host="127.0.0.1", port=port)) as client:
             client.send(requests.API_VERSIONS)

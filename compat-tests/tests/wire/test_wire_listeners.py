@@ -26,7 +26,7 @@ def limited(new_broker):
 
 
 def test_listeners_and_their_limits(limited):
-    # One test covers all of this, because most of its time is the start of the broker.
+    # One test covers all of this, because most of its time is the broker's startup.
     inside = admin(limited.bootstrap).list_topics(timeout=settings.PATIENCE).brokers[1]
     assert (inside.host, inside.port) == ("127.0.0.1", limited.port)
     outside = admin(f"127.0.0.1:{limited.second}").list_topics(timeout=settings.PATIENCE).brokers[1]

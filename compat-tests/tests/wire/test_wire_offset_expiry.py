@@ -16,7 +16,7 @@ pytestmark = pytest.mark.xdist_group("tools")
 
 @pytest.fixture(scope="session")
 def expiring(tmp_path_factory):
-    """A broker that looks for expired offsets every 100 ms."""
+    """A broker that checks for expired offsets every 100 ms."""
     # With one partition, all groups are ready as soon as one is.
     overrides = {
         "offsets.retention.check.interval.ms": "100",

@@ -5,7 +5,8 @@ from harness.campaign.failures import bucket, corruption, disk, mirror, network,
 
 _MODULES = (process, network, disk, corruption, bucket, mirror)
 
-#: The deck of each family. A failure is in it as often as it shall occur, and may be borrowed from another family.
+#: The failures that each family draws from. A failure is repeated to make it more frequent, and may be borrowed from
+#: another family.
 FAMILIES: dict[str, list[Failure]] = {module.FAMILY: module.DECK for module in _MODULES}
-#: All failures, with those that run only if they are named.
+#: All failures, including those that run only if they are named.
 BY_NAME: dict[str, Failure] = {failure.name: failure for module in _MODULES for failure in module.FAILURES}

@@ -1,4 +1,4 @@
-"""Failures around tiered storage: a faulty store, lost and outdated disks, operators' mistakes, and restores.
+"""Failures around tiered storage: failing object storage, lost and stale disks, operator errors, and restores.
 
 Whatever else they lose, the cluster must serve each batch that has ever reached the bucket and is within retention.
 """
@@ -45,7 +45,7 @@ from harness.wire.raw import build_batch
 
 FAMILY = "bucket"
 GRACE = "ottla.remote.delete.grace.ms"
-#: The grace period is short, so that a wrong deletion shows within a round or two.
+#: The grace period is short, so that an incorrect deletion becomes visible within a round or two.
 _PROPERTIES = {
     GRACE: "1000",
     "remote.log.manager.task.interval.ms": "500",
@@ -55,7 +55,8 @@ _PROPERTIES = {
 }
 #: The topic `expiring` keeps at least this number of batches.
 KEPT_BATCHES = 12
-#: The requests at which a leader is killed. A hung one reaches the store after the kill, and the other one before.
+#: The requests at which a leader is killed. A hung request reaches object storage after the kill, the other kind before
+#: it.
 TRANSFER_STEPS = list(
     product(("PUT", "DELETE"), (".log", ".indexes", ".rsm-manifest"), (Fault.HANG, Fault.HOLD_RESPONSE))
 )
@@ -63,7 +64,8 @@ _wipe = VOTER_CORRUPTIONS["wiped disk"]
 
 
 class Archive(Extension):
-    """Tiered topics that outlive the workloads and the restores. Only their batches in the bucket are promised."""
+    """Tiered topics that outlive the workloads and the restores. Only their uploaded batches are guaranteed to
+    survive."""
 
     def __init__(self, site):
         super().__init__(site)
@@ -93,7 +95,7 @@ class Archive(Extension):
         return client.produce(partition, build_batch(values))
 
     def fill(self) -> None:
-        """Appends to each partition, and returns at a random moment of the copies."""
+        """Appends to each partition, and returns at a random moment during the uploads."""
         for partition in self.partitions:
             for _ in range(self._dice.randint(2, 4)):
                 base = self.append(self.site.cluster.client, partition)
@@ -128,14 +130,15 @@ class Archive(Extension):
         self.fill()
 
     def after_round(self) -> None:
-        """A leader that takes writes too early gives them the offsets of copied records."""
+        """Writes more records, because a leader that accepts writes too early would reuse the offsets of uploaded
+        records."""
         self.fill()
         self.settle()
         assert all(map(self.site.history.archived.get, self.partitions)), "a partition has nothing in the bucket"
         self.site.figures["promised batches in the bucket"] = sum(len(self.promised(one)) for one in self.partitions)
 
     def last_round(self) -> Failure:
-        """A cache could hide deleted objects."""
+        """Ends with a power failure of all nodes, because a cache could hide deleted objects."""
         return disk.POWER_CUT_ALL
 
 
@@ -143,7 +146,7 @@ def _archive(scene: Scene) -> Archive:
     return scene.site.extensions[Archive]
 
 
-# ---- the store
+# ---- object storage
 
 
 def _fail_store(scene: Scene) -> str:
@@ -170,7 +173,8 @@ def _corrupt_uploads(scene: Scene) -> None:
 
 
 def _kill_in_transfer(scene: Scene) -> str:
-    """Kills a leader at one request of a copy or of an expiry. The rounds take the TRANSFER_STEPS in turn."""
+    """Kills a leader at one request of an upload or of a deletion by retention. The rounds take the TRANSFER_STEPS in
+    turn."""
     site, cluster = scene.site, scene.cluster
     method, suffix, fault = TRANSFER_STEPS[site.figures["kills in transfers"] % len(TRANSFER_STEPS)]
     site.figures["kills in transfers"] += 1
@@ -187,7 +191,7 @@ def _kill_in_transfer(scene: Scene) -> str:
         topic, index = partition_of(cluster.until(f"a {method} of {suffix}", lambda: hit)[0])
         cluster.kill(cluster.nodes[view.partitions(cluster, topic)[index].leader])
         cluster.boot()
-    # Otherwise the next round would kill the first transfer of the new process, and no copy would ever finish.
+    # Otherwise the next round would kill the first transfer of the new process, and no upload would ever finish.
     site.workload.until_offloaded()
     return f"at a {method} of {suffix} with {fault.name}"
 
@@ -211,7 +215,8 @@ def _lose_disk(scene: Scene) -> None:
 
 
 def _lose_catalog(scene: Scene) -> None:
-    """A partition whose replicas have all lost synced records waits for the operator, who elects only the catalog's."""
+    """Deletes all replicas of the remote log metadata topic. A partition whose replicas have all lost synced records
+    waits for an unclean election, which the operator requests only for this topic."""
     cluster, topic = scene.cluster, tiering.METADATA_TOPIC
     disk.cut_all(scene)
     for node in cluster.brokers:
@@ -237,7 +242,7 @@ def _outdate_one_disk(scene: Scene) -> None:
 
 
 def _outdate_all_disks(scene: Scene) -> None:
-    """The metadata forgets a topic, which the operator brings back."""
+    """Rolls back all disks, so that the metadata loses a topic, which the operator then recovers."""
     archive = _archive(scene)
     topic = f"newer{len(archive.topics)}"
     with _going_back(scene, scene.cluster.brokers):
@@ -252,7 +257,7 @@ def _outdate_all_disks(scene: Scene) -> None:
 
 @contextmanager
 def _going_back(scene: Scene, nodes: list[Node]) -> Iterator[None]:
-    """Copies the disks of the nodes. After the block, the nodes start from these copies."""
+    """Snapshots the disks of the nodes. After the block, the nodes start from these snapshots."""
     cluster = scene.cluster
     is_clean = len(nodes) == 1 and scene.dice.random() < 0.5
     cluster.terminate(*nodes) if is_clean else cluster.kill(*nodes)
@@ -274,7 +279,7 @@ def _going_back(scene: Scene, nodes: list[Node]) -> Iterator[None]:
 
 
 def _delete_topic(scene: Scene) -> str:
-    """The operator deletes a topic by mistake, and brings it back. The power may fail in between."""
+    """The operator deletes a topic by mistake, and recovers it. The power may fail in between."""
     cluster = scene.cluster
     topic = scene.dice.choice(_archive(scene).topics)
     view.configure(cluster.brokers[0], view.BROKER_CONFIGS, "", {GRACE: "86400000"})
@@ -290,7 +295,7 @@ def _delete_topic(scene: Scene) -> str:
 
 
 def _delete_records(scene: Scene) -> str:
-    """A wanted deletion must take no later record with it."""
+    """An intentional DeleteRecords must not delete any later record."""
     partition = scene.dice.choice(_archive(scene).partitions)
     below = scene.dice.choice(_archive(scene).promised(partition) or [0])
     scene.site.history.release(partition, below)
@@ -299,7 +304,8 @@ def _delete_records(scene: Scene) -> str:
 
 
 def _mistreat_catalog(scene: Scene) -> None:
-    """The answers do not matter. The restart shows whether a request has done harm."""
+    """Sends harmful admin requests, mostly for the remote log metadata topic. The responses do not matter, because the
+    restart shows whether a request has done harm."""
     catalog = tiering.METADATA_TOPIC
     growth = {"Topics": [{"Name": catalog, "Count": 7, "Assignments": None}], "TimeoutMs": 10_000}
     mistakes = [
@@ -341,7 +347,7 @@ def _remote(scene: Scene, *arguments: str) -> None:
 
 
 def _restore_test(scene: Scene) -> None:
-    """The operator first forgets --test. The drill then serves all records, and deletes its topics."""
+    """The operator first forgets --test. The restore test then serves all records, and deletes its topics."""
     archive, history = _archive(scene), scene.site.history
     with _second_cluster(scene) as (second, proxy), closing(Client(second)) as client:
         [node] = second.brokers

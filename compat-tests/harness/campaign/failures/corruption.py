@@ -1,11 +1,11 @@
-"""Flips bits in, shortens and removes many files of one node of three. The cluster must heal without an operator.
+"""Corrupts, truncates and deletes many files on one of three nodes. The cluster must repair them without an operator.
 
-The node runs, or has stopped cleanly. No response may have a wrong byte, no process may end, and all replicas must get
-the written batches back. These failures need no root. meta.properties is left out, because a node cannot restore its
-identity.
+The node is running or has shut down cleanly. No response may contain a wrong byte, no process may exit, and all
+replicas must get the written batches back. These failures need no root. meta.properties is left out, because a node
+cannot restore its identity.
 
-The corrupted partitions are not the workload's, which runs beside them. Their files are compared with the written
-batches byte for byte, which `harness/disks/originals.py` does for the tests of single corruptions, too.
+The corrupted partitions are separate from those of the workload, which runs at the same time. Their files are compared
+with the written batches byte for byte by `harness/disks/originals.py`, which the tests of single corruptions also use.
 """
 
 import os
@@ -30,7 +30,7 @@ HARMS, ROLES, STATES = ("flipped", "shortened", "removed"), ("leader", "follower
 SEALED, ACTIVE, TOPIC_ID, EPOCHS = "sealed segment", "active segment", "partition.metadata", "leader-epoch-checkpoint"
 CHECKPOINT, METADATA, STORE = "checkpoint file", "metadata log", "RocksDB file"
 SNAPSHOT, QUORUM_STATE = "metadata snapshot", "quorum-state"
-#: The files of a partition, and how often each is in a shuffled deck.
+#: The kinds of files in a partition. A kind is repeated so that it is chosen more often.
 PARTITION_FILES = [SEALED] * 3 + [ACTIVE] * 2 + [TOPIC_ID, EPOCHS]
 #: The files of a whole node, as patterns below its log dir.
 NODE_FILES = {
@@ -46,12 +46,12 @@ _SNAPSHOT_BYTES = "metadata.log.max.record.bytes.between.snapshots"
 
 class _Originals(Originals):
     def until_in_sync(self) -> None:
-        """Accepts the topics of the workload."""
+        """Unlike the base class, this tolerates the additional topics of the workload."""
         health.until_well(self.machines, "in sync", lambda: health.of_partitions(self.client), settings.PATIENCE)
 
 
 class Corrupter(Extension):
-    """The partitions to corrupt, and the counts of corruptions by file, harm, role and state.
+    """The partitions to corrupt, and the counts of corruptions by file, kind, role and state.
 
     For a partition's files, `leader` means that the node has led the partition until the corruption. For the other
     files, it means that the node was the active controller."""
@@ -75,14 +75,14 @@ class Corrupter(Extension):
             self.site.topics.add(topic)
             self.site.self_checked.add(topic)
         self.originals.write(list(self.originals), 14)
-        # A clean stop writes the checkpoint files, which else appear only after a minute.
+        # A clean shutdown writes the checkpoint files, which would otherwise appear only after a minute.
         for node in self.cluster.brokers:
             self.cluster.terminate(node)
             self.cluster.boot()
             self.originals.until_in_sync()
 
     def before_round(self) -> None:
-        """No failure of another family may lose the original batches."""
+        """Syncs all disks, so that a failure of another family cannot lose the original batches."""
         self.cluster.sync()
 
     def after_round(self) -> None:
@@ -125,7 +125,7 @@ class Corrupter(Extension):
         if state == "running":
             self.originals.until_stored(chosen, victim)
             self.originals.until_in_sync()
-            # Only a start reads the small files.
+            # The small files are read only during startup.
             self.cluster.terminate(victim)
         self.cluster.boot()
         self.cluster.until(f"a new connection to {victim}", lambda: self.client.partitions(victim))
@@ -139,7 +139,7 @@ class Corrupter(Extension):
         kind, harm = self._draw((role, state), list(product(PARTITION_FILES, HARMS)))
         try:
             self._corrupt(_files(victim, partition, kind), (kind, harm, role, state))
-        except FileNotFoundError:  # compaction replaces segments, and a fresh copy may have only one
+        except FileNotFoundError:  # compaction replaces segments, and a newly replicated log may have only one
             self.site.figures["files that were not there"] += 1
         if state == "running":
             self._use(victim, partition)
@@ -162,7 +162,7 @@ class Corrupter(Extension):
         return [partition for pair in pairs for partition in pair][: self.width]
 
     def _corrupt(self, files: list[Path], cell: tuple[str, str, str, str]) -> None:
-        """Corrupts one of the files. A segment is hit in a field of a batch, or cut in or before a batch."""
+        """Corrupts one of the files. A segment is hit in a field of a batch, or truncated in or before a batch."""
         (kind, harm, *_), dice = cell, random.Random(self.dice.random())
         filled = [file for file in files if file.stat().st_size]
         if not filled:
@@ -231,7 +231,7 @@ class Corrupter(Extension):
             topics = [{"Topic": partition[0], "Partitions": [{"Partition": partition[1], "LeaderEpoch": epoch}]}]
             answer = self.client.insist(partition, "OffsetForLeaderEpoch", 2, {"Topics": topics})
             end = answer["Topics"][0]["Partitions"][0]["EndOffset"]
-            # Compaction may have removed the first batches of the next epoch before the leader has copied the log.
+            # Compaction may have removed the first batches of the next epoch before the leader has replicated the log.
             skipped = set(range(ends[epoch], end)) <= self.originals[partition].replaced
             assert end >= ends[epoch] and skipped, f"epoch {epoch} of {partition} ends at {ends[epoch]}, not at {end}"
 
@@ -243,7 +243,7 @@ class Corrupter(Extension):
         return logs.disagreement(found, compacted=False)
 
     def _quorum_corruption(self, victim: Node) -> str | None:
-        """Describes corruption that is left in `quorum-state`, or in the snapshot that the next start would read."""
+        """Describes corruption that is left in `quorum-state`, or in the snapshot that the next startup would read."""
         states = [[file.read_bytes() for file in _node_files(node, QUORUM_STATE)] for node in self.cluster.brokers]
         if any(state != states[0] for state in states):
             return f"the nodes have different {QUORUM_STATE}: {states}"
@@ -266,7 +266,7 @@ def _files(node: Node, partition: Partition, kind: str) -> list[Path]:
 
 def _node_files(node: Node, kind: str) -> list[Path]:
     files = [file for pattern in NODE_FILES[kind] for file in sorted(node.data.glob(pattern))]
-    # A start reads only the newest snapshot.
+    # Startup reads only the newest snapshot.
     return files[-1:] if kind == SNAPSHOT else files
 
 
@@ -293,7 +293,7 @@ _of_many_files = partial(_failure, with_partitions=True)
 DECK = [
     _of_many_files("corrupt-running", "running", METADATA, CHECKPOINT, QUORUM_STATE),
     _of_many_files("corrupt-stopped", "stopped", METADATA, CHECKPOINT, QUORUM_STATE),
-    # RocksDB has the digests and the ends of all logs. Their loss would hide other corruption of the same round.
+    # RocksDB has the digests and the end offsets of all logs. Their loss would hide other corruption of the same round.
     _failure("corrupt-rocksdb", "stopped", STORE),
 ]
 FAILURES = [*DECK, *(_failure(f"corrupt-snapshot-{state}", state, SNAPSHOT) for state in STATES)]

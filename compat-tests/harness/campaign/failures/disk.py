@@ -1,7 +1,8 @@
-"""Power cuts, failed syncs, hung and full disks, and lost files, on real file systems.
+"""Injects power failures, failed syncs, hung and full disks, and lost files, on real file systems.
 
-The failures stay within the promise of docs/durability.md. Nothing acknowledged may be lost, with one exception: all of
-several nodes lose power at once, without `ottla.acks.all.fsync=always`. Then the records that no disk has may be gone.
+The failures stay within the guarantees of docs/durability.md. Nothing acknowledged may be lost, with one exception: all
+of several nodes lose power at once, without `ottla.acks.all.fsync=always`. Then the records that are on no disk may be
+lost.
 """
 
 import random
@@ -37,8 +38,9 @@ _BLOCKED = 2
 
 
 class Offloading(Extension):
-    """Lets each failure meet copies and deletions, if the topics are tiered to a directory. A restarted broker first
-    watches for a clone of itself, which takes longer than most rounds."""
+    """Waits before each round until segments are offloaded, so that the failure coincides with uploads and deletions.
+    This applies if the topics are tiered to a directory. The wait is needed because a restarted broker first watches
+    for a clone of itself, which takes longer than most rounds."""
 
     def before_round(self) -> None:
         cluster, workload = self.site.cluster, self.site.workload
@@ -65,12 +67,13 @@ def _flow(scene: Scene, least: int = 15, most: int = 60, unless=lambda: False) -
 def boot(scene: Scene) -> None:
     began = time.monotonic()
     scene.cluster.boot()
-    # The next cut during a recovery needs the usual duration, which another failure can prolong.
+    # A later power failure during recovery is timed by the usual startup time. It is capped, because another failure
+    # can prolong startup.
     scene.site.start_time = min(time.monotonic() - began, 5)
 
 
 def cut_power(scene: Scene, *victims: Node) -> None:
-    """If other nodes remain, the workload may continue on them for a while. It is on hold afterwards."""
+    """If other nodes remain, the workload may continue on them for a while. It is suspended afterwards."""
     site, dice = scene.site, random.Random(scene.dice.random())
     scene.cluster.cut_power(*victims, last_writes=lambda node: _persist_some(node, dice))
     site.figures["power cuts"] += 1
@@ -89,7 +92,8 @@ def cut_power(scene: Scene, *victims: Node) -> None:
 
 
 def _on_some_disk(scene: Scene) -> set[RecordId]:
-    """Returns the acknowledged records that a disk has. Compacted logs are left out: their gaps prove nothing."""
+    """Returns the acknowledged records that are on some disk. Compacted logs are left out, because their gaps prove
+    nothing."""
     history = scene.site.history
     partitions = history.sent.keys() - history.compacted
     stored = set()
@@ -100,12 +104,12 @@ def _on_some_disk(scene: Scene) -> set[RecordId]:
 
 
 def _segments(node: Node) -> list[Path]:
-    """Returns the segments of all logs. RocksDB's files with the same ending have shorter names."""
+    """Returns the segments of all logs. RocksDB's files with the same extension have shorter names."""
     return sorted(node.data.glob(f"*/{'[0-9]' * 20}.log"))
 
 
 def _persist_some(node: Node, dice: random.Random) -> None:
-    """Syncs some segments and directories, so that a cut loses data out of order."""
+    """Syncs some segments and directories, so that a power failure loses data out of order."""
     share = dice.choice([0, 0, 0.2, 0.6])
     for segment in _segments(node):
         for path in (segment, segment.parent):
@@ -115,7 +119,7 @@ def _persist_some(node: Node, dice: random.Random) -> None:
 
 
 def _recover_and_cut(scene: Scene) -> None:
-    """All replicas must return without a restart. A cut then shows what the node has synced."""
+    """All replicas must rejoin the ISR without a restart. A power failure then shows what the node has synced."""
     _flow(scene)
     scene.site.workload.finish()
     health.until_well(scene.cluster, "with its disk back", lambda: health.of_partitions(scene.cluster.client), PATIENCE)
@@ -151,7 +155,8 @@ def _cut_all_with_a_late_node(scene: Scene) -> None:
 
 
 def _kill_and_cut(scene: Scene) -> None:
-    """The cut follows the first acknowledgements after the restart, because any later sync would cover them."""
+    """The power fails right after the first acknowledgements after the restart, because any later sync would cover
+    them."""
     _flow(scene)
     scene.cluster.kill(scene.victim)
     scene.cluster.begin(scene.victim)
@@ -197,7 +202,7 @@ def _failed_sync(scene: Scene) -> None:
 
 
 def _hung_disk(scene: Scene) -> None:
-    """The disk returns at any time after the node has noticed the hang."""
+    """The disk recovers at any time after the node has noticed the hang."""
     cluster, victim = scene.cluster, scene.victim
     _flow(scene)
     before = victim.log.count(HANGS)

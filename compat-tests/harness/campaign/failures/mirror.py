@@ -1,7 +1,8 @@
-"""Two clusters that mirror each other in turn. A round is a copy, a switch, and a failback to the former main cluster.
+"""Failures of two clusters that mirror each other in turn. A round consists of mirroring, a cutover, and a failback to
+the former main cluster.
 
-The other failures of the plan do not get rounds of their own. They interrupt the steps of the switches instead: a step
-runs in a second thread, while the first one injects a failure before, in or directly after it.
+The other failures of the plan do not get rounds of their own, but interrupt the steps of the cutovers: a step runs in a
+second thread, while the first one injects a failure before, during or directly after it.
 """
 
 import os
@@ -41,9 +42,9 @@ Logs = dict[Partition, list[Batch]]
 
 @dataclass(frozen=True)
 class Aim:
-    """The places and moments at which failures interrupt a switch. Each choice is random among the given ones."""
+    """The places and moments at which failures interrupt a cutover. Each choice is random among the given ones."""
 
-    #: The share of the failures that hit the source.
+    #: The fraction of the failures that hit the source.
     at_source: float
     roles: tuple[str, ...] = ("leader",)
     moments: tuple[str, ...] = ("in",)
@@ -138,7 +139,7 @@ class CutoverDriver(Extension):
         self._fail_back(self._revive_main())
 
     def check_exact(self) -> None:
-        """Checks the result of a planned switch."""
+        """Checks the result of a planned cutover."""
         self._check_standby()
         for partition in PARTITIONS:
             _, left = forks.split(forks.log(self.main, partition), forks.log(self.standby, partition), partition)
@@ -151,7 +152,8 @@ class CutoverDriver(Extension):
         assert not found, f"{self.standby.name}: " + "\n".join(map(str, found))
 
     def _revive_main(self) -> Logs:
-        """Lets forgotten applications write to the former main cluster. Returns the batches that only it has."""
+        """Lets applications that were not moved write to the former main cluster. Returns the batches that only it
+        has."""
         settle(self.main)
         forgotten = self._new_applications(self.main, History(sent={partition: {} for partition in PARTITIONS}))
         with closing(forgotten.client):
@@ -184,7 +186,7 @@ class CutoverDriver(Extension):
         if left:
             for partition, batches in left.items():
                 assert batches[-1] in forks.log(self.standby, partition), f"{partition} was truncated without consent"
-            # A partition without a leader gets no consent, so the operator repeats the command.
+            # The truncation cannot be approved for a partition without a leader, so the operator repeats the command.
             recovered = lambda: self._command("--recover", "--truncate").returncode == 0
             self._step("truncate", lambda: until("the recovery", recovered), self._strays)
         self._until_copied()
@@ -211,7 +213,7 @@ class CutoverDriver(Extension):
         self._check_standby()
 
     def _command(self, *arguments: str):
-        """Repeats a command after each error, as an operator would. Returns the last process."""
+        """Retries a command after each error, as an operator would. Returns the last process."""
 
         def attempt():
             done = self.mirror.attempt(*arguments)
@@ -232,7 +234,7 @@ class CutoverDriver(Extension):
     def _step(self, name: str, work: Callable[[], object], sign: Callable[[], object]) -> None:
         """Runs `work` with a failure. The value of `sign` changes when the brokers are in the middle of the step."""
         aim = AIMS[self.site.plan.aim]
-        # The source of an emergency switch is dead already.
+        # The source of an emergency cutover is dead already.
         hits_source = self.dice.random() < aim.at_source and (name != "stop" or aim.at_source == 1)
         cluster, other = (self.main, self.standby) if hits_source else (self.standby, self.main)
         # A loss of unsynced records may hit the writes of clients, but may not spoil the mirror's own steps.
@@ -302,9 +304,9 @@ class CutoverDriver(Extension):
         return logs
 
     def lose_copied_tail(self, is_certain: bool = False) -> Logs:
-        """Lets the standby lose records that its groups have passed.
+        """Lets the standby lose records that its groups have already consumed.
 
-        The kernel may write the records before the power cut. With `is_certain`, they are removed even then. That
+        The kernel may write the records before the power failure. With `is_certain`, they are removed even then. That
         needs logs that are too short to roll, because a broker syncs after a roll."""
         synced = self._write_unsynced(self.standby)
         logs = self._kill_main()
@@ -346,12 +348,12 @@ def _logs(cluster) -> Logs:
 
 
 def _persist_offsets(node: Node) -> None:
-    """Syncs only the offsets of groups, so that a power cut leaves them beyond the records."""
+    """Syncs only committed offsets, so that they are beyond the log end after a power failure."""
     for file in node.data.glob("__consumer_offsets-*/*.log"):
         persist(file)
 
 
-# ---- cuts between and within the clusters
+# ---- network partitions between and within the clusters
 
 
 def _split(scene: Scene, one: list[Node], other: list[Node]) -> None:
@@ -391,7 +393,7 @@ CUT_LINK = _cut("cut-mirror-link", lambda scene: _split(scene, [scene.victim], _
 CUT_ALL_LINKS = _cut("cut-all-mirror-links", lambda scene: _split(scene, scene.cluster.brokers, _remote_nodes(scene)))
 FAILURES = [
     _cutover("planned-switch", lambda scene: scene.site.extensions[CutoverDriver].planned_cutover()),
-    # The switch itself removes the records that were not copied from the history, once it knows the fork.
+    # The cutover itself removes the unmirrored records from the history, once it knows where the logs diverge.
     _cutover("emergency-switch", lambda scene: scene.site.extensions[CutoverDriver].emergency_cutover()),
     _cut("isolate-from-peers", _isolate_from_peers),
     CUT_LINK,

@@ -1,6 +1,6 @@
-"""The failures of real networks: cuts, bad links, lost machines, changed addresses, DNS and clocks.
+"""Network failures: partitions, bad links, lost machines, changed addresses, DNS and clocks.
 
-Each function begins one, and the runner ends them all in the same way: it heals the network and starts stopped nodes.
+Each function injects one, and the runner ends them all in the same way: it heals the network and starts stopped nodes.
 """
 
 from collections.abc import Callable
@@ -21,7 +21,7 @@ _BALANCER = {
 _NEEDS = Needs(hosts=True, timed=True, unreliable_network=True, properties=_BALANCER)
 
 
-# ---- cuts
+# ---- network partitions
 
 
 def _cut_link(scene: Scene) -> str:
@@ -43,7 +43,7 @@ def _close_port(scene: Scene, close: Callable[[int, int, int], None]) -> str:
 
 
 def _cut_between_roles(scene: Scene) -> str:
-    """Cuts a broker off from all controllers, or a controller from all brokers."""
+    """Isolates a broker from all controllers, or a controller from all brokers."""
     if scene.victim.is_broker:
         for node in scene.cluster.controllers:
             scene.net.drop(scene.host, node.machine, node.controller_port)
@@ -162,7 +162,7 @@ _failure = partial(
 _condition = partial(_failure, form=Form.CONDITION)
 _outage = partial(_failure, form=Form.OUTAGE)
 
-# Kafka keeps serving clients that mean another broker, and deletes records by a wrong clock.
+# Kafka keeps serving clients that meant to reach another broker, and deletes records according to a wrong clock.
 _OWN = [
     _condition("isolate", lambda scene: scene.net.isolate(scene.host)),
     _condition("unplug", lambda scene: scene.net.isolate(scene.host, clients=True)),

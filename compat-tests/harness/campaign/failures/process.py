@@ -15,8 +15,9 @@ FAMILY = "process"
 
 
 def _measured(scene: Scene, strike: Callable[[], object], writes: bool = True, over: bool = True) -> None:
-    """Strikes, and measures how long fresh connections can neither write nor change metadata. With `over=False`, the
-    victim still serves requests for a while, and `strike` returns at once. The times are known at the failure's end."""
+    """Calls `strike`, and measures how long new connections can neither write nor change metadata. With `over=False`,
+    the victim still serves requests for a while, and `strike` returns at once. The times are known when the failure
+    ends."""
     workload = scene.site.workload
     if scene.overlapped or not workload.leaders or len(scene.cluster.brokers) == 1:
         strike()
@@ -49,7 +50,7 @@ def _kill_and_start(scene: Scene) -> None:
 
 
 def _restart(scene: Scene) -> None:
-    """During a clean stop, the node still serves requests while it hands over its partitions."""
+    """During a clean shutdown, the node still serves requests while it hands over its partitions."""
     _measured(scene, partial(os.kill, scene.victim.pid, signal.SIGTERM), over=False)
     scene.victim.process.wait(timeout=3 * settings.PATIENCE)
     scene.cluster.follow(scene.victim)
@@ -84,7 +85,8 @@ def _remove_voter(scene: Scene) -> None:
 
 
 def _lose_metadata(scene: Scene) -> str:
-    """Kills a voter, which returns with an empty directory. The new voter is added when the lost one was removed."""
+    """Kills a voter, which returns with an empty directory. The new voter is added after the lost one has been
+    removed."""
     cluster, node = scene.cluster, scene.victim
     is_early = scene.dice.random() < 0.5
     everything = scene.dice.random() < 0.5
