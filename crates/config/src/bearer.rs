@@ -171,7 +171,7 @@ impl TokenRefresh {
 }
 
 impl TokenValidationConfig {
-    /// Reads the token validation settings of a listener.
+    /// Reads the token validation settings of a listener. `place` is the prefix of error messages.
     pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, RuleViolation> {
         let unsigned = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
         let handler = class(get, SERVER_HANDLER, place, &["OAuthBearerValidatorCallbackHandler", unsigned])?;
@@ -221,6 +221,7 @@ impl TokenValidationConfig {
         })
     }
 
+    /// Reads the settings for unsigned tokens, which are options of the login module.
     fn unsigned(module: &LoginModule) -> Self {
         let option = |name: &str, default: &str| {
             module.option(&format!("unsecuredValidator{name}")).unwrap_or(default).to_owned()
@@ -378,6 +379,7 @@ fn class<'a>(
     }
 }
 
+/// Parses `url`, the value of the setting `key`. The error hides any password in the URL.
 fn locate(key: &'static str, place: &str, url: &str) -> Result<Location, RuleViolation> {
     Location::parse(url).map_err(|mistake| {
         let url = Location::without_password(url);

@@ -68,6 +68,7 @@ fn path_prefix(from: &mut ConfigReader<'_>) -> String {
     prefix.to_owned()
 }
 
+/// Reads `ottla.console.schema.registry.*`. Returns `None` if the URL is not set, or is invalid.
 fn outside_registry(from: &mut ConfigReader<'_>) -> Option<ExternalRegistry> {
     const URL: &str = "ottla.console.schema.registry.url";
     const USER_INFO: &str = "ottla.console.schema.registry.user.info";

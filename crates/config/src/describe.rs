@@ -133,6 +133,7 @@ pub fn describe_broker_default(layers: &Layers) -> Vec<ConfigEntry> {
     entries.collect()
 }
 
+/// Returns the keys that a response lists. An internal key is only listed if it is set.
 fn shown<'a>(scope: Scope, overrides: &'a Overrides) -> impl Iterator<Item = &'static Key> + 'a {
     table::of(scope).filter(|key| !key.internal || overrides.contains_key(key.name))
 }
@@ -148,6 +149,7 @@ fn broker_key_of_group(name: &str) -> Option<&'static str> {
     table::find(Scope::Broker, &broker).map(|key| key.name)
 }
 
+/// Describes a broker setting. `name` may have a listener prefix, or be unknown.
 fn broker_entry(name: &str, layers: &Layers) -> ConfigEntry {
     let key = table::find_broker(name).unwrap_or(&table::UNKNOWN);
     let set = layers.explicit_text(name).and_then(|text| Value::parse(key, text).ok());

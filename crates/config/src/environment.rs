@@ -104,6 +104,7 @@ pub(crate) fn refusals(settings: &Settings) -> Vec<ConfigError> {
     settings.iter().filter_map(refusal).flat_map(|errors| errors.0).collect()
 }
 
+/// True if the key contains one of the [`SENSITIVE_WORDS`].
 fn is_guarded(key: &str) -> bool {
     let key = format!(".{key}.");
     SENSITIVE_WORDS.iter().any(|word| key.contains(&format!(".{word}.")))

@@ -111,6 +111,7 @@ pub fn weakened(lost: &Values, new: &Values) -> Vec<String> {
     found
 }
 
+/// Like [`weakened`], for the authorizer's settings. They only matter if the lost cluster enforced ACLs.
 fn weaker_authorizer(lost: &Values, new: &Values) -> Vec<String> {
     let mut found = Vec::new();
     if text(lost, AUTHORIZER) != "true" {

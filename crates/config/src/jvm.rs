@@ -130,7 +130,8 @@ impl JvmProperties {
     }
 
     /// Refuses the URL of an identity provider if it is missing from the list of allowed URLs, or if Java
-    /// would check the provider's certificate for revocation, which Ottla cannot do.
+    /// would check the provider's certificate for revocation, which Ottla cannot do. `place` is the prefix of
+    /// the error message.
     pub(crate) fn check_url(&self, place: &str, key: &'static str, url: &str) -> Result<(), RuleViolation> {
         if self.checks_revocation && url.to_lowercase().starts_with("https:") {
             let problem =

@@ -53,7 +53,8 @@ impl KerberosServerConfig {
 }
 
 impl KerberosLogin {
-    /// Reads the Kerberos credentials of this node or of a command line tool.
+    /// Reads the Kerberos credentials of this node or of a command line tool. `place` is the prefix of error
+    /// messages.
     pub(crate) fn read(place: &str, module: &LoginModule, get: Lookup<'_>) -> Result<Self, RuleViolation> {
         let key = get(SERVICE);
         let option = module.option("serviceName").map(str::to_owned);

@@ -162,6 +162,8 @@ impl Listeners {
         }
     }
 
+    /// Reads the listener settings, and adds their violations to `from`. If `advertised.listeners` is not
+    /// set, all listeners except those of the controller are advertised.
     pub(crate) fn read(from: &mut ConfigReader<'_>) -> Self {
         let is_broker = from.has_role("broker");
         let layers = from.layers;
@@ -228,6 +230,7 @@ fn read_endpoints(layers: &Layers, key: &'static str, rules: &mut Vec<RuleViolat
     endpoints
 }
 
+/// Parses `listener.security.protocol.map`, skipping and reporting malformed entries.
 fn read_protocols(
     layers: &Layers,
     controllers: &[String],
@@ -267,6 +270,8 @@ fn read_protocols(
     protocols
 }
 
+/// Returns the name of the inter-broker listener: `inter.broker.listener.name`, or else the listener that is
+/// named after `security.inter.broker.protocol`.
 fn inter_broker(
     layers: &Layers,
     protocols: &[(String, SecurityProtocol)],

@@ -98,6 +98,8 @@ pub fn inspect(inputs: &ConfigSources<'_>) -> Result<(LoadedConfig, Vec<ConfigEr
     };
     let mut errors = fill_placeholders(&mut settings, inputs);
     let mut invalid = check_values(&settings);
+    // Only the first error of each key is reported, here and for the violations below, because the later ones
+    // would follow from it.
     invalid.retain(|error| !matches!(error, ConfigError::Value { key, .. } if names(&errors, key)));
     errors.extend(invalid);
     errors.extend(jvm::refusals(inputs.environment));
@@ -115,6 +117,7 @@ pub fn inspect(inputs: &ConfigSources<'_>) -> Result<(LoadedConfig, Vec<ConfigEr
 
 /// Merges all sources. Returns their values, and the warnings about them.
 fn gather(inputs: &ConfigSources<'_>) -> Result<(Settings, Vec<String>), ConfigErrors> {
+    // The sources are in order of increasing precedence. The first holds the single-node defaults.
     let mut sources = ["without a file", "file", "environment", "arguments"].map(FlatSource::new);
     read_file(inputs.file, &mut sources[1])?;
     read_arguments(inputs.overrides, &mut sources[3])?;
@@ -175,6 +178,7 @@ fn sync_node_id_and_broker_id(settings: &mut Settings) {
     }
 }
 
+/// Returns an error for each known key whose value has the wrong type or is out of range.
 fn check_values(settings: &Settings) -> Vec<ConfigError> {
     let bad = known(settings).filter_map(|(name, setting, key)| {
         let problem = match Value::parse(key, &setting.text).err()? {

@@ -49,8 +49,9 @@ impl MemoryBudget {
         let dirs = log_dirs(layers);
         let pools = MemoryPool::ALL.map(|pool| {
             let size = pool.size(dirs);
+            // With an ample budget, a pool that has a cap gets all of it instead of its fraction.
             let share = if total.bytes >= AMPLE { size.cap } else { None };
-            // Share groups also work without this pool, so it only gets a fraction of what exceeds the
+            // Share groups also work without their pool, so it only gets a fraction of what exceeds the
             // smallest budget, which has nothing to spare.
             let spared = if pool == MemoryPool::Queues { SMALLEST } else { 0 };
             let share = share.unwrap_or(total.bytes.saturating_sub(spared) / pool::SHARES * size.shares);

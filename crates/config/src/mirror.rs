@@ -1,4 +1,7 @@
 //! The part of a mirror's [state](crate::state) that determines how replicas treat a topic (docs/adr/0079).
+//!
+//! A mirror replicates topics from another cluster. Such a mirror topic is read-only until its cutover, after
+//! which clients write to it in this cluster.
 
 use ottla_types::{FinishedCutover, LeaderEpoch, MirrorState, ProducerId};
 use serde::{Deserialize, Serialize};
@@ -63,6 +66,7 @@ impl TopicMirror {
     /// If the state is unreadable, the topic is treated as a paused mirror topic, because in that state
     /// nothing modifies its records.
     pub fn of(values: &Overrides) -> Option<Self> {
+        // `CUTOVER` is only read so that an unreadable value there also pauses the topic.
         let stored = CUTOVER.get(values).and_then(|_| TOPIC.get(values));
         stored.unwrap_or_else(|_| Some(Self::new("of a newer version", MirrorState::Paused)))
     }

@@ -32,6 +32,7 @@ impl Pattern {
         if found.ignores_case && found.wide > MAX_WIDE {
             return None;
         }
+        // Anchor the pattern at both ends, and replace its Perl classes with their ASCII-only forms.
         let mut whole = String::from(r"\A(?:");
         let mut copied = 0;
         for (span, ascii) in &found.perl {
@@ -91,6 +92,7 @@ impl ast::Visitor for Classes {
     }
 
     fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), Infallible> {
+        // Negated, Unicode and nested classes count as wide without being measured.
         self.wide += usize::from(match item {
             ClassSetItem::Perl(class) => {
                 self.add_perl(class);

@@ -98,6 +98,8 @@ fn split(line: &str) -> (&str, &str) {
     (key, value)
 }
 
+/// Resolves backslash escapes, or returns `None` for a malformed `\u`. The text is collected as UTF-16,
+/// because two `\u` escapes can form one surrogate pair.
 fn unescape(text: &str) -> Option<String> {
     let mut units = Vec::with_capacity(text.len());
     let mut chars = text.chars().peekable();

@@ -86,6 +86,7 @@ fn required(now: &Layers, next: &Layers) -> Result<(), String> {
     }
 }
 
+/// Refuses a deduplication buffer that leaves each cleaner thread 1 MiB or less.
 fn cleaner_buffer(next: &Layers) -> Option<String> {
     let key = "log.cleaner.dedupe.buffer.size";
     // A size that the memory budget has chosen must not block changes of other keys.
@@ -97,6 +98,7 @@ fn cleaner_buffer(next: &Layers) -> Option<String> {
     (each <= 1 << 20).then(|| problem.to_owned())
 }
 
+/// Refuses a change that resizes a thread pool by more than a factor of two.
 fn threads(now: &Layers, next: &Layers) -> Option<String> {
     let pools = THREADS.iter().find_map(|key| pool(key, now.number(key), next.number(key)));
     pools.or_else(|| cleaner_threads(now.number(CLEANER), next.number(CLEANER)))

@@ -85,6 +85,8 @@ impl SaslConfig {
         open.map(|(name, _)| warning(name)).collect()
     }
 
+    /// Reads the settings of each SASL listener and this node's own credentials, and adds their violations to
+    /// `from`.
     pub(crate) fn read(from: &mut ConfigReader<'_>) -> Self {
         // Errors in the listeners are discarded here, because `BrokerConfig` reads them too and reports them.
         let listeners = Listeners::read(&mut ConfigReader { layers: from.layers, violations: Vec::new() });
@@ -132,6 +134,8 @@ fn enabled_names(layers: &Layers, listener: &str) -> Vec<String> {
     Vec::from_value(of_listener(layers, listener, "", ENABLED))
 }
 
+/// Reads the enabled mechanisms of a listener. A mechanism that is listed twice is kept once, and one with
+/// invalid settings is reported and left out.
 fn read_listener(layers: &Layers, listener: &str, rules: &mut Vec<RuleViolation>) -> SaslListener {
     let enabled = enabled_names(layers, listener);
     let mut found: Vec<SaslMechanismConfig> = Vec::new();
@@ -229,6 +233,7 @@ fn check_handler(
     Err(RuleViolation::new(key, problem, format!("remove {setting}")))
 }
 
+/// Parses the name of a mechanism. `key` is the setting that names it, for the error message.
 fn supported(listener: &str, name: &str, key: &'static str) -> Result<SaslMechanism, RuleViolation> {
     SaslMechanism::named(name).ok_or_else(|| {
         let setting = if key == ENABLED { prefixed(listener, "", key) } else { key.to_owned() };

@@ -51,6 +51,7 @@ impl IdReservation {
         if self.skipped >= skipped {
             return Self { skipped, ..self };
         }
+        // The ids that earlier restores have skipped count as used, even if this context never reached them.
         let highest = self.highest.max(self.skipped).saturating_add(skipped.saturating_sub(self.skipped));
         Self { skipped, highest, mark: highest, count: 0, last: None }
     }

@@ -102,6 +102,7 @@ pub struct Layers {
     pub cluster: Overrides,
     /// Dynamic configs of this broker.
     pub broker: Overrides,
+    /// The text that is in effect for each key that some layer sets. It contains no defaults.
     effective: BTreeMap<String, String>,
     /// Values that are derived from the memory budget. They override all layers.
     pub(crate) derived: BTreeMap<&'static str, i64>,

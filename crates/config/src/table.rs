@@ -31,8 +31,11 @@ pub(crate) const STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
 ];
 
-/// Turns the rows of a table file into [`Key`]s. The first word is the [`Status`], with `done` for
-/// `Implemented`. The broker key of a topic key is in parentheses.
+/// Turns the rows of a table file into [`Key`]s.
+///
+/// The first word of a row is the [`Status`]: `done` for `Implemented`, `needless` for `NoEffect`, and
+/// `refused` for `Unsupported`. After the name of a topic key, the parentheses hold the broker key that
+/// provides its default. The word `internal` at the end of a row sets [`Key::internal`].
 macro_rules! keys {
     (@status done) => { crate::key::Status::Implemented };
     (@status needless) => { crate::key::Status::NoEffect };

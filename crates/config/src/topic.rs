@@ -59,6 +59,8 @@ impl TopicValues<'_> {
         self.wants_tiering() && self.layers.flag(remote::REMOTE_STORAGE_SYSTEM_ENABLE)
     }
 
+    /// Returns the settings of a tiered topic with the special values resolved: a local retention of -2
+    /// stands for the total retention, and a copy lag of -1 for the local retention.
     fn tiering(&self) -> Option<TopicTiering> {
         if !self.is_tiered() {
             return None;
@@ -265,6 +267,7 @@ fn from_broker(key: &Key, layers: &Layers) -> Option<Value> {
     let (name, value) =
         synonyms::of_broker_key(first).into_iter().find_map(|name| Some((name, layers.value(name)?)))?;
     Some(match value {
+        // Any negative retention means no limit, which the topic setting writes as -1 whatever the unit.
         Value::Number(number) if first == "log.retention.ms" && number < 0 => Value::Number(-1),
         Value::Number(number) => Value::Number(number.saturating_mul(synonyms::unit_ms(name))),
         other => other,

@@ -64,6 +64,8 @@ pub fn java_trim(text: &str) -> &str {
     text.trim_matches(|c| c <= ' ')
 }
 
+/// Converts a text to the type of the key, without checking its range. Passwords and the values of unknown
+/// keys are not trimmed.
 fn read(key: &Key, text: &str) -> Result<Value, ValueError> {
     let trimmed = java_trim(text);
     let number = |parsed: Option<i64>| {
@@ -107,6 +109,7 @@ fn drop_duplicates(items: &mut Vec<String>) {
     items.retain(|item| seen.insert(item.clone()));
 }
 
+/// Checks a parsed value against the [`Range`] of its key.
 fn check(key: &Key, value: &Value) -> Result<(), ValueError> {
     match (key.range, value) {
         (Range::ThrottledReplicas, Value::List(items)) => check_throttled(key, items),

@@ -49,6 +49,7 @@ pub(crate) struct Change {
 }
 
 /// Success messages of the latest changes, shown on the page to which each change redirects.
+/// Each entry has a random id, the user who made the change, and the message.
 #[derive(Default)]
 pub(crate) struct Notices(VecDeque<(String, Option<Principal>, Markup)>);
 
@@ -80,6 +81,8 @@ impl Change {
         self.decide(request, make.boxed_local()).await
     }
 
+    /// Handles each step of a change: a GET shows the form, a POST with `preview` returns only the effects,
+    /// and any other POST applies the change if it is confirmed. After an error, the form is shown again.
     async fn decide(self, request: &Request, make: LocalBoxFuture<'_, Result<String>>) -> Result<Reply> {
         if !request.may_change() {
             let text = "This console is read-only. Use the tools, or set ottla.console.mode=on.".into();
@@ -145,6 +148,8 @@ impl Change {
         Reply::Page { status: error.map_or(StatusCode::OK, |error| error.status), title: self.title, body }
     }
 
+    /// Counts and audits an applied change, stores its notice, and redirects to the page that shows the
+    /// notice.
     fn finish(self, request: &Request) -> Reply {
         request.shared.parts.counts.changes.add(1);
         audit(request, "console_change", "Changed in the console", &self.success_message);

@@ -68,7 +68,9 @@ pub(crate) async fn ask_all<R: Request<Response: ottla_codec::ErrorCodes>, T>(
     Ok(BrokerResponses { nodes, by_node })
 }
 
-/// Returns the selected report sections from all brokers. `name` restricts them to one topic or group.
+/// Returns the selected report sections from all brokers. A [`Report`] is a broker's response to Ottla's own
+/// OttlaReport request. `parts` is a bit mask of [`ottla_report::section`] values, and `name` restricts the
+/// sections to one topic or group.
 pub(crate) async fn reports(
     client: &Client,
     parts: i32,

@@ -31,6 +31,7 @@ impl OffsetRanges {
     pub(crate) async fn before(&self, client: &Client, time: i64) -> Self {
         let firsts = cluster::offsets(client, &self.leaders, OffsetSpec(time.max(0))).await;
         let older = |(at, all): (&TopicPartition, &Range<i64>)| match *firsts.get(at)? {
+            // ListOffsets returns -1 if all records are older than `time`.
             -1 => Some((at.clone(), all.clone())),
             first => Some((at.clone(), all.start..first.clamp(all.start, all.end))),
         };

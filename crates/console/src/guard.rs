@@ -24,6 +24,7 @@ pub(crate) fn check(headers: &HeaderMap, is_post: bool) -> Result<(), &'static s
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = header("host").unwrap_or_default();
     let origin = header("origin").map(|origin| origin.split_once("://").map_or("", |(_, rest)| rest));
+    // A POST must have an `Origin` header that matches the host, whereas a GET may omit the header.
     let has_own_origin = origin.map_or(!is_post, |origin| origin.eq_ignore_ascii_case(host));
     // Other sites may link to the console, but not load it as an image or script, which could start searches.
     let is_link = !is_post && header("sec-fetch-dest") == Some("document");

@@ -99,6 +99,7 @@ pub struct ConsoleDependencies {
 #[derive(Debug)]
 pub struct Console {
     _server: Task,
+    /// Dropping this sender signals the shutdown to [`ConsoleState::run`].
     _runs: watch::Sender<()>,
 }
 
@@ -115,8 +116,11 @@ struct ConsoleState {
     notices: Mutex<change::Notices>,
     history: Mutex<history::History>,
     job: Mutex<Option<pages::balance::BalanceJob>>,
+    /// Limits the number of pages that are rendered at a time.
     pages: Arc<Semaphore>,
+    /// Allows one search of records at a time.
     searches: Semaphore,
+    /// Serializes the runs that resend or discard dead letters.
     resends: tokio::sync::Mutex<()>,
     memory: memory::Memory,
     schemas: Mutex<registry::Cache>,

@@ -39,12 +39,14 @@ const PIECE: usize = 32 << 10;
 /// How long a browser may go without reading before its page can be dropped to free memory for another one.
 const GRACE: Duration = Duration::from_secs(3);
 
+/// A rendered page that the browser has not finished reading.
 struct UnsentPage {
     bytes: Vec<u8>,
     last_read: Instant,
     _share: Reservation,
 }
 
+/// The limits and the current usage of the console's memory pool.
 pub(crate) struct Memory {
     /// Maximum size in bytes of a fetched batch, and of a decompressed record. Pages list a larger one
     /// without its contents.
@@ -52,12 +54,15 @@ pub(crate) struct Memory {
     /// Free bytes for fetched batches.
     pub fetches: Arc<Semaphore>,
     fetch_limit: usize,
+    /// Maximum total bytes of reservations, which include those of unsent pages.
     pub page_limit: usize,
     /// Total bytes by which all [`ResponseBudget`]s exceed their reservations.
     pub intakes: Arc<AtomicUsize>,
+    /// Total bytes of all reservations. Pages that need memory wait for it to change.
     pages: watch::Sender<usize>,
     /// Serves reservations in order, so that small pages cannot starve a large one.
     reservation_queue: tokio::sync::Mutex<()>,
+    /// The pages that are being sent. An entry becomes `None` when its page is dropped to free memory.
     unsent: Mutex<Vec<Weak<Mutex<Option<UnsentPage>>>>>,
 }
 
@@ -126,6 +131,7 @@ impl Memory {
         pages.any(|page| page.lock().take_if(|page| page.last_read.elapsed() >= GRACE).is_some())
     }
 
+    /// Reserves `bytes` at once, even if that exceeds the limit.
     fn take(&self, bytes: usize) -> Reservation {
         self.pages.send_modify(|used| *used += bytes);
         Reservation { bytes, used: self.pages.clone() }

@@ -167,7 +167,8 @@ async fn search_turn(request: &Request) -> Result<tokio::sync::SemaphorePermit<'
     turn.ok_or_else(|| PageError::busy("Too many searches are running. Try again in a moment."))
 }
 
-/// Runs one step of a search. The partitions are read round-robin, so this rotates `readers`.
+/// Runs one step of a search, which ends after a page of matches or after [`STEP_MS`]. The partitions are
+/// read round-robin, so this rotates `readers`.
 pub(crate) async fn search(
     request: &Request,
     readers: &mut [Reader<'_>],

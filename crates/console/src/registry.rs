@@ -108,6 +108,7 @@ impl<'a> Registry<'a> {
         }
         let start = Instant::now();
         let answer = timeout(time_limit, self.exchange(path, body).boxed_local()).await;
+        // A timeout uses up all the time of the page, so that it sends no further GETs.
         let waited = if answer.is_ok() { start.elapsed() } else { PAGE_TIMEOUT };
         self.time_left.set(self.time_left.get().saturating_sub(waited));
         match answer.map_err(|_| too_slow())?? {

@@ -247,6 +247,7 @@ impl Request {
         self.client.get_or_init(|| self.counted(self.options_of_user(timeout)).into())
     }
 
+    /// Returns a client whose responses are charged to this page's [`ResponseBudget`].
     fn counted(&self, mut options: ClientOptions) -> Client {
         options.peers.response_check = Some(self.intake.clone());
         Client::new(options)
@@ -280,6 +281,8 @@ impl Request {
         self.counted(self.options(QUERY_TIMEOUT, None))
     }
 
+    /// Returns the options for connecting to the brokers' inter-broker listener. With `user`, the connections
+    /// act as that user, and otherwise as this node.
     fn options(&self, timeout: Duration, user: Option<OttlaActAsRequest>) -> ClientOptions {
         let parts = &self.shared.parts;
         let own_id = self.shared.config().node_id;
@@ -314,6 +317,7 @@ impl Request {
         let image = self.shared.parts.image.get();
         let broker = image.broker(self.shared.config().node_id).or_else(|| image.brokers.values().next());
         let listeners = broker.map_or(&[][..], |broker| &broker.listeners);
+        // Prefer any listener to the inter-broker one.
         let listener = listeners.iter().min_by_key(|at| *at.name == *self.shared.parts.listener);
         let address = listener.map(|at| html::address(&at.host, at.port)).unwrap_or_default();
         let mut words = vec!["ottla", tool, "--bootstrap-server", &address];

@@ -128,6 +128,7 @@ pub(crate) fn routes(shared: Arc<ConsoleState>) -> Router {
     routes.fallback(handler(|_| async { Err(PageError::missing("This page does not exist.")) }.boxed_local()))
 }
 
+/// Adds the security headers to a response.
 fn protected(mut response: Response) -> Response {
     for (name, value) in guard::HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -135,6 +136,7 @@ fn protected(mut response: Response) -> Response {
     response
 }
 
+/// Handles one HTTP request: admits it, attempts a login if it is one, and runs its page.
 async fn answer(shared: Arc<ConsoleState>, page: Page, http: HttpRequest) -> Response {
     let refuse = |refusal: (StatusCode, &'static str)| {
         shared.parts.counts.refused.add(1);
@@ -155,7 +157,8 @@ fn mark_cookie(shared: &ConsoleState) -> String {
     format!("{}-known", shared.cookie)
 }
 
-/// Checks a request, finds its user, and reads its form.
+/// Checks a request, finds its user, and reads its form. For a large form, it also returns the memory
+/// reservation that covers the form and its page.
 async fn admit(
     shared: &Arc<ConsoleState>,
     http: HttpRequest,
@@ -210,6 +213,8 @@ fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
+/// Runs a page and converts its reply to an HTTP response. A browser without a user is redirected to the
+/// login page.
 async fn render(page: Page, request: &Request) -> Response {
     let prefix = &request.shared.prefix;
     // Look up the user again, because the credential may have changed while the form was being received.

@@ -86,6 +86,8 @@ impl<'a> AclFilter<'a> {
             && self.accepts_pattern(acl.pattern_type, &acl.resource_name)
     }
 
+    /// True if the filter selects an ACL with this pattern type and resource name. Only a [`MATCH`] filter
+    /// expands wildcards and prefixes; all others compare the name exactly.
     fn accepts_pattern(&self, kind: i8, name: &str) -> bool {
         let is_kind = [ANY, MATCH, kind].contains(&self.pattern_type);
         is_kind

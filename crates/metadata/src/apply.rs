@@ -69,6 +69,7 @@ impl Image {
             MetadataRecord::Partition(record) => self.put_partition(record),
             MetadataRecord::PartitionChange(record) => self.change_partition(record),
             MetadataRecord::RemoveTopic(record) => self.remove_topic(TopicId(record.topic_id)),
+            // In a snapshot, this record carries the list of deleted topics.
             MetadataRecord::NoOp(record) => self.removed_topics.load(record),
             MetadataRecord::ClearElr(record) => self.clear_elr(&record.topic_name),
             MetadataRecord::Config(record) => {
@@ -108,6 +109,7 @@ impl Image {
         }
     }
 
+    /// Removes a topic and its configs, and records the deletion with the topic's highest epoch.
     fn remove_topic(&mut self, id: TopicId) {
         let Some(topic) = self.topics.remove(id) else { return };
         Arc::make_mut(&mut self.configs).remove(&ConfigResource::topic(Arc::clone(&topic.name)));
@@ -174,6 +176,7 @@ impl Image {
     /// Applies a registration change. A controlled shutdown ends only with a new registration.
     fn change_registration(&mut self, record: &BrokerRegistrationChangeRecord) {
         self.change_broker(record.broker_id, |broker| {
+            // In Kafka's encoding, 1 fences the broker, -1 unfences it, and 0 changes nothing.
             match record.fenced {
                 1 => broker.fenced = true,
                 -1 => broker.fenced = false,

@@ -27,6 +27,7 @@ pub struct RemovedTopics {
 
 #[derive(Clone, Copy, Debug)]
 struct Removal {
+    /// Sequence number, which orders the deletions by age.
     number: u64,
     id: TopicId,
     epoch: LeaderEpoch,

@@ -112,6 +112,8 @@ impl RequestContext {
         })
     }
 
+    /// Asks the authorizer and logs its decision. `is_asked_for` is false for a check that the client did not
+    /// request, which is logged only at TRACE level.
     fn decide(&self, operation: Operation, resource: Resource<'_>, uses: usize, is_asked_for: bool) -> bool {
         let Some(authorizer) = &self.authorizer else { return true };
         let verdict = authorizer.decide(&self.principal, self.peer.ip(), operation, resource);
@@ -174,6 +176,7 @@ impl RequestContext {
 /// Value of the field for authorized operations if the client did not request it.
 pub(crate) const OMITTED: i32 = i32::MIN;
 
+// The operations that responses can list as authorized, for each kind of resource.
 const TOPIC: Operations = Operations::of(&[
     Operation::Read,
     Operation::Write,

@@ -143,6 +143,8 @@ impl Authenticator {
         CallOutcome::Last(answer.boxed())
     }
 
+    /// Serves a SASL token that is not wrapped in a Kafka request, as clients send it after version 0 of
+    /// SaslHandshake.
     fn raw_token(&self, sasl: &mut Authentication, rules: &SaslListener, token: &[u8]) -> StepResult {
         let accepted =
             self.check(sasl, rules, token).map_err(|failure| RejectedStep::from(log_message(&failure)))?;
@@ -152,6 +154,7 @@ impl Authenticator {
         Ok(frame.freeze())
     }
 
+    /// Serves a SaslAuthenticate request.
     fn token(&self, sasl: &mut Authentication, rules: &SaslListener, request: Request) -> StepResult {
         let (head, request) = request.decode::<SaslAuthenticate>()?;
         match self.check(sasl, rules, &request.auth_bytes) {
@@ -173,6 +176,7 @@ impl Authenticator {
         }
     }
 
+    /// Passes a client's token to its SASL mechanism, together with the current credentials and signing keys.
     fn check(
         &self,
         sasl: &mut Authentication,
@@ -204,6 +208,7 @@ impl Authenticator {
     }
 }
 
+/// Serves a SaslHandshake request. The response lists the listener's mechanisms, even if it has an error.
 fn handshake(sasl: &mut Authentication, rules: &SaslListener, request: Request) -> StepResult {
     let (head, request) = request.decode::<SaslHandshake>()?;
     let names = rules.mechanisms.iter().map(|own| StrBytes::from_static_str(own.mechanism.name()));

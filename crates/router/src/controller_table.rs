@@ -62,6 +62,8 @@ pub struct ControllerServices {
 /// Returns the APIs of a controller's listeners.
 #[must_use]
 pub fn controller_table(services: &ControllerServices) -> DispatchTable {
+    // Envelope dispatches its inner requests through a second table, which has only the APIs that brokers
+    // forward.
     let mut inner = lines();
     inner.extend(private_lines());
     inner.retain(|line| envelope::is_forwarded(line.served.key));
@@ -109,6 +111,7 @@ fn envelope(inner: Arc<DispatchTable>) -> ApiRegistration<ControllerServices> {
     })
 }
 
+/// Wraps a handler so that a revocation of access is answered only after it is backed up.
 fn backed_up<H>(s: &ControllerServices, inner: H) -> AwaitBackup<H> {
     AwaitBackup { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
 }

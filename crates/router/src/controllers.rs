@@ -39,7 +39,7 @@ pub struct ControllerForwarder {
 }
 
 impl ControllerForwarder {
-    /// Creates the sender. `internal_topics` has the settings of internal topics that it creates.
+    /// Creates the forwarder. `internal_topics` has the settings with which internal topics are auto-created.
     #[must_use]
     pub fn new(active: ActiveController, config: &BrokerConfig, internal_topics: Vec<InternalTopic>) -> Self {
         let (num_partitions, replication_factor) = config.auto_created_counts();

@@ -82,6 +82,7 @@ impl FetchSessions {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns the session that a request names, if it exists and belongs to the request's client.
     fn find(&self, request: &SessionRequest) -> Option<Arc<SessionEntry>> {
         if request.id == 0 {
             return None;

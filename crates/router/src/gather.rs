@@ -25,12 +25,14 @@ impl GatherEncoder {
         gather
     }
 
+    /// Writes an empty list of tagged fields, if the version is flexible.
     pub(crate) fn no_tags(&mut self) {
         if self.is_flexible {
             self.out.put_u8(0);
         }
     }
 
+    /// Writes a null array or null records. In flexible versions, this also encodes a null string.
     pub(crate) fn null(&mut self) {
         if self.is_flexible {
             self.out.put_u8(0);
@@ -58,12 +60,14 @@ impl GatherEncoder {
         }
     }
 
+    /// Writes the length of the records, and remembers where to insert them.
     pub(crate) fn records(&mut self, parts: impl AsRef<[FramePart]> + IntoIterator<Item = FramePart>) {
         self.count(parts.as_ref().iter().map(FramePart::len).sum());
         let at = self.out.len();
         self.records.extend(parts.into_iter().map(|part| (at, part)));
     }
 
+    /// Sets the frame's length, and interleaves slices of the buffer with the records.
     pub(crate) fn into_frame(mut self) -> Result<Frame, EncodeError> {
         let size = self.out.len() - 4 + self.records.iter().map(|(_, part)| part.len()).sum::<usize>();
         let length = i32::try_from(size).map_err(|_| EncodeError::TooLong(size))?;
@@ -88,6 +92,7 @@ impl GatherEncoder {
     }
 }
 
+/// Writes a nullable string of a flexible version.
 pub(crate) fn put_compact(out: &mut BytesMut, text: Option<&str>) {
     let Some(text) = text else { return out.put_u8(0) };
     put_varint(out, text.len() as u32 + 1);

@@ -75,6 +75,7 @@ impl QuotaMeter {
         client_id: &str,
         connection: &Arc<ClientState>,
     ) -> Option<Arc<MeteredClient>> {
+        // The generation is 0 without quotas, and changes whenever cached quotas become stale.
         let generation = self.quotas.generation();
         if generation == 0 {
             return None;
@@ -247,7 +248,7 @@ impl Charge {
 
 impl RequestContext {
     /// Identifies the client for the controller mutation quota, or returns `None` if there are no quotas.
-    /// `knows_refusals` is true if the client understands THROTTLING_QUOTA_EXCEEDED.
+    /// `supports_quota_error` is true if the client understands THROTTLING_QUOTA_EXCEEDED.
     pub(crate) fn requester(&self, supports_quota_error: bool) -> Option<Requester> {
         self.charge.as_ref().map(|_| Requester {
             user: self.principal.name().to_owned(),

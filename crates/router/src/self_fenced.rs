@@ -24,5 +24,6 @@ const SERVED_WHILE_FENCED: [i16; 6] = [
 /// because ACLs still apply.
 pub(crate) fn is_served(key: i16, client: &ClientState) -> bool {
     let is_own = client.software().is_some_and(|software| &*software.name == "ottla");
+    // The keys from `OTTLA_RAFT` on are Ottla's private APIs.
     key >= api::OTTLA_RAFT || (is_own && SERVED_WHILE_FENCED.contains(&key))
 }

@@ -134,7 +134,8 @@ impl Router {
         CallOutcome::Close
     }
 
-    /// True if the frame is part of a SASL authentication.
+    /// True if the frame is part of a SASL authentication. A SaslHandshake on an authenticated connection
+    /// begins a re-authentication.
     ///
     /// # Errors
     /// The session has expired without the client re-authenticating.
@@ -215,6 +216,8 @@ impl Router {
         let arrived = self.clock.monotonic();
         session.cancels_on_disconnect = key == api::LIST_OFFSETS;
         let mut relays = Vec::new();
+        // After OttlaActAs, the connection has the identity of a console user, and its node counts as a
+        // relay.
         if let Some(user) = session.client.user.get() {
             session.principal = Some(user.principal.clone());
             session.peer = user.address;
@@ -252,6 +255,8 @@ impl Router {
         };
         let name = entry.served.name;
         let handled = self.clock.monotonic();
+        // As in Kafka's request metrics, local time is spent in the handler, and remote time waiting for the
+        // reply.
         let local = handled.saturating_sub(arrived);
         match &ctx.charge {
             Some(charge) => charge.add_time(local),

@@ -73,6 +73,8 @@ impl ShareServices {
         readable: &mut ReadAccessCache<'_>,
     ) -> PendingAcknowledgements {
         let applied = all.into_iter().map(|(partition, parsed)| {
+            // An unknown topic id takes precedence over malformed acknowledgements, which take precedence
+            // over the other access errors.
             let checked = match (readable.check(partition), parsed) {
                 (Err(code @ ErrorCode::UNKNOWN_TOPIC_ID), _) | (_, Err(code)) | (Err(code), _) => {
                     Err(code.into())
@@ -154,6 +156,7 @@ impl<'a> ReadAccessCache<'a> {
         Self { ctx, image, allowed: HashMap::new() }
     }
 
+    /// Checks that the topic exists, that the client may read it, and then that the partition exists.
     pub(crate) fn check(&mut self, id: TopicPartitionId) -> Result<(), ErrorCode> {
         let topic = self.image.topic_by_id(id.topic).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
         let allows = || self.ctx.allows(Operation::Read, Resource::topic(&topic.name));

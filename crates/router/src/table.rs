@@ -172,7 +172,8 @@ impl ApiEntry {
         self.handler.work_of(RawRequest(frame))
     }
 
-    /// Decodes a request's body, calls the handler, and counts the errors of the response.
+    /// Decodes a request's body, calls the handler, and counts the errors of the response. Errors that
+    /// redirect the client to another broker are also reported to the connection's [`WrongBrokerDetector`].
     pub(crate) fn serve(
         &self,
         ctx: &RequestContext,
@@ -221,6 +222,7 @@ impl ApiEntry {
         body: Bytes,
         finish: impl FnOnce(Box<dyn AnyResponse>) -> T + Send + 'static,
     ) -> Result<Reply<T>, DecodeError> {
+        // Each entry takes at least one byte, so a shorter body cannot exceed the limit.
         if body.len() > self.max_entries as usize {
             let most = self.max_entries;
             let limits = Limits { max_elements: most, max_numbers: most, ..Limits::KAFKA };
@@ -356,6 +358,7 @@ fn forwarded<H>(s: &Services, here: impl FnOnce(Arc<dyn Quorum>) -> H) -> Forwar
     Forwarded::new(s.controllers.clone(), here)
 }
 
+/// Wraps a handler so that a revocation of access is answered only after it is backed up.
 fn backed_up<H>(s: &Services, inner: H) -> AwaitBackup<H> {
     AwaitBackup { inner, config: s.config.clone(), image: s.image.clone(), confirm: s.confirm_backup.clone() }
 }

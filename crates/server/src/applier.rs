@@ -54,8 +54,8 @@ pub(crate) struct Applier {
     gate: Mutex<PublishState>,
     /// Applies the images of a broker.
     thread: BackgroundThread,
-    /// The latest image, whether or not it has been applied. The controller uses this one, because it must
-    /// not wait for a broker in the same process.
+    /// The latest image, whether or not it has been applied, whereas `cell` holds the latest applied one. The
+    /// controller uses this one, because it must not wait for a broker in the same process.
     pub(crate) newest: Arc<ImageCell>,
     /// Identifies this run of the process in the controller's registration.
     pub(crate) incarnation: Uuid,
@@ -185,6 +185,7 @@ impl Applier {
         own.is_some_and(|own| own.incarnation_id == self.incarnation)
     }
 
+    /// Rebuilds the authorizer if the ACLs of the image are complete and have changed.
     fn update_acls(&self, gate: &mut PublishState, image: &Image) {
         let acls = &image.security.acls;
         if let Some(cell) = &self.authorizer
@@ -197,6 +198,8 @@ impl Applier {
         }
     }
 
+    /// Applies an image to the replicas, the coordinators and the configuration, and then publishes it to the
+    /// request handlers.
     fn apply(&self, image: &Arc<Image>) {
         let before = self.config.borrow().clone();
         let config = before.reconfigure(image.configs.broker_default(), image.configs.broker(before.node_id));

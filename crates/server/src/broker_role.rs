@@ -93,7 +93,8 @@ pub(crate) struct ServingBroker {
     listeners: OpenListeners,
     /// Services that stop before the controlled shutdown.
     services: Vec<Task>,
-    /// Keeps running during the controlled shutdown, because clients are still served then.
+    /// The health checks of other brokers. They keep running during the controlled shutdown, because clients
+    /// are still served then.
     neighbours: Task,
     /// Also keeps running during the controlled shutdown.
     pub(crate) registry: SchemaRegistry,
@@ -206,6 +207,7 @@ impl BrokerRole {
         let router = Router::new(table(&services), authenticator, clock, metrics, authorizer, quotas);
         let router = router.advertising(&config.listeners.advertised).self_fencing_with(replicas.clone());
         drop(services);
+        // `false` selects the broker's listeners rather than the controller's.
         let connections = ConnectionLimiter::follow(applier.config(), &image, false).await;
         let admission = connections.admission.clone();
         metrics.memory.add(

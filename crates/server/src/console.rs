@@ -26,7 +26,8 @@ use tokio::time::timeout;
 
 use crate::{node::NodeContext, random::random};
 
-/// Longest wait for the active controller's decisions. After a timeout, the report omits them.
+/// Longest wait for the active controller's decisions, which are the latest entries of its audit log. After a
+/// timeout, the report omits them.
 const DECISIONS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the dependencies of the console, or `None` if it is disabled. `bound` are the broker's listeners.

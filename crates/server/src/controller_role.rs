@@ -73,6 +73,7 @@ impl ControllerRole {
         let authenticator = node.authenticator(&applier.newest);
         let table = controller_table(&services);
         let router = Router::new(table, authenticator, clock, exporter.metrics(), authorizer, quotas);
+        // `true` selects the controller's listeners.
         let connections = ConnectionLimiter::follow(applier.config(), &applier.newest, true).await;
         let admission = connections.admission.clone();
         let handle = quorum.handle.clone();

@@ -76,7 +76,10 @@ pub fn run(args: &ServeArgs, environment: &[(String, String)], clock: &Arc<dyn C
     let cluster_id = environment.iter().find(|(name, _)| name == "CLUSTER_ID").map(|(_, id)| id.as_str());
     let special = corruption::special_files(fixed);
     let mut logs = 0;
+    // Reading a special file such as a FIFO could block forever.
     if special.is_empty() {
+        // `true` checks as startup does, which skips the certificates if the node has data. They are checked
+        // below, with the dynamic configs applied.
         found.ok_or_record(cli::check_security(&loaded, environment, clock, true));
         found.errors.extend(storage_tool::identity_problems(fixed, args.formats_at_start(), cluster_id));
         let current = metadata::check(fixed, &mut found);
@@ -155,6 +158,7 @@ fn read_log(
 ) -> Result<Option<usize>, StorageError> {
     let mut last = None;
     for (at, segment) in segments.iter().enumerate() {
+        // Only the tail is of interest, so the batches are dropped.
         let rest = corruption::read(segment, at + 1 == segments.len(), &mut drop)?;
         if rest != SegmentTail::Clean && segment.has_old_format()? {
             last = Some(at);

@@ -83,6 +83,7 @@ pub(crate) fn report_missing_store(config: &BrokerConfig, before: &Image, image:
     }
 }
 
+/// Returns the lines of [`report_missing_store`].
 fn missing_store(config: &BrokerConfig, before: &Image, image: &Image) -> Vec<String> {
     if !config.is_broker || Arc::ptr_eq(&before.configs, &image.configs) {
         return Vec::new();

@@ -64,6 +64,7 @@ pub(crate) fn socket_buffer_limits(budget: &MemoryBudget) -> Option<SocketBuffer
 
 /// Returns the maximum bytes of free buffers in a pool.
 pub(crate) fn buffer_pool_bytes(budget: &MemoryBudget, pool: BufferPoolOwner) -> usize {
+    // The three owners divide the memory pool in the ratio 12 : 8 : 1.
     let share = budget.of(MemoryPool::BufferPools) / 21;
     match pool {
         BufferPoolOwner::Broker => 12 * share,

@@ -35,6 +35,8 @@ fn cgroup_dirs(cgroups: &str, mounts: &str) -> Vec<PathBuf> {
     let has_memory = |list: &str| list.split(',').any(|name| name == "memory");
     let mut dirs = Vec::new();
     for line in mounts.lines() {
+        // A line of mountinfo is `ID PARENT DEVICE ROOT POINT ... - TYPE SOURCE OPTIONS`, and a line of
+        // `cgroups` is `ID:CONTROLLERS:PATH`.
         let Some((mount, source)) = line.split_once(" - ") else { continue };
         let [_, _, _, root, point, ..] = mount.split(' ').collect::<Vec<_>>()[..] else { continue };
         let [kind, _, options] = source.split(' ').collect::<Vec<_>>()[..] else { continue };

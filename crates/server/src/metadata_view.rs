@@ -36,6 +36,7 @@ impl MetadataLogView for MetadataView {
         if from >= end {
             return Ok(SmallVec::new());
         }
+        // `true` returns the first batch even if it is larger than `max_bytes`.
         let read = self.0.read(from, max_bytes, end, true).map_err(|error| match error {
             ReadError::OutOfRange { .. } => {
                 io::Error::new(ErrorKind::NotFound, "the offset is not in the log")

@@ -84,7 +84,8 @@ impl NodeContext {
         })
     }
 
-    /// Returns the gate of an HTTP listener, which decides which clients it serves, and as which users.
+    /// Returns the authenticator of an HTTP listener, which decides which clients it serves, and as which
+    /// users.
     pub(crate) fn gate(&self, site: Site, check: CheckPassword) -> Arc<SiteAuthenticator> {
         SiteAuthenticator::new(site, self.applier.config(), self.image.clone(), self.clock.clone(), check)
     }

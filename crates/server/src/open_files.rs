@@ -44,6 +44,7 @@ pub(crate) fn for_segments(dirs: usize) -> usize {
 /// Maximum number of file descriptors reserved for the logs. More open files would only cost memory.
 const MAX_RESERVED: u64 = 16_384;
 
+/// Returns the descriptors for connections: the limit minus a reserve for the logs, but at least half of it.
 fn connections_of(limit: u64) -> u64 {
     let reserve = (limit / 4).clamp(1000, MAX_RESERVED);
     limit.saturating_sub(reserve).max(limit / 2)

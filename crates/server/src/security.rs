@@ -70,6 +70,7 @@ fn tls_listener_specs(config: &BrokerConfig) -> Vec<TlsListenerSpec<'_>> {
     let configured = &config.listeners;
     let own = configured.listeners.iter().map(|listener| &listener.endpoint.name);
     let others = configured.inter_broker.iter().chain(configured.controllers.first());
+    // The tuples are `(name, accepts, is_optional)`.
     let for_console =
         (!config.is_broker && config.console.is_on).then_some((&configured.to_brokers, false, true));
     let needed = own.map(|name| (name, true, false)).chain(others.map(|name| (name, false, false)));

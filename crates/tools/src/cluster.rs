@@ -59,7 +59,7 @@ pub fn run(line: impl Iterator<Item = OsString>, environment: &[(String, String)
     output.console.finish(code)
 }
 
-/// Returns the exit code.
+/// Runs the subcommand, and returns the exit code.
 async fn execute(args: &Args, output: &mut Output) -> Result<u8> {
     match &args.command {
         Command::Status { brokers_only } => status::run(&connect(args)?, *brokers_only, output).await,

@@ -177,6 +177,7 @@ async fn list(client: &Client, given: &ParsedOptions, console: &mut Console) -> 
     }
     principals.shared_sort_by(|a, b| a.as_str().cmp(b.as_str()));
     principals.dedup();
+    // Reproduce the order in which Kafka's tool prints its hash set of principals.
     let hash = |one: &Principal| {
         java_string_hash(one.kind()).wrapping_mul(31).wrapping_add(java_string_hash(one.name()))
     };

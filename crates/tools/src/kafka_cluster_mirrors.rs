@@ -1,6 +1,9 @@
 //! `kafka-cluster-mirrors`: mirrors another cluster with its offsets, and performs the cutover
 //! (docs/mirrors.md).
 //!
+//! A mirror continuously copies topics of a source cluster into read-only mirror topics of this cluster. The
+//! cutover (`--stop`) ends the copying and makes these topics writable.
+//!
 //! The names follow KIP-1279. No Kafka release includes this tool, so its output format is Ottla's own.
 
 mod change;
@@ -85,6 +88,7 @@ pub(crate) fn main(args: &[String], console: &mut Console) -> Result<(), Exit> {
     }
 }
 
+/// Returns the action on the command line, after checking that the other options fit it.
 fn action(given: &ParsedOptions) -> Result<&'static str, Exit> {
     let Some((action, required, optional)) = ACTIONS.into_iter().find(|(name, ..)| given.has(name)) else {
         return Err(given.usage(format!("Give one of --{}.", ACTIONS.map(|(name, ..)| name).join(", --"))));

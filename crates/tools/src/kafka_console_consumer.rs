@@ -1,4 +1,8 @@
 //! `kafka-console-consumer`: prints the records of topics.
+//!
+//! With a group id, the consumer joins that group and commits offsets, using either the classic protocol or
+//! the consumer protocol of KIP-848, which the code calls modern. Without a group id, it assigns the
+//! partitions to itself.
 
 mod classic;
 mod group;
@@ -206,6 +210,7 @@ impl<'a> ConsoleConsumer<'a> {
         let mut refresh = interval(Duration::from_secs(300));
         for ticks in [&mut commit, &mut refresh] {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            // The first tick of an interval completes immediately, so skip it.
             ticks.tick().await;
         }
         self.assign().await?;

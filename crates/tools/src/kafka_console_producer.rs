@@ -152,6 +152,7 @@ fn run(given: &ParsedOptions) -> Result<(), Exit> {
                 Exception::kafka(cause.with_class_name()).caused_by(cause)
             })?;
             let mut records = Vec::new();
+            // The records before a malformed line are sent before its error is returned.
             let parsed = lines.iter().try_for_each(|line| reader.record(line).map(|one| records.push(one)));
             sender.send(records).await?;
             parsed?;

@@ -220,6 +220,7 @@ fn check(call: &ParsedCommand, levels: &Levels) -> Result<(), String> {
 
 /// Sends UpdateFeatures. Returns the error of each feature that failed.
 async fn update(client: &Client, call: &ParsedCommand, levels: &Levels) -> BTreeMap<String, Exception> {
+    // The protocol's codes: 1 is an upgrade, 2 a safe downgrade, and 3 an unsafe downgrade.
     let upgrade_type: i8 = match call.command {
         "upgrade" => 1,
         _ if call.has("unsafe") => 3,

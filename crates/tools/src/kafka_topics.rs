@@ -136,6 +136,7 @@ fn check(given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     check_pairs(given)
 }
 
+/// Rejects options that cannot be used with the action or with each other.
 fn check_pairs(given: &ParsedOptions) -> Result<(), Exit> {
     /// Each option with the actions that it can be used with.
     const NEEDS: [(&str, &[&str]); 7] = [

@@ -227,6 +227,8 @@ async fn producers(client: &Client, call: &ParsedCommand, console: &mut Console)
     Ok(())
 }
 
+/// Aborts a transaction on one partition. The transaction is identified by its start offset, or by its
+/// producer and coordinator epoch.
 async fn abort(client: &Client, call: &ParsedCommand) -> Result<(), Exit> {
     let at = partition(call)?;
     let missing = |name| Exit::refused(format!("Missing required argument --{name}\n"));

@@ -276,6 +276,8 @@ impl<'a> Parser<'a> {
         Ok(next)
     }
 
+    /// Finds the option for a short name, a long name, or a unique prefix of a long name. `arg` is the whole
+    /// argument, for error messages.
     fn resolve(&self, options: &'static [Arg], name: &str, arg: &str) -> Result<&'static Arg, ParseExit> {
         static HELP_ARG: Arg = HELP;
         let all = || options.iter().chain([&HELP_ARG]);
@@ -304,6 +306,7 @@ impl<'a> Parser<'a> {
         }
     }
 
+    /// Returns the option's value: `attached`, which followed an equals sign, or else the next argument.
     fn value(&mut self, option: &Arg, attached: Option<String>) -> Result<Option<String>, ParseExit> {
         let names = option.names();
         match (option.value, attached) {

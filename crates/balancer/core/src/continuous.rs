@@ -89,6 +89,7 @@ pub struct ContinuousBalancer {
     /// directories accept replicas.
     members: Vec<(NodeId, bool, Vec<bool>)>,
     seen: outages::ObservedOutages,
+    /// The time of the last plan that copied each partition, by topic id and index. See [`PINNED_MS`].
     moved: BTreeMap<(TopicId, i32), Millis>,
     problems: Vec<Problem>,
     nearly_full: Vec<NodeId>,
@@ -97,7 +98,7 @@ pub struct ContinuousBalancer {
 }
 
 impl ContinuousBalancer {
-    /// See [`Mover::failed`].
+    /// Records that a request of the last step has failed. See [`Mover::failed`].
     pub fn failed(&mut self) {
         self.mover.failed();
     }
@@ -114,6 +115,7 @@ impl ContinuousBalancer {
         }
         let (actions, mut progress) = self.mover.step(cluster, &goals, policy.limits, now);
         let mut ended = None;
+        // An empty plan resets the mover, which would otherwise keep reporting how the last plan ended.
         if progress.end.is_some() {
             self.mover.begin(Vec::new());
         }
@@ -197,6 +199,7 @@ impl ContinuousBalancer {
         Some(plan)
     }
 
+    /// Postpones the next plan until `at`, unless it is already postponed for longer.
     fn pause_until(&mut self, at: Millis) {
         self.next_plan = self.next_plan.max(Some(at));
     }

@@ -9,7 +9,7 @@ use ottla_types::{NodeId, TopicPartition};
 
 use crate::{Broker, Cluster, Goals, Partition, Replica};
 
-/// The reason why only urgent moves start.
+/// The reason why only [urgent](crate::Move::is_urgent) moves start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pause {
     /// A broker with replicas is down.
@@ -93,8 +93,8 @@ impl Cluster {
             && failing().any(|id| !partition.removing.contains(&id))
     }
 
-    /// True if a reassignment cannot complete, because it [is parked](Self::waits_for_old_replica) or a
-    /// broker of its target is down.
+    /// True if a reassignment cannot complete, because it [waits for an old
+    /// replica](Self::waits_for_old_replica) or a broker of its target is down.
     pub(crate) fn is_blocked(&self, partition: &Partition) -> bool {
         self.waits_for_old_replica(partition)
             || (partition.is_reassigning() && partition.target().any(|id| !self.is_running(id)))

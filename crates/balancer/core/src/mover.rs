@@ -1,7 +1,11 @@
 //! Carries out a plan: starts a few moves at a time, throttles them, and elects the new leaders.
 //!
 //! All durable state is in the cluster itself: a new mover recognizes the running moves by the balancer's
-//! entries in the throttle lists, and adopts them. The mover's process can therefore exit at any time.
+//! entries in the topics' lists of throttled replicas, and adopts them. The mover's process can therefore
+//! exit at any time.
+//!
+//! Each broker has a limited number of *slots* for concurrent copies, and a move waits until its brokers have
+//! a free one. While the cluster is unhealthy, only [urgent](Move::is_urgent) moves start (see [`Pause`]).
 
 mod moves;
 mod running;
@@ -162,6 +166,7 @@ impl Mover {
         self.drop_waiting(PlanEnd::Stopped);
     }
 
+    /// Drops the waiting moves, and records `end` unless the plan has already ended in a more severe way.
     fn drop_waiting(&mut self, end: PlanEnd) {
         self.waiting.clear();
         self.end = self.end.max(end);
@@ -191,6 +196,8 @@ impl Mover {
         let other = self.adopt(cluster, goals, now);
         let (doubts, stuck) = self.follow(cluster, goals, now, &mut actions);
         let pause = cluster.pause(goals).or(other.map(Pause::OtherMove)).or(stuck.map(Pause::NoReplacement));
+        // No further move starts while the snapshot lacks a running move, which another tool may have
+        // cancelled.
         if !doubts {
             self.put_urgent_first(cluster, goals);
             self.start(cluster, goals, limits, pause.is_some(), now, &mut actions);
@@ -235,8 +242,9 @@ impl Mover {
         other
     }
 
-    /// Checks the running moves, and removes those that have ended. Returns whether another tool seems to
-    /// have changed a move, and a partition whose move is stuck.
+    /// Checks the running moves, and removes those that have ended. Returns whether the snapshot lacks one of
+    /// the moves, either because it is stale or because another tool has changed the move, and a partition
+    /// whose move is stuck.
     fn follow(
         &mut self,
         cluster: &Cluster,
@@ -304,6 +312,7 @@ impl Mover {
             if !is_unchanged && !partition.brokers().eq(planned.to.iter().copied()) {
                 return self.drop_waiting(PlanEnd::Outdated);
             }
+            // A change of the replication factor may replace a reassignment that cannot complete.
             let supersedes = planned.reason == Reason::Factor && cluster.is_blocked(partition);
             let is_taken = self.running.contains_key(&planned.name()) && !supersedes;
             if is_taken || (is_unchanged && !slots.fit(&planned)) {

@@ -1,7 +1,8 @@
 //! The planner, which improves a model of the cluster step by step, and returns the difference as a plan.
 //!
-//! The passes repeat until none of them finds a step. Whether a step exists depends only on the model and
-//! never on earlier steps, so planning again after a plan was carried out yields no moves.
+//! Each *pass* pursues one goal, and a *step* is one change of the model. The passes repeat until none of
+//! them finds a step. Whether a step exists depends only on the model and never on earlier steps, so planning
+//! again after a plan was carried out yields no moves.
 //!
 //! Because sizes and traffic always drift a little, the thresholds have hysteresis. The first copy is only
 //! planned if the imbalance exceeds a high threshold. All further steps use lower thresholds, which leaves
@@ -84,7 +85,7 @@ fn plan_with_rack_policy(cluster: &Cluster, goals: &Goals, make: &dyn Fn(&Withhe
     plan
 }
 
-/// Runs all passes.
+/// Runs rounds of all passes until a round changes nothing, and returns the resulting plan.
 fn improve(mut model: Model<'_>, cluster: &Cluster) -> Plan {
     for round in 0..MAX_ROUNDS {
         let steps = model.steps;

@@ -16,6 +16,7 @@ pub struct Traffic {
     partitions: HashMap<(TopicId, i32), Sample>,
 }
 
+/// A partition's leader and size in the last snapshot, and its average traffic so far.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     leader: NodeId,
@@ -54,6 +55,7 @@ impl Traffic {
 }
 
 impl Sample {
+    /// Merges the growth by `bytes` within `elapsed_ms` into the moving average.
     fn add(&mut self, bytes: u64, elapsed_ms: i64) {
         if elapsed_ms > 0 {
             self.covered_ms = (self.covered_ms + elapsed_ms).min(WINDOW_MS.max(elapsed_ms));

@@ -63,6 +63,8 @@ async fn wait_for_setting(mut parts: BalancerContext) {
     while parts.configs.wait_for(|config| config.balance.enable).await.is_ok() {
         let runtime = Handle::current();
         let own = parts.clone();
+        // The channel carries no message. If this task is dropped, `runs` is closed, which ends the thread.
+        // If the thread ends, `ended` resolves.
         let (mut runs, ended) = oneshot::channel::<()>();
         let work = move || {
             runtime.block_on(async {
@@ -104,6 +106,7 @@ async fn run(parts: BalancerContext) {
             Some(running) => {
                 let policy = policy(&config);
                 let pause = run_while(&*parts.has_session, Box::pin(running.turn(&parts, &policy))).await;
+                // If the session ended in the middle of the step, its requests may or may not have been sent.
                 pause.unwrap_or_else(|| {
                     running.rules.failed();
                     Some(Duration::ZERO)
@@ -130,6 +133,8 @@ async fn turn_ends(parts: &BalancerContext) {
 }
 
 impl BalancerContext {
+    /// Stores the start times of outages in the cluster metadata. `defaults` is the cluster-wide broker
+    /// config.
     async fn store_outages(&self, defaults: &Overrides, starts: &OutageStarts) -> Result<(), String> {
         let write = Outages::write(defaults, starts)?;
         self.controller.write_state(&[write], CALL_TIMEOUT).await.map_err(|code| code.to_string())
@@ -189,8 +194,8 @@ impl ActiveBalancer {
         Self { client, rules, traffic, lines, counted: 0 }
     }
 
-    /// Takes a cluster snapshot and acts on it. Returns the time until the next turn, or `None` if none is
-    /// needed.
+    /// Runs one step, and updates the metrics and the log. Returns the time until the next step, or `None` if
+    /// none is needed.
     async fn turn(&mut self, parts: &BalancerContext, policy: &Policy) -> Option<Duration> {
         let interval = Duration::from_millis(policy.interval_ms.unsigned_abs());
         let begin = parts.clock.ticks();
@@ -211,6 +216,7 @@ impl ActiveBalancer {
         }
     }
 
+    /// Takes a cluster snapshot, passes it to the core, and sends the requests that the core returns.
     async fn step(&mut self, parts: &BalancerContext, policy: &Policy) -> Result<StepReport, Error> {
         let mut cluster = BalancerSnapshot::take(&self.client).await?.cluster;
         let now = parts.clock.ticks();

@@ -50,6 +50,7 @@ pub async fn watch_voters(client: &Client, first: ottla_client::Quorum) -> Resul
     Ok(quorum)
 }
 
+/// Returns the quorum in the response `now`, in which a voter is current if it has caught up since `first`.
 fn compare(first: &ottla_client::Quorum, now: &ottla_client::Quorum) -> Quorum {
     let leader = now.leader.replica_id;
     // The baseline is the leader's time in `first`. A voter's own time would prove nothing, because the last

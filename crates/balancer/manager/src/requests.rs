@@ -41,6 +41,7 @@ pub async fn send_actions(client: &Client, actions: &Actions) -> Result<(), Erro
     Ok(())
 }
 
+/// Starts reassignments, or cancels those whose target is `None`.
 async fn reassign(
     client: &Client,
     targets: &[(TopicPartition, Option<Vec<NodeId>>)],
@@ -74,10 +75,12 @@ async fn configure(client: &Client, settings: &[ConfigChange]) -> Result<(), Err
     client.alter_all_configs(&changes).await.into_iter().try_for_each(check)
 }
 
+/// Ignores the errors in [`HARMLESS`].
 fn check(outcome: Result<(), Error>) -> Result<(), Error> {
     outcome.or_else(|error| if HARMLESS.contains(&error.code()) { Ok(()) } else { Err(error) })
 }
 
+/// Returns the first error that is not harmless, with the name of its partition in the message.
 fn check_all(outcomes: PartitionResults) -> Result<(), Error> {
     outcomes.into_iter().try_for_each(|(at, outcome)| {
         check(outcome).map_err(|error| match error {

@@ -146,6 +146,8 @@ impl<'a, O: Operator> PlanRun<'a, O> {
                     refusals = 0;
                 }
                 Err(error) if is_final(&error) || (!error.is_retriable() && refusals >= MAX_REFUSALS) => {
+                    // The first fatal error makes the run cancel its moves before it ends. If that fails too,
+                    // the run ends at once with the first error.
                     if let Some(first) = self.error.replace(error.into()) {
                         return Err(first);
                     }
@@ -169,6 +171,7 @@ impl<'a, O: Operator> PlanRun<'a, O> {
         self.mover.begin(plan.moves.clone());
     }
 
+    /// Takes a snapshot, cordons the leaving brokers, and sends the mover's requests.
     async fn step(&mut self, stops: bool) -> Result<(Cluster, Progress), Error> {
         let cluster = self.watch.snapshot().await?.cluster;
         if !stops && self.error.is_none() && self.has_cordons {

@@ -50,6 +50,7 @@ impl BalancerSnapshot {
         Self::complete(client, client.topics().await?, &Reassignments::new()).await
     }
 
+    /// Builds the snapshot from topic metadata and reassignments, by querying configs and log directories.
     async fn complete(
         client: &Client,
         topics: Vec<ottla_client::Topic>,
@@ -119,6 +120,7 @@ async fn configured(
     for part in topics.chunks(TOPICS_PER_REQUEST) {
         let resources: Vec<_> =
             part.iter().map(|topic| Resource::new(ConfigScope::Topic, &topic.name)).collect();
+        // `false`: without synonyms.
         for (topic, config) in part.iter().zip(client.describe_configs(&resources, Some(&keys), false).await?)
         {
             let config = match config {

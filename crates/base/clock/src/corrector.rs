@@ -5,7 +5,8 @@
 //! confirmed, and if the system clock departs from it, continues from that time using the monotonic clock.
 //! While the time is uncertain, deletions use the earliest time that could be correct.
 //!
-//! Throughout this file, `now` is the monotonic time and `machine` is the time of the system clock.
+//! In each [`ClockRound`], the node asks the other nodes for their time. Throughout this file, `now` is the
+//! monotonic time and `machine` is the time of the system clock.
 
 use ottla_types::Millis;
 

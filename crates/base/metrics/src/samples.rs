@@ -70,6 +70,7 @@ impl SlidingWindow {
         self.held.front().map_or(0, |oldest| now.saturating_sub(oldest.started).max(0))
     }
 
+    /// Drops the samples whose last value is older than the window.
     fn forget(&mut self, now: i64) {
         let span = self.sample_ms.saturating_mul(i64::try_from(self.count).unwrap_or(i64::MAX));
         while self.held.front().is_some_and(|sample| now.saturating_sub(sample.last) >= span) {

@@ -80,7 +80,8 @@ pub struct Report {
     pub decisions: Vec<AuditEntry>,
     /// Partitions that this broker leads, with records of an open transaction.
     pub open_transactions: Vec<(String, i32)>,
-    /// One result for each probe in the request, or `None` if this broker does not lead the partition.
+    /// One result for each [`Probe`](progress::Probe) in the request, or `None` if this broker does not lead
+    /// the partition.
     pub logs: Vec<Option<ProbeResult>>,
     /// True if a partition of `__consumer_offsets` has no leader.
     pub lacks_coordinator: bool,
@@ -340,7 +341,8 @@ pub struct LogDirReport {
     pub is_full: bool,
     /// True if I/O on the disk hangs.
     pub hangs: bool,
-    /// Fraction of the current scrub pass that has been verified, from 0 to 1.
+    /// Fraction of the current scrub pass (the background check for corruption) that is complete, from 0 to
+    /// 1.
     pub scrub_progress: f64,
     /// Number of corrupt ranges found.
     pub corruption_found: u64,

@@ -34,6 +34,7 @@ pub fn on_disk<R>(work: impl FnOnce() -> R) -> R {
             WATCHED_BY.take().inspect(|rescue| rescue.end_call());
         }
     }
+    // There is nothing to watch if the process has no rescue thread, or if this call is nested in another.
     let (Some(rescue), None) = (Rescue::get(), WATCHED_BY.get()) else { return work() };
     if !is_polling() || !rescue.try_begin_call() {
         return block_in_place(work);
@@ -52,7 +53,8 @@ pub fn block_in_place<R>(work: impl FnOnce() -> R) -> R {
     result.expect("the work has run")
 }
 
-/// This function is not generic, because tokio's code for it would be compiled again for each closure.
+/// Implements [`block_in_place`]. It is not generic, because Tokio's code would be compiled again for each
+/// closure.
 fn hand_over_and_run(work: &mut dyn FnMut()) {
     let several =
         Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);

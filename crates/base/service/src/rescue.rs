@@ -38,6 +38,7 @@ thread_local! {
     static STOPS_TIMER: Cell<bool> = const { Cell::new(false) };
 }
 
+/// The timer and the count of disk calls, which the workers share with the rescue thread.
 pub(crate) struct Rescue {
     runtime: Handle,
     workers: usize,
@@ -92,6 +93,7 @@ impl Rescue {
         self.calls.fetch_update(SeqCst, SeqCst, counted).map(|others| self.watch_call(others)).is_ok()
     }
 
+    /// Registers a disk call of this worker, even if all other workers are in disk calls.
     pub(crate) fn begin_call(&self) {
         self.watch_call(self.calls.fetch_add(1, SeqCst));
     }
@@ -144,6 +146,7 @@ impl Rescue {
         timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &times).expect("the time is valid");
     }
 
+    /// The loop of the rescue thread, which blocks until the timer fires.
     fn run(&self) {
         loop {
             // The read fails only if a signal interrupts it.
@@ -153,6 +156,8 @@ impl Rescue {
         }
     }
 
+    /// Moves the tasks of each worker whose call is slow. For a call that has only just begun, restarts the
+    /// timer.
     fn rescue_slow_calls(&self) {
         let changing = self.changing.lock();
         self.is_running.store(false, SeqCst);
@@ -162,6 +167,7 @@ impl Rescue {
             match thread.call_began.load(SeqCst) {
                 0 => {}
                 began if now.saturating_sub(began) < SLOW_US => self.start_timer(now),
+                // The exchange fails if the call has ended in the meantime.
                 began if thread.call_began.compare_exchange(began, 0, SeqCst, SeqCst).is_ok() => {
                     thread.release_tasks();
                     // Spawning an empty task wakes another worker, which steals the blocked thread's queue

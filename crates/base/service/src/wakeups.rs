@@ -38,6 +38,7 @@ pub(crate) struct WorkerState {
     /// Start time of the thread's disk call, on the clock of [`rescue`]. 0 if there is no call, or if the
     /// thread's tasks have already been moved.
     pub(crate) call_began: AtomicU64,
+    /// The wake-ups that are deferred until the current poll ends.
     woken: Mutex<Vec<Waker>>,
     /// Tasks that have yielded recently. Most of them have run since, but a spurious wake-up is harmless.
     yielded: Mutex<VecDeque<Waker>>,

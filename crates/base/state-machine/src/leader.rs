@@ -1,5 +1,5 @@
-//! The leader side of a replicated core: it decides on commands, and holds responses back until their records
-//! are committed.
+//! The leader side of a replicated [`Core`], which is pure decision logic without I/O. The leader decides on
+//! commands, and holds responses back until their records are committed.
 
 use std::collections::VecDeque;
 

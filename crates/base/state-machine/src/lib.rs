@@ -1,5 +1,6 @@
-//! Runs pure cores that keep their state in a log. The leader decides on a command, the log stores the
-//! resulting records, and the response is sent once these records can no longer be lost.
+//! Runs *cores*, which are pure state machines that keep their state in a log. The leader decides on a
+//! command, the log stores the resulting records, and the response is sent once these records can no longer
+//! be lost.
 //!
 //! This crate does no I/O, reads no clock and draws no random numbers. A driver passes commands in, appends
 //! the records of each decision, reports what the log has accepted and committed, and sends the responses.

@@ -142,7 +142,8 @@ impl<M: StateMachine> Replicated<M> {
         self.committed = committed;
     }
 
-    /// Decides on one command. Changes soft state only. Returns `None` if this member does not lead.
+    /// Decides on one command, and returns the decision as a *draft*, which takes effect only with
+    /// [`accept`](Self::accept). Changes soft state only. Returns `None` if this member does not lead.
     pub fn draft(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -2,7 +2,8 @@
 
 use crate::{LeaderEpoch, ProducerId};
 
-/// The state of a mirror topic. A cutover passes through the states in this order.
+/// The state of a mirror topic. A cutover, which makes it a normal writable topic, passes through the states
+/// in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MirrorState {
     /// An existing topic has stopped accepting records, and becomes a mirror topic once its own transactions

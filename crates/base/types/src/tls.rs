@@ -33,6 +33,8 @@ impl KeyStoreConfig {
         self.location.is_some() || self.certificates.is_some() || self.password.is_some()
     }
 
+    /// Reads a store's settings. `get` takes the end of a setting's name, and `certificates` is the end of
+    /// the name that holds PEM certificates.
     fn read(certificates: &str, get: impl Fn(&str) -> Option<String>) -> Self {
         let text = |end| get(end).filter(|text| !text.is_empty());
         let format = text("type").unwrap_or("JKS".into()).to_uppercase();

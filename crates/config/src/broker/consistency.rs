@@ -10,6 +10,7 @@ use crate::{
 mod groups;
 mod listeners;
 
+/// Appends every violated rule to `rules`.
 pub(crate) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
     not_empty(layers, rules);
     node_id(config, layers, rules);
@@ -37,6 +38,7 @@ pub(crate) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule
     rules.extend(unsupported::rules(layers));
 }
 
+/// Checks that required settings are present, and that lists which need an entry are not empty.
 fn not_empty(layers: &Layers, rules: &mut Vec<RuleViolation>) {
     let values = [
         ("process.roles", "[broker, controller]", "use broker,controller for a node that is both"),
@@ -89,6 +91,7 @@ fn node_id(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation
     }
 }
 
+/// Checks that the quorum's voters fit this node's id and roles.
 fn voters(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
     const KEY: &str = "controller.quorum.voters";
     let quorum = &config.quorum;
@@ -160,6 +163,7 @@ fn cordoned(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolatio
     );
 }
 
+/// Checks sizes, counts and timeouts, most of which must not exceed a related setting.
 fn limits(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
     let mut must = |holds: bool, key: &'static str, problem: &str, remedy: &str| {
         if !holds {

@@ -58,6 +58,8 @@ impl Bitnami {
         };
         let mut values = BTreeMap::new();
         for names in BITNAMI {
+            // Later values overwrite earlier ones, so the current name wins over its aliases, and `NAME_FILE`
+            // over `NAME`.
             for name in names.iter().rev() {
                 values.extend(get(name).map(|text| (names[0], text.clone())));
                 let variable = format!("{name}_FILE");
@@ -162,6 +164,7 @@ impl Bitnami {
         Ok(warnings)
     }
 
+    /// Returns the users in `KAFKA_CLIENT_USERS` with their passwords. Empty if no passwords are set.
     fn clients(&self) -> Result<Vec<User>, ConfigErrors> {
         let split = |text: &str| -> Vec<String> {
             text.split([',', ';', ' ']).filter(|item| !item.is_empty()).map(str::to_owned).collect()

@@ -64,6 +64,7 @@ pub(crate) fn adapt(given: &Settings, variables: &mut FlatSource) -> Result<(), 
     Err(error(connect.origin.to_string(), problem, remedy(&given, name)))
 }
 
+/// True if Ottla has derived the key's value, rather than the operator setting it.
 fn is_default(given: &Settings, key: &str) -> bool {
     given.get(key).is_some_and(|setting| setting.origin == Origin::ZeroConfig)
 }

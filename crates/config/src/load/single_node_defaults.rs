@@ -27,6 +27,7 @@ pub(super) fn config(sources: &mut [FlatSource]) {
     if text("log.dir").is_some() {
         defaults.settings.remove("log.dirs");
     }
+    // A node with both roles is assumed to be alone unless one of these lists has several controllers.
     let controllers = ["controller.quorum.voters", "controller.quorum.bootstrap.servers"];
     if combined && !controllers.iter().any(|key| text(key).is_some_and(|list| list.contains(','))) {
         one_replica(defaults);
@@ -74,6 +75,8 @@ fn listen(
 ) {
     let is_set = |key: &str| set.iter().any(|source| source.settings.contains_key(key));
     let names_controller = is_set("controller.listener.names");
+    // Port 0 lets the kernel choose the controller's port. The last arm is for operators who have configured
+    // the controller listener themselves.
     match (listeners, advertised) {
         (None, None) => {
             defaults.set("listeners", "PLAINTEXT://:9092,CONTROLLER://127.0.0.1:9093", Origin::ZeroConfig);

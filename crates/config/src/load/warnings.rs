@@ -43,6 +43,8 @@ fn of_prefix(name: &str, config: &BrokerConfig) -> Option<String> {
         .then(|| format!("{name} has no effect: write it in lower case, as listener.name.{rest}"))
 }
 
+/// Warns about a key that is unknown or was removed from Kafka, and about a key without an effect whose value
+/// differs from the default.
 fn of_key(name: &str, setting: &Setting, settings: &Settings) -> Option<String> {
     if let Some(key) = table::find_broker(name) {
         return match key.status {

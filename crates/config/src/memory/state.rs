@@ -5,13 +5,15 @@
 //! the memory of a node. All three kinds share one limit, against which each partition accounts its state in
 //! a [`StateReservation`].
 //!
-//! | Total usage | Effect on a large holding |
+//! | Total usage | Effect on a large reservation |
 //! |---|---|
 //! | above three quarters of the limit | idle producers expire early |
 //! | above seven eighths of the limit | idle transactional ids expire early, and the broker logs a warning |
 //! | above the limit | new state is refused |
 //!
-//! Small holdings are not affected, because they are not the cause of a shortage.
+//! Small reservations are not affected, because they are not the cause of a shortage. Each reservation has a
+//! guaranteed share of the limit up to which it may always grow, and counts as large above half of that
+//! share.
 
 use core::net::SocketAddr;
 use std::{
@@ -24,7 +26,7 @@ use std::{
 
 use ottla_types::{Millis, WarningLimit};
 
-/// Each kind of state may always use the limit divided by this number, split equally among its holdings.
+/// Each kind of state may always use the limit divided by this number, split equally among its reservations.
 const SMALL: usize = 4;
 /// Time in milliseconds between two equal warnings about a client.
 const WARNING_MS: i64 = 60_000;
@@ -90,7 +92,7 @@ pub enum StateKind {
 pub struct ClientStateMemory {
     limit: usize,
     used: AtomicUsize,
-    /// Number of holdings that are not empty, by [`StateKind`].
+    /// Number of reservations that are not empty, by [`StateKind`].
     holders: [AtomicUsize; 3],
     warnings: WarningLimit<8, WARNING_MS>,
 }
@@ -107,7 +109,7 @@ impl ClientStateMemory {
         self.limit
     }
 
-    /// Returns the bytes of all holdings.
+    /// Returns the bytes of all reservations.
     pub fn used(&self) -> usize {
         self.used.load(Relaxed)
     }
@@ -119,7 +121,7 @@ impl ClientStateMemory {
         self.used() > self.limit / 8 * eighths
     }
 
-    /// Returns an empty holding, for one partition.
+    /// Returns an empty reservation, for one partition.
     pub fn holding(self: &Arc<Self>, kind: StateKind) -> StateReservation {
         StateReservation { memory: Arc::clone(self), kind, bytes: 0 }
     }
@@ -149,17 +151,18 @@ pub struct StateReservation {
 }
 
 impl StateReservation {
-    /// Returns the bytes of this holding.
+    /// Returns the bytes of this reservation.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Sets the size of this holding. The shared counters are only touched if the size changes.
+    /// Sets the size of this reservation. The shared counters are only touched if the size changes.
     pub fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if bytes == before {
             return;
         }
+        // If the reservation shrinks, the difference wraps around, so that adding it subtracts.
         self.memory.used.fetch_add(bytes.wrapping_sub(before), Relaxed);
         if before == 0 {
             self.holders().fetch_add(1, Relaxed);
@@ -172,29 +175,29 @@ impl StateReservation {
         &self.memory.holders[self.kind as usize]
     }
 
-    /// Returns the size in bytes up to which a holding may always grow.
+    /// Returns the size in bytes up to which a reservation may always grow.
     fn share(&self) -> usize {
         self.memory.limit / SMALL / self.holders().load(Relaxed).max(1)
     }
 
-    /// True if this holding is large enough to be affected by a memory shortage. The threshold is below its
-    /// guaranteed share, so that idle state expires before new state is refused.
+    /// True if this reservation is large enough to be affected by a memory shortage. The threshold is below
+    /// its guaranteed share, so that idle state expires before new state is refused.
     pub fn is_large(&self) -> bool {
         self.bytes > self.share() / 2
     }
 
-    /// True if the idle state of this holding must expire early.
+    /// True if the idle state of this reservation must expire early.
     pub fn must_shrink(&self) -> bool {
         self.memory.is_under_pressure_for(self.kind) && self.is_large()
     }
 
-    /// True if this holding may grow by `bytes`.
+    /// True if this reservation may grow by `bytes`.
     pub fn has_room_for(&self, bytes: usize) -> bool {
         self.memory.used() + bytes <= self.memory.limit || self.bytes + bytes <= self.share()
     }
 
-    /// Decides whether `creator` may add `bytes` of state. If so, the caller must add them to this holding.
-    /// `now` comes from the monotonic clock.
+    /// Decides whether `creator` may add `bytes` of state. If so, the caller must add them to this
+    /// reservation. `now` comes from the monotonic clock.
     pub fn admit(&self, creator: &StateCreator<'_>, bytes: usize, now: Millis) -> StateAdmission {
         let is_admitted = self.has_room_for(bytes);
         let is_near = self.memory.used() > self.memory.limit / 8 * 7 && self.is_large();

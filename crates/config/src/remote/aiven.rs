@@ -182,6 +182,8 @@ fn copy(keys: PlugIn<'_>, copied: PassThroughSettings) -> Options {
     copied.iter().filter_map(|(key, name)| Some(option(name, keys.text(key)?))).collect()
 }
 
+/// Translates the plug-in's S3 settings to `object_store` options, and refuses the sources of credentials
+/// that Ottla does not support.
 fn s3(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
     let is_usual = |class: &str| {
         let short = class.strip_prefix("software.amazon.awssdk.auth.credentials.");
@@ -214,6 +216,8 @@ fn s3(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
     Ok(options)
 }
 
+/// Translates the plug-in's Google Cloud Storage settings to `object_store` options. Requests are unsigned if
+/// the default credentials are turned off and no others are given.
 fn google(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
     let mut options = copy(keys, GOOGLE);
     let has_credentials = options.iter().any(|(name, _)| name != "base_url");
@@ -223,6 +227,8 @@ fn google(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
     Ok(options)
 }
 
+/// Translates the plug-in's Azure settings, including the parts of a connection string, to `object_store`
+/// options.
 fn azure(keys: PlugIn<'_>) -> Result<Options, RuleViolation> {
     let mut options = copy(keys, AZURE);
     let Some(connection) = keys.text(AZURE_CONNECTION) else { return Ok(options) };

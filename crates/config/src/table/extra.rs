@@ -1,7 +1,8 @@
 //! Broker keys that Kafka defines outside its broker configuration: keys of the authorizer, and throttles.
 //!
-//! One entry per key: status, name, type, default, valid values, importance, when the value can change. The
-//! description follows.
+//! Each entry gives the status (`done`, `needless` or `refused`), name, type, default, valid values,
+//! importance and update mode of a key, followed by its description. The `keys!` macro in `table.rs` explains
+//! the syntax.
 
 use super::keys;
 

@@ -36,6 +36,7 @@ pub(crate) struct Chart<'a> {
 }
 
 impl Chart<'_> {
+    /// Renders the chart with its legend, which shows the latest values if they are recent.
     pub(crate) fn draw(&self) -> Markup {
         let values = || self.series.iter().flat_map(|(_, points)| points.range(self.start()..));
         let highest = values().map(|(_, value)| *value).fold(0.0, f32::max);
@@ -57,6 +58,7 @@ impl Chart<'_> {
                     path.shade d=(shade) {}
                     path.grid d="M0 0H720M0 50H720M0 100H720" {}
                     @for (at, (_, points)) in self.series.iter().enumerate() {
+                        // The first path has the complete values, and the second the incomplete ones.
                         path class={ "s" (at) } d=(self.line(points, top, true)) {}
                         path class={ "partial s" (at) } d=(self.line(points, top, false)) {}
                     }
@@ -92,6 +94,7 @@ impl Chart<'_> {
         self.coverage.range(self.start()..=self.now).map(|(time, is_whole)| (*time, *is_whole))
     }
 
+    /// Formats the value at `time`, as a lower bound if a broker's part of it is missing.
     fn value(&self, points: &Series, time: u32) -> String {
         match points.get(&time).copied().map(self.show) {
             Some(value) if self.coverage.get(&time) == Some(&true) => value,

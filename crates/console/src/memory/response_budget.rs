@@ -27,7 +27,9 @@ pub(crate) struct ResponseBudget {
     limit: usize,
     /// Bytes that the page has reserved for responses, and that are therefore already accounted for.
     reserved: usize,
+    /// Estimated memory of the admitted responses.
     bytes: Mutex<usize>,
+    /// Estimated memory of the refused responses.
     refused: watch::Sender<usize>,
     of_all_pages: Arc<AtomicUsize>,
 }
@@ -59,6 +61,7 @@ impl ResponseCheck for ResponseBudget {
     fn admits(&self, key: i16, length: usize) -> bool {
         let more = match key {
             api::API_VERSIONS => length,
+            // Ottla's own APIs, among them the reports, have the keys from this one on.
             api::OTTLA_RAFT.. => length * PER_REPORT_BYTE,
             _ => length * PER_RESPONSE_BYTE,
         };
@@ -68,6 +71,7 @@ impl ResponseCheck for ResponseBudget {
             return false;
         }
         *bytes += more;
+        // Only the part beyond the page's reservation is not accounted for yet.
         self.of_all_pages.fetch_add(more.min(bytes.saturating_sub(self.reserved)), Ordering::Relaxed);
         true
     }

@@ -57,6 +57,8 @@ fn kind_of(code: i8) -> ResourceKind {
 }
 
 impl Acl {
+    /// Reads an ACL from the form or the link. A principal without a type is a user, and a missing one
+    /// becomes the placeholder `NAME`, so that the empty form can show a command.
     fn from_request(request: &Request) -> Result<Self> {
         let kind = kind_of(request.number("kind")?.unwrap_or(0));
         let principal = request.param_or("principal", "NAME");
@@ -196,7 +198,8 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     )
 }
 
-/// Returns the inputs for a principal, an operation and a resource.
+/// Returns the inputs for a principal, an operation and a resource. `has_all` adds the operation All to the
+/// choices.
 fn fields(request: &Request, has_all: bool) -> Markup {
     let options = |label, name, all: Vec<(i8, String)>| {
         let all: Vec<_> = all.into_iter().map(|(code, name)| (code.to_string(), name)).collect();
@@ -216,6 +219,7 @@ fn fields(request: &Request, has_all: bool) -> Markup {
     }
 }
 
+/// Shows whether this node's authorizer would allow an operation, and which ACL or setting decides it.
 pub(crate) async fn check(request: &Request) -> Result<Reply> {
     let verdict = match &request.shared.parts.authorizer {
         None => html::empty(NO_AUTHORIZER),
@@ -316,6 +320,7 @@ pub(crate) async fn add(request: &Request) -> Result<Reply> {
 
 pub(crate) async fn remove(request: &Request) -> Result<Reply> {
     let acl = Acl::from_request(request)?;
+    // In a DeleteAcls filter, `ANY` would match the ACLs of all operations.
     if acl.operation <= ANY {
         return Err(PageError::invalid("The link names no operation. Choose the ACL from the list."));
     }

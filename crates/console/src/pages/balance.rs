@@ -29,7 +29,9 @@ pub(crate) struct BalanceJob {
     progress: Progress,
     /// The bytes copied so far, and the milliseconds that this has taken, excluding pauses.
     copied: (u64, i64),
+    /// The time of the last progress update.
     shown: Option<Millis>,
+    /// The reason why the moves are paused, if they are.
     pause: Option<String>,
     stops: bool,
     /// The result, once the job has ended.
@@ -108,6 +110,8 @@ pub(crate) fn progress(request: &Request) -> Markup {
     }
 }
 
+/// Shows the plan for balancing the cluster, or for draining the broker in the parameter `drain`, and starts
+/// the job once the user submits the form.
 pub(crate) async fn start(request: &Request) -> Result<Reply> {
     let drained = request.number::<NodeId>("drain")?;
     let throttle = request.param("throttle").unwrap_or("50MiB").trim();
@@ -211,6 +215,7 @@ fn preview(plan: &Plan, program: &str) -> Markup {
     }
 }
 
+/// Runs the plan on a thread of its own, as the user of this request. Fails if another job is still running.
 fn spawn(request: &Request, title: String, goals: Goals, limits: MoveLimits, plan: Plan) -> Result<()> {
     let mut job = request.shared.job.lock();
     if job.as_ref().is_some_and(|job| job.end.is_none()) {
@@ -254,6 +259,7 @@ fn spawn(request: &Request, title: String, goals: Goals, limits: MoveLimits, pla
     Ok(())
 }
 
+/// Requests that the running job stop. Only the user who started it may do so.
 pub(crate) async fn stop(request: &Request) -> Result<Reply> {
     let change = Change {
         title: "Stop the moves".into(),

@@ -44,6 +44,8 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     )
 }
 
+/// Returns the load of each broker. Replicas and leaders are counted from the cluster metadata, whereas size
+/// and traffic come from the broker's own report.
 fn loads(snapshot: &ClusterSnapshot) -> BTreeMap<NodeId, Load> {
     let replica_counts = snapshot
         .layout
@@ -81,6 +83,8 @@ fn brokers(request: &Request, nodes: &[Node], snapshot: &ClusterSnapshot) -> Mar
                     div.hint { (html::address(&node.address.0, node.address.1)) @if let Some(rack) = &node.rack { " · rack " (rack) } }
                 }
                 td { (html::badge(findings::tone(state.severity()), state.name())) }
+                // The first two columns are known even if the broker does not respond. The others need its
+                // report, and their percentages need the reports of all brokers.
                 @for (at, (value, show)) in columns.iter().enumerate() {
                     td.n {
                         @if (at < 2 || answers) && replicas.is_some() {

@@ -89,8 +89,8 @@ pub(super) fn of_group(
     Chart { title: "Lag", series: &[("This group", &lags)], coverage: &coverage, now, show: records }.draw()
 }
 
-/// Returns the coverage of the times in `lags`. A time is complete if every broker that was running then
-/// still has its history.
+/// Returns for each time in `lags` whether the share group's lag is complete, which it is if every broker
+/// that was running then still has its history.
 fn coverage_of_queue(reports: &BrokerResponses<Report>, lags: &Series, now: u32) -> Coverage {
     let mut history = History::default();
     for (broker, report) in &reports.by_node {

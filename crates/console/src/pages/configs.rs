@@ -41,6 +41,7 @@ pub(crate) async fn of_topic(request: &Request) -> Result<Reply> {
         resource: Resource::new(ConfigScope::Topic, name),
         scope: Scope::Topic,
         noun: "topic",
+        // Kafka's DYNAMIC_TOPIC_CONFIG.
         source: 1,
     };
     show(request, &owner, topics::head(request, name)).await
@@ -52,6 +53,7 @@ pub(crate) async fn of_group(request: &Request) -> Result<Reply> {
         resource: Resource::new(ConfigScope::Group, id),
         scope: Scope::Group,
         noun: "group",
+        // Kafka's DYNAMIC_GROUP_CONFIG.
         source: 8,
     };
     show(request, &owner, group::head(request, id)).await
@@ -85,7 +87,10 @@ impl ConfigResource<'_> {
     }
 }
 
+/// Lists the settings of a resource, with those set on the resource itself first and the defaults last. With
+/// the parameter `key`, it shows the form for that setting instead.
 async fn show(request: &Request, owner: &ConfigResource<'_>, head: Markup) -> Result<Reply> {
+    // `true` also requests the synonyms, from which `inherited` takes the value that applies after a removal.
     let config = request.client().configs(std::slice::from_ref(&owner.resource), true).await?.pop();
     let mut entries = config.unwrap_or_default().0;
     add_own_keys(&mut entries, owner.scope);
@@ -148,11 +153,14 @@ fn source(entry: &Entry, owner: &ConfigResource<'_>) -> Markup {
         own if own == owner.source => html::badge(Tone::Good, "set here"),
         ONE_BROKER => html::badge(Tone::Plain, "broker"),
         ALL_BROKERS => html::badge(Tone::Plain, "all brokers"),
+        // Kafka's STATIC_BROKER_CONFIG.
         4 => html::badge(Tone::Plain, "broker's file"),
         _ => html! { span.hint { "default" } },
     }
 }
 
+/// Sets or removes one setting. The user must only confirm the change if it has a [`harm::Harm`], which is an
+/// effect that can lose records or break their order.
 async fn change(request: &Request, owner: &ConfigResource<'_>, entry: &Entry) -> Result<Reply> {
     let name = entry.name.as_str();
     let typed = java_trim(request.param("value").or(entry.value.as_deref()).unwrap_or_default().trim());
@@ -167,6 +175,7 @@ async fn change(request: &Request, owner: &ConfigResource<'_>, entry: &Entry) ->
     let key = topic_key(name);
     let old = present_values(request, entry, for_all).await;
     let harms = new.iter().flat_map(|new| old.iter().map(|old| harm::of(key, old.as_deref(), new)));
+    // If the brokers have different current values, show the case with the most harmful effects.
     let harms = harms.max_by_key(Vec::len).unwrap_or_default();
     let confirm = if owner.scope == Scope::Broker { name } else { &resource.name };
     let shown = if entry.is_sensitive { "SECRET" } else { new.as_deref().unwrap_or("VALUE") };
@@ -195,6 +204,7 @@ async fn change(request: &Request, owner: &ConfigResource<'_>, entry: &Entry) ->
 /// can have a different one. `None` stands for an unknown value.
 async fn present_values(request: &Request, entry: &Entry, for_all: bool) -> Vec<Option<String>> {
     // `log.retention.ms` has no value while only `log.retention.hours` is set.
+    // No config source has the code -1, so `inherited` returns the first synonym that has a value.
     let value = |entry: &Entry| entry.value.as_deref().map_or_else(|| inherited(entry, -1), str::to_owned);
     if !for_all {
         return vec![Some(value(entry))];

@@ -1,4 +1,5 @@
-//! The latest changes of the cluster, for the overview: what, who and when.
+//! Shows the controller's latest decisions on the overview: what was changed in the cluster, by whom, and
+//! when.
 
 use maud::{Markup, html};
 use ottla_report::Report;

@@ -24,6 +24,9 @@ pub(crate) fn file_limit(record_limit: usize) -> usize {
     record_limit / 2 * 3
 }
 
+/// Exports the selected records, partition by partition, until the file is full or the time is up. If records
+/// remain, the last line links to the next file. The name of a file that may lack records ends in
+/// `-incomplete`.
 pub(crate) async fn file(request: &Request) -> Result<Reply> {
     let wanted = RecordFilter::of(request)?;
     let decoder = Decoder::of(request);
@@ -38,6 +41,7 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
         || clock.ticks() < end && !decoder.as_ref().is_some_and(|it| it.registry.is_short_of_time());
     let mut file = File::new(file_limit(request.shared.memory.record_limit));
     let mut left = Vec::new();
+    // `false` reads forward, from the oldest record.
     for reader in readers(&chosen, selection(request, &chosen).await?, false) {
         let partition = reader.source.partition;
         let mut offsets = reader.left();
@@ -51,6 +55,8 @@ pub(crate) async fn file(request: &Request) -> Result<Reply> {
                 }
                 !file.is_full && bytes < MAX_WINDOW_BYTES
             };
+            // If the file is full, the last record was visited but not written, so the next file begins with
+            // it.
             offsets.start = reader.source.each(offsets.clone(), &mut add).await? - i64::from(file.is_full);
         }
         left.extend((!offsets.is_empty()).then_some((partition, offsets)));
@@ -83,6 +89,8 @@ impl File {
         Self { out: Cursor::new(vec![0; limit].into()), is_full: false, omits: false }
     }
 
+    /// Appends a record's line, or marks the file as full if it does not fit. A record that does not even fit
+    /// into an empty file is written without its contents, so that the export can continue after it.
     fn add(&mut self, partition: i32, item: &ScannedRecord<'_>, texts: &DecodedRecord) {
         let start = self.out.position();
         self.omits |= item.record.is_none();
@@ -136,6 +144,7 @@ fn pair(out: &mut dyn Write, key: Option<&[u8]>, value: Option<&[u8]>) -> io::Re
     field(out, "value", value)
 }
 
+/// Writes bytes as the JSON string `name`, or as `name_base64` if they are binary.
 fn field(out: &mut dyn Write, name: &str, bytes: Option<&[u8]>) -> io::Result<()> {
     match (bytes, bytes.and_then(|bytes| as_text(bytes, false))) {
         (Some(bytes), None) => {

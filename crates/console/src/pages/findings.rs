@@ -1,4 +1,5 @@
-//! Shows the findings of the diagnosis. All rules are in `ottla-diagnosis`.
+//! Shows findings, which are the problems and notes that `ottla-diagnosis` reports about the cluster or a
+//! group, each with its evidence and remedy.
 
 use maud::{Markup, html};
 use ottla_diagnosis::{Finding, GroupDiagnosis, Severity, SuggestedAction};
@@ -50,6 +51,8 @@ pub(crate) fn record_url(topic: &str, partition: i32, offset: i64, reader: Optio
     html::record_url(topic, partition, offset) + &group.unwrap_or_default()
 }
 
+/// Returns the text and the URL of the link for a suggested action. A read-only console has no links to
+/// changes.
 fn link(request: &Request, step: &SuggestedAction, reader: Option<&str>) -> Option<(&'static str, String)> {
     let change = |text, url| request.may_change().then_some((text, url));
     match step {

@@ -72,7 +72,8 @@ pub(crate) async fn reset(request: &Request) -> Result<Reply> {
         .await
 }
 
-/// Returns the new offsets.
+/// Returns the new offset of each selected partition, clamped to the partition's offset range. The clamping
+/// also turns 0 and `i64::MAX` into the earliest and the latest offset.
 async fn plan(request: &Request, details: &GroupDetails) -> Result<BTreeMap<TopicPartition, i64>> {
     let topic = request.text("topic");
     let partition = request.number::<i32>("partition")?;
@@ -123,6 +124,7 @@ async fn plan(request: &Request, details: &GroupDetails) -> Result<BTreeMap<Topi
     chosen.iter().map(target).collect()
 }
 
+/// Shows how many records the group would skip or repeat in each partition.
 fn preview(details: &GroupDetails, plan: &BTreeMap<TopicPartition, i64>) -> Markup {
     let changes = details.positions.iter().filter_map(|position| Some((position, *plan.get(&position.at)?)));
     let steps = changes.clone().filter_map(|(position, new)| Some(new - position.next?));

@@ -10,6 +10,8 @@ use crate::{
     request::{PageError, Reply, Request, Result},
 };
 
+/// Shows the login form, or redirects to the parameter `next` once the user is logged in. The password has
+/// already been checked by [`attempt`].
 pub(crate) async fn authenticate(request: &Request) -> Result<Reply> {
     // Prevents an open redirect: browsers treat `//host` and `/\host` as addresses of another site.
     let is_own = |next: &&str| {
@@ -55,8 +57,10 @@ pub(crate) async fn authenticate(request: &Request) -> Result<Reply> {
     })
 }
 
-/// Checks the password if the request is a login attempt. This runs before the request takes one of the
-/// limited rendering slots, so that queued attempts cannot block other pages.
+/// Checks the password if the request is a login attempt, and stores the result in `request.login`. This runs
+/// before the request takes one of the limited rendering slots, so that queued attempts cannot block other
+/// pages. `mark` is the [priority token](ottla_http::SiteAuthenticator::priority_token) from the browser's
+/// cookie.
 pub(crate) async fn attempt(request: &mut Request, mark: &str) {
     if !request.is_post || request.path != "/login" || request.user.is_some() {
         return;

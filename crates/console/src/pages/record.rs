@@ -39,6 +39,8 @@ pub(super) async fn source_in<'a>(
     Ok(PartitionSource { request, topic, partition, leader, decoder: None })
 }
 
+/// Shows the record at an offset, or the next one if that offset has none. With the parameter `inline`, it
+/// returns only the key, value and headers, for expanding a row of the list.
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let decoder = Decoder::of(request);
     let source = PartitionSource {
@@ -165,6 +167,8 @@ impl Page<'_> {
         }
     }
 
+    /// Renders the key or the value in at most `room` bytes of HTML. It is shown decoded with its schema,
+    /// unless the user has chosen text or hex.
     fn field(&self, name: &str, part: KeyOrValue, room: usize) -> Markup {
         let Some(bytes) = part.of(self.record) else {
             return html! { h2 { (name) " " span.hint { "null" } } };

@@ -45,6 +45,8 @@ impl Record {
     }
 }
 
+/// Shows the form for a record, and produces it. The form starts empty, or with the record that the parameter
+/// `copy` names. A tombstone must be confirmed if the topic may be compacted.
 pub(crate) async fn write(request: &Request) -> Result<Reply> {
     let name = request.param_or("to", request.text("topic")).trim();
     let decoder = Decoder::of(request);
@@ -272,6 +274,8 @@ fn command(request: &Request, topic: &str, record: &Record) -> String {
     )
 }
 
+/// Produces a record to `partition`, or else to the partition of its key, or to a random one if it has no
+/// key.
 async fn send(request: &Request, name: &str, partition: Option<i32>, record: &Record) -> Result<()> {
     let topic = cluster::topic(request.client(), name).await?;
     let random = (request.shared.parts.random)() as usize;

@@ -1,4 +1,7 @@
 //! Lists the records of a topic: paging, search, and the live tail.
+//!
+//! The server keeps no state between pages. Instead, each link carries a cursor, which lists the range of
+//! offsets that is still to be read in each partition.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,6 +39,8 @@ impl SelectedPartitions<'_> {
     }
 }
 
+/// Looks up the leaders and the offset ranges of the topic's partitions, or of the one that the request
+/// names.
 pub(super) async fn choose<'a>(
     request: &'a Request,
     decoder: Option<&'a Decoder<'a>>,
@@ -79,6 +84,7 @@ pub(super) fn write_cursor(left: impl Iterator<Item = (i32, Range<i64>)>) -> Str
         .join("_")
 }
 
+/// Parses the text of [`write_cursor`], skipping malformed entries and repeated partitions.
 fn read_cursor(text: &str) -> impl Iterator<Item = (i32, Range<i64>)> {
     let mut seen = BTreeSet::new();
     let entries = text.split('_').take(MAX_PARTITIONS).filter_map(|entry| {
@@ -128,6 +134,7 @@ pub(super) async fn selection(
     })
 }
 
+/// Returns a reader for each partition that is reachable and has offsets in its `wanted` range.
 pub(super) fn readers<'a>(
     chosen: &SelectedPartitions<'a>,
     wanted: Vec<(i32, Range<i64>)>,
@@ -174,6 +181,8 @@ pub(crate) async fn list(request: &Request) -> Result<Reply> {
     Ok(Reply::Page { status, title: format!("Records of {name}"), body })
 }
 
+/// Reads one page of records, or runs one step of a search, and renders the rows with a link that continues
+/// from there. The link also carries the `total` number of offsets, so that the progress covers all steps.
 async fn results(request: &Request) -> Result<Markup> {
     let decoder = Decoder::of(request);
     let chosen = choose(request, decoder.as_ref()).await?;
@@ -250,6 +259,8 @@ fn faults(
     })
 }
 
+/// Returns the URL for the next poll of the live tail. Its cursor holds the current end offsets, and an
+/// unreachable partition keeps its previous entry.
 fn tail_url(request: &Request, chosen: &SelectedPartitions<'_>) -> String {
     let mut seen: BTreeMap<i32, Range<i64>> = read_cursor(request.text("cursor")).collect_tree();
     seen.extend(chosen.spans.iter().map(|(partition, (_, has))| (*partition, has.end..has.end)));
@@ -274,6 +285,7 @@ pub(crate) async fn tail(request: &Request) -> Result<Reply> {
         .spans
         .keys()
         .map(|partition| (*partition, seen.get(partition).map_or(i64::MAX, |it| it.end)..i64::MAX));
+    // `true` reads backward, so that the newest records are shown if more have arrived than fit on a page.
     let mut readers = readers(&chosen, wanted.collect(), true);
     let found = records::browse(request, &mut readers, &RecordFilter::of(request)?).await;
     Ok(Reply::Fragment(html! {

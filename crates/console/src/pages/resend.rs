@@ -1,4 +1,6 @@
-//! Counts the dead letters of a share group, and resends or discards them.
+//! Counts the dead letters of a share group, and resends or discards them. A dead letter is a record in the
+//! group's dead letter topic, which stands for a record that the group has rejected or that has reached its
+//! delivery count limit.
 
 use maud::{Markup, html};
 use ottla_client::dead_letters::{
@@ -41,6 +43,8 @@ fn amount(count: &DeadLetterCounts) -> String {
     )
 }
 
+/// Shows the form with the first dead letters and their number. Once it is confirmed, resends the selected
+/// dead letters to their original topics, or discards them.
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let (group, linked) = linked(request).await?;
     let picked: Vec<_> = (0..LISTED).filter_map(|row| request.param(&format!("pick{row}"))).collect();
@@ -151,6 +155,8 @@ struct Row {
     has_schema: bool,
 }
 
+/// Counts the selected dead letters within the limits on time and bytes, and keeps the first ones for the
+/// form.
 async fn summarize(request: &Request, choice: DeadLetterFilter) -> Result<DeadLetterSummary> {
     let stops = stops_after(request, COUNT_MS);
     let mut letters = Box::pin(DeadLetters::open(access(request, &stops), choice)).await?;
@@ -190,6 +196,7 @@ async fn decode(request: &Request, topic: &str, rows: &mut [Row]) {
     }
 }
 
+/// Returns a function that is true once `ms` milliseconds have passed or the request is abandoned.
 fn stops_after(request: &Request, ms: i64) -> impl Fn() -> bool {
     let clock = &request.shared.parts.clock;
     let end = clock.ticks().plus(ms);

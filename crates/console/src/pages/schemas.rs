@@ -50,6 +50,8 @@ fn topic_in(subject: &str) -> Option<String> {
     Some(topic_of(split_subject(subject).1).into_owned()).filter(|topic| !topic.contains(':'))
 }
 
+/// Lists the subjects. If the registry's full list is too large, the search text is sent to the registry as a
+/// prefix instead of being matched here.
 pub(crate) async fn list(request: &Request) -> Result<Reply> {
     let registry = Registry::required(request)?;
     let wanted = request.text("q").trim();

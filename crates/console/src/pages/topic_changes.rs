@@ -60,6 +60,7 @@ pub(crate) async fn create(request: &Request) -> Result<Reply> {
         .show_or_apply(request, async {
             let settings = settings?;
             let configs: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
+            // -1 selects the cluster's default, for both partitions and replicas.
             let partitions = request.number("partitions")?.unwrap_or(-1);
             let topic = new_topic(name, partitions, request.number("replicas")?.unwrap_or(-1), &configs);
             Ok(request.client().create_topic(topic, TIMEOUT_MS).await?)
@@ -119,6 +120,7 @@ pub(crate) async fn grow(request: &Request) -> Result<Reply> {
 /// Returns the percentage of key hashes that map to a different partition when the partition count changes
 /// from `old` to `new`.
 fn moved_percent(old: usize, new: usize) -> usize {
+    // With `common` as the greatest common divisor, `common` out of every `new` hashes keep their partition.
     let common = (1..=old).rfind(|it| old.is_multiple_of(*it) && new.is_multiple_of(*it)).unwrap_or(1);
     100 - 100 * common / new
 }

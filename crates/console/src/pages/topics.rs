@@ -35,6 +35,7 @@ fn figures(used: Option<&TopicUsage>) -> [String; 4] {
     [html::size(it.bytes), html::size(it.tiered_bytes), html::rate(it.bytes_in), html::rate(it.bytes_out)]
 }
 
+/// Returns the badge for the worst condition among a topic's partitions.
 fn health(topic: &TopicState) -> (Tone, String) {
     let worst_first = [
         (PartitionCondition::Offline, Tone::Bad, "offline"),
@@ -122,6 +123,7 @@ pub(crate) fn head(request: &Request, name: &str) -> Markup {
     html! { (html::heading(name, &actions)) (html::tabs(request, &tabs, &[("topic", name)])) }
 }
 
+/// Shows a topic's totals, its retention, and the leader, replicas and offsets of each partition.
 pub(crate) async fn show(request: &Request) -> Result<Reply> {
     let client = request.client();
     let name = request.text("topic");
@@ -196,6 +198,8 @@ fn retention(config: &Config) -> String {
     format!("The topic keeps {kept} up to these limits. Age: {age}. Size of a partition: {size}.")
 }
 
+/// Shows the groups that read a topic. Their lag is a lower bound if a leader's report is missing or
+/// incomplete.
 pub(crate) async fn groups(request: &Request) -> Result<Reply> {
     let name = request.text("topic");
     let topic = cluster::topic(request.client(), name).await?;

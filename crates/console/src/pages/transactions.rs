@@ -22,6 +22,7 @@ const HANGING_MS: i64 = 15 * 60_000;
 
 const NO_ANSWER: &str = "A coordinator does not answer, so the transaction may not be hanging. Retry later.";
 
+/// Requests the transactions that have not ended yet from all coordinators.
 async fn open(client: &Client) -> Result<BrokerResponses<Vec<Listing>>> {
     let states = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
     let request = |_| ListTransactionsRequest::default().with_state_filters(states.map(text).into());
@@ -119,6 +120,8 @@ async fn all_hanging(request: &Request, open_transactions: Vec<TopicPartition>) 
     }
 }
 
+/// Aborts a transaction. With a transactional `id`, it fences the producer through the coordinator. Otherwise
+/// it aborts the hanging transaction that begins at the given offset of one partition.
 pub(crate) async fn abort(request: &Request) -> Result<Reply> {
     let client = request.client();
     let back = "/transactions".to_owned();

@@ -76,13 +76,14 @@ pub(crate) struct Decoded {
 /// The schema ids of a record's key and value that still have to be looked up.
 pub(super) type UnknownSchemaIds = [Option<SchemaId>; 2];
 
-/// Decodes the records of one topic. It must run on the record thread.
+/// Decodes the records of one topic. It must run on the [record thread](super::thread).
 pub(crate) struct Decoder<'a> {
     request: &'a Request,
     topic: &'a str,
     pub registry: Registry<'a>,
     began: Instant,
-    /// The first components of the cache keys, for record keys and for record values.
+    /// Hashes of the user, the client address and the subject, for record keys and for record values.
+    /// Together with a schema id, they form the keys of the schema cache.
     scopes: [u64; 2],
     /// The error of each failed lookup, for keys and for values.
     failed: RefCell<[BTreeMap<SchemaId, String>; 2]>,
@@ -137,6 +138,7 @@ impl<'a> Decoder<'a> {
         }))
     }
 
+    /// Returns the record's schema ids that need a lookup, or `None` if there are none.
     pub(super) fn unknown(&self, record: &RecordView<'_>) -> Option<UnknownSchemaIds> {
         let unknown = |part: KeyOrValue| {
             part.envelope(record).map(|it| it.id).filter(|id| self.schema(part, *id).is_none())

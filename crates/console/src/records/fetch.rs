@@ -69,7 +69,7 @@ impl ScannedRecord<'_> {
 
 type RecordVisitor<'a> = dyn FnMut(&ScannedRecord<'_>) -> bool + 'a;
 
-/// All methods except `previews` must run on the record thread.
+/// All methods except `previews` must run on the [record thread](super::thread).
 impl PartitionSource<'_> {
     /// Passes records to `each` until it returns false. Returns the first offset that was not passed.
     ///
@@ -104,6 +104,8 @@ impl PartitionSource<'_> {
         }
     }
 
+    /// Fetches the offsets and passes their records to `each`, without loading schemas. Returns the first
+    /// offset that was not passed, or `None` if the partition ends first.
     async fn scan_bytes(&self, mut offsets: Range<i64>, each: &mut RecordVisitor<'_>) -> Result<Option<i64>> {
         debug_assert_eq!(std::thread::current().name(), Some("console-records"));
         while !offsets.is_empty() {
@@ -226,6 +228,7 @@ impl PartitionSource<'_> {
         };
         let aborted = data.aborted_transactions.as_deref().unwrap_or_default();
         let limit = self.request.shared.memory.record_limit;
+        // `false` keeps the records of aborted transactions, which are passed on with their outcome.
         match scan_records(
             data.records.clone().unwrap_or_default(),
             aborted,
@@ -250,6 +253,9 @@ impl PartitionSource<'_> {
 
     /// Fetches with `read_committed` if there are committed records, because only such a response lists
     /// aborted transactions.
+    ///
+    /// The first fetch does not wait. If it is empty below the high watermark, the records are either
+    /// undecided or must come from object storage, so a second fetch waits for them.
     async fn records(&self, offset: i64, bytes: i32) -> Result<PartitionData, Error> {
         let data = self.fetch(offset, bytes, true, 0).await?;
         if offset >= data.high_watermark || data.records.as_ref().is_some_and(|records| !records.is_empty()) {
@@ -274,6 +280,7 @@ impl PartitionSource<'_> {
             found.ok_or_else(|| Error::from_code(ErrorCode::THROTTLING_QUOTA_EXCEEDED, None))?;
         Error::check(data.error_code, None)?;
         if !read_committed {
+            // Tells `pass` that the outcome of the transactions in this response is unknown.
             data.last_stable_offset = -1;
         }
         Ok(data)

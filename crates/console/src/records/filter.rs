@@ -85,6 +85,7 @@ impl RecordFilter {
                 .is_some_and(|text| json::looks_like_json(bytes) && has(text, &squeeze(bytes)))
     }
 
+    /// True if the value is valid JSON and meets all conditions.
     fn has_fields(&self, value: &[u8]) -> bool {
         let Ok(text) = str::from_utf8(value) else { return false };
         let holds = |one: &Condition| json::any_field(text, &one.path, |kind, token| one.holds(kind, token));
@@ -122,6 +123,7 @@ struct Condition {
     is_text: bool,
 }
 
+/// Parses conditions that are joined by `and`. Returns `None` if one is malformed, or if there are too many.
 fn conditions(filter: &str) -> Option<Vec<Condition>> {
     let mut rest = filter.trim();
     let mut all = Vec::new();
@@ -150,6 +152,8 @@ fn conditions(filter: &str) -> Option<Vec<Condition>> {
 }
 
 impl Condition {
+    /// True if a field's JSON token meets the condition. An unquoted number in the condition is compared
+    /// numerically, even if the field is a string that contains a number.
     fn holds(&self, kind: TokenKind, token: &str) -> bool {
         let found = json::unquoted(token).unwrap_or(token.into());
         let as_numbers = if self.is_text { None } else { compare_numbers(&found, &self.value) };

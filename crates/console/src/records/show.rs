@@ -14,7 +14,7 @@ const PREVIEW_BINARY: usize = 64;
 /// Bytes of a key, value or header that a record's page shows. The rest is only in the download.
 const MAX_SHOWN: usize = 128 << 10;
 
-/// The beginning of a key or value.
+/// The beginning of a key or value, and whether it was truncated. `None` stands for null.
 pub(crate) struct Preview(Option<(Vec<u8>, bool)>);
 
 impl Preview {

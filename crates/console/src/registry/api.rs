@@ -153,6 +153,7 @@ impl Registry<'_> {
         Ok(found)
     }
 
+    /// Fetches a stored schema, and rejects one with too many references or overlong names.
     async fn stored(&self, path: &str) -> Result<Version> {
         let body = self.ask(path, None).await?;
         let found = Version { at: parse(&body)?, schema: parse(&body)? };

@@ -53,6 +53,7 @@ impl Registry<'_> {
         Err(self.refusal(403, Response::forbidden(denied).body.as_bytes()))
     }
 
+    /// Checks that the user may write to the subject and, if it is an alias, to its target.
     pub(super) fn require_writing(&self, subject: &Subject) -> Result<()> {
         [&subject.name]
             .into_iter()

@@ -2,8 +2,9 @@
 //!
 //! How much memory a page needs only becomes known from the responses that it reads, but it must not wait for
 //! memory while it holds them. Each page therefore starts with a small limit, and if it exceeds that, it is
-//! canceled and restarted with a reservation. It then runs on the record thread, so that such pages reuse the
-//! same memory. The largest pages get no limit, but run one at a time.
+//! canceled and restarted with a reservation. It then runs on the record thread (the one thread on which the
+//! console reads records), so that such pages reuse the same memory. The largest pages get no limit, but run
+//! one at a time.
 
 use std::{collections::BTreeMap, hash::BuildHasher as _, sync::Arc, time::Duration};
 
@@ -127,6 +128,7 @@ async fn grant(request: &Request, upload: Option<Reservation>, expected: usize) 
 /// Renders the page once. Returns `None` if it was canceled.
 async fn attempt(page: Page, request: &Request, Grant { share, turn, intake }: Grant) -> Option<Response> {
     let place = request.shared.pages.clone().acquire_owned().await;
+    // Even a page without a reservation waits while the pages' memory is over its limit.
     request.shared.memory.make_room(0).await;
     // Closing the connection drops this future and with it the receiver, which marks the request as
     // abandoned.

@@ -153,6 +153,7 @@ fn check(acl: &AclCreation, level: i16) -> Result<(), ApiError> {
     check_host(&acl.host, level)
 }
 
+/// Validates the host of a new ACL. A CIDR range needs a `metadata.version` that supports it.
 fn check_host(host: &str, level: i16) -> Result<(), ApiError> {
     if host.is_empty() {
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Host pattern cannot be null or empty"));

@@ -1,4 +1,7 @@
 //! AlterPartition: leaders request changes of the ISR (KIP-497, KIP-704, KIP-841, KIP-903).
+//!
+//! Ottla's leaders use the request for two more purposes: to confirm that they have synced their log to disk,
+//! which a reassignment waits for, and to report that their leader epoch has been used before.
 
 use std::sync::Arc;
 

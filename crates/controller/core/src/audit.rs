@@ -87,6 +87,7 @@ impl ChangesByEvent {
     }
 }
 
+/// Builds the audit line for one kind of change of the objects in `names`.
 fn line(state: &State, cause: &AuditCause, event: Event, names: &FirstFew) -> AuditLine {
     let event::EventWording { name, before, noun, after } = event.wording();
     let change = match names.count() {

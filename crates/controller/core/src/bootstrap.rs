@@ -19,6 +19,7 @@ impl DecisionBuilder<'_, '_> {
     /// Starts the work of a new active controller. Writes the bootstrap records if the log has none. Aborts a
     /// metadata transaction that the previous controller left open.
     pub(crate) fn activate(&mut self) {
+        // `false` schedules these checks after their interval rather than immediately.
         self.schedule_preferred_elections(false);
         self.schedule_leaderless_elections(false);
         self.schedule_no_op();

@@ -159,7 +159,8 @@ impl DecisionBuilder<'_, '_> {
         false
     }
 
-    /// Schedules the next check of preferred leaders.
+    /// Schedules the next check of preferred leaders: immediately if `now` is true, otherwise after its
+    /// interval.
     pub(crate) fn schedule_preferred_elections(&mut self, now: bool) {
         let config = &self.state.settings.config.controller;
         if config.auto_leader_rebalance {
@@ -168,7 +169,8 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
-    /// Schedules the next check of leaderless partitions.
+    /// Schedules the next check of leaderless partitions: immediately if `now` is true, otherwise after its
+    /// interval.
     pub(crate) fn schedule_leaderless_elections(&mut self, now: bool) {
         let interval = self.state.settings.config.controller.unclean_election_interval_ms;
         self.set_timer(Timer::Leaderless, now, interval);

@@ -77,6 +77,7 @@ impl DecisionBuilder<'_, '_> {
             pinned.append(&mut records);
             records = pinned;
             if self.has_outdated_elr() {
+                // The empty name stands for all topics.
                 records.extend(clear_elr(self.state, ""));
             }
         }

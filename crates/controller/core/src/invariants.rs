@@ -12,6 +12,7 @@ pub(crate) fn broken_by(old: &Partition, record: &PartitionChangeRecord) -> Opti
     broken(old).is_none().then_some(found)
 }
 
+/// Returns the first invariant that the partition violates.
 fn broken(partition: &Partition) -> Option<&'static str> {
     let Partition { replicas, isr, elr, adding_replicas, removing_replicas, .. } = partition;
     let mut named = [isr, elr, adding_replicas, removing_replicas].into_iter().flatten();

@@ -72,8 +72,9 @@ pub(crate) struct PartitionChangeBuilder<'a> {
     pub(crate) is_cancelled: bool,
     /// Rule for the election, if the change needs an election.
     pub(crate) election: Election,
-    /// True if the last known leader must not be elected merely because it led last. The partition waits for
-    /// the replicas' reports instead, because another log may be more complete.
+    /// True if the last known leader must not be elected merely because it led last. The partition instead
+    /// waits for the replicas' [reports about their logs](crate::recovery), because another log may be more
+    /// complete.
     pub(crate) waits_for_reports: bool,
     /// Active replica with the most complete log. It leads if no replica is known to have all records.
     pub(crate) most_complete: Option<NodeId>,
@@ -128,6 +129,7 @@ impl<'a> PartitionChangeBuilder<'a> {
     /// Returns the record that makes the change; `None` if nothing differs.
     pub(crate) fn record(mut self, topic: TopicId, index: i32) -> Option<PartitionChangeRecord> {
         let old = self.old;
+        // `SAME_LEADER` and the recovery state -1 both mean "no change".
         let mut record = PartitionChangeRecord {
             partition_id: index,
             topic_id: topic.0,

@@ -226,7 +226,8 @@ struct DecisionBuilder<'a, 'c> {
     /// Partitions that this decision has changed already. Later parts of the same request must see these
     /// changes.
     changed: ChangedPartitions,
-    /// Default rules of topics, read from the configuration at most once per decision.
+    /// The election settings of topics without overrides, read from the configuration at most once per
+    /// decision.
     rules: Option<leadership::ElectionConfig>,
     /// The client whose quota is charged for created and deleted partitions. `None` if no quota applies.
     payer: Option<quotas::ChargedClient>,
@@ -253,6 +254,7 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
+    /// Dispatches a command. Returns `None` for commands that carry no request and so have no response.
     fn execute(&mut self, command: Command) -> Option<CommandResponse> {
         Some(match command {
             Command::Activate => {

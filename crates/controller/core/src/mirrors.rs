@@ -1,4 +1,7 @@
 //! Mirrors of other clusters: their settings and their ACLs (KIP-1279, docs/adr/0079).
+//!
+//! A mirror has no metadata records of its own. It is stored as [internal state](internal_state) in the
+//! cluster-wide broker configs and in the configs of its topics.
 
 mod topics;
 
@@ -57,6 +60,7 @@ impl DecisionBuilder<'_, '_> {
             .with_error_message(error.message.unwrap_or_default().into_owned().into())
     }
 
+    /// Dispatches one change of the named mirror.
     fn change_mirror(
         &mut self,
         AlterMirrorRequest { mirror: name, change }: AlterMirrorRequest,
@@ -68,6 +72,7 @@ impl DecisionBuilder<'_, '_> {
             };
         };
         match change {
+            // Repeating an identical creation succeeds.
             MirrorChange::Create(values, id)
                 if !mirror.is_stopped && values == mirror.values && id == mirror.cluster_id =>
             {
@@ -93,6 +98,7 @@ impl DecisionBuilder<'_, '_> {
             MirrorChange::Recover(consents) => self.store_consents(&name, &consents),
             MirrorChange::Finish(topics) => self.finish_cutover(&name, &topics),
             MirrorChange::Cancel(topic, own_epoch) => self.cancel_cutover(&name, &topic, own_epoch),
+            // A stopped mirror refuses the remaining changes, which synchronize this cluster with the source.
             _ if mirror.is_stopped => Err(refusal(format!("the mirror {name} has stopped"))),
             MirrorChange::CopyTopic(topic) => self.copy_topic(&name, &topic),
             MirrorChange::RaiseEpochs(partitions) => self.raise_copy_epochs(&name, &partitions),
@@ -124,6 +130,7 @@ impl DecisionBuilder<'_, '_> {
         self.separate_producer_ids()
     }
 
+    /// Refuses mirroring while a Kafka broker is registered, because it would accept writes to mirror topics.
     fn check_all_know_mirrors(&self) -> MirrorResult {
         let Some(broker) = self.image().brokers.values().find(|broker| !broker.supports_mirrors()) else {
             return Ok(());
@@ -153,6 +160,7 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
+    /// Replaces the settings of a mirror, each of which is stored under its own key.
     fn set_mirror_values(&mut self, name: &str, before: &Values, after: &Values) -> MirrorResult {
         for key in before.keys().filter(|key| !after.contains_key(*key)).chain(after.keys()) {
             self.write_cluster([stored::setting(name, key).write(self.defaults(), after.get(key))?])?;
@@ -166,6 +174,8 @@ impl DecisionBuilder<'_, '_> {
         self.write_cluster([key.write(self.defaults(), mirror.as_ref())?])
     }
 
+    /// Deletes a mirror with its settings and its topics' state. Refused while one of its topics is
+    /// read-only.
     fn delete_mirror(&mut self, name: &str, values: &Values) -> MirrorResult {
         let state = self.state;
         for (topic, configs) in state.image.configs.iter() {
@@ -179,6 +189,8 @@ impl DecisionBuilder<'_, '_> {
         self.write_cluster([MIRRORS.at(name).write(self.defaults(), None)?])
     }
 
+    /// Creates ACLs from the source cluster. The first half of each id is the mirror's `tag`, which tells
+    /// them apart from local ACLs.
     fn add_copied_acls(&mut self, tag: u64, acls: &[Acl]) -> MirrorResult {
         let creations = acls.iter().map(|acl| {
             AclCreation::default()
@@ -199,6 +211,7 @@ impl DecisionBuilder<'_, '_> {
         response.results.iter().try_for_each(|it| outcome(it.error_code, it.error_message.as_deref()))
     }
 
+    /// Deletes ACLs that the mirror has created. `ids` are the second halves of their ids.
     fn remove_copied_acls(&mut self, tag: u64, mut ids: Vec<u64>) {
         // Kafka cannot replay a second removal of the same ACL.
         ids.sort_unstable();

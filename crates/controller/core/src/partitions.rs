@@ -57,7 +57,7 @@ impl State {
         )
     }
 
-    /// Returns the rules for topics without configuration of their own.
+    /// Returns the election settings of topics without overrides.
     pub(crate) fn default_rules(&self) -> ElectionConfig {
         let layers = self.layers();
         ElectionConfig {
@@ -68,7 +68,7 @@ impl State {
         }
     }
 
-    /// Returns the rules for one topic.
+    /// Returns the election settings of one topic: its overrides on top of `default`.
     pub(crate) fn rules(&self, default: ElectionConfig, topic: &Topic) -> ElectionConfig {
         let own = self.image.configs.topic(&topic.name);
         let min_isr = own.get(MIN_ISR).and_then(|value| value.trim().parse().ok());
@@ -117,7 +117,7 @@ impl DecisionBuilder<'_, '_> {
         self.changed.get(&(topic.id, index)).or_else(|| topic.partition(index)).cloned()
     }
 
-    /// Returns the rules for one topic. Reads the cluster's defaults only once per decision.
+    /// Returns the election settings of one topic. Reads the cluster's defaults only once per decision.
     pub(crate) fn rules(&mut self, topic: &Topic) -> ElectionConfig {
         let state = self.state;
         state.rules(*self.rules.get_or_insert_with(|| state.default_rules()), topic)

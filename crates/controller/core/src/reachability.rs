@@ -76,6 +76,7 @@ impl Reachability {
         from != to && self.reports.get(&from).is_some_and(|unreachable| unreachable.contains(&to))
     }
 
+    /// True if the broker's leadership was handed over within the last session timeout.
     fn is_deposed(&self, id: NodeId, now: Millis) -> bool {
         self.deposed.get(&id).is_some_and(|(until, _)| now < *until)
     }
@@ -87,6 +88,7 @@ impl Reachability {
 
     /// Chooses the remedy for one partition. `live` are its replicas that could follow a leader.
     fn remedy(&self, leader: NodeId, isr: &[NodeId], live: &[NodeId], min_isr: usize) -> Option<Remedy> {
+        // The number of live replicas that can reach a broker.
         let support = |to: NodeId| live.iter().filter(|from| !self.cannot_reach(**from, to)).count();
         let kept: Vec<NodeId> =
             isr.iter().copied().filter(|from| !self.cannot_reach(*from, leader)).collect();
@@ -107,6 +109,7 @@ impl Reachability {
         // On a tie, avoid a successor that cannot reach the old leader: a link is often broken in both
         // directions, although only the follower has noticed.
         let rank = |to: &NodeId| (live.len() - support(*to), self.cannot_reach(*to, leader));
+        // Hand over only if the ISR would become too small, or if most replicas cannot reach the leader.
         match live.iter().copied().filter(is_better).min_by_key(rank) {
             Some(to) if kept.len() < min_isr || 2 * support(leader) < live.len() => {
                 Some(Remedy::HandOver(to))
@@ -175,6 +178,8 @@ impl DecisionBuilder<'_, '_> {
         }
     }
 
+    /// Applies a [`Remedy`] to each partition of `leader` that needs one, if the leader's `report` permits
+    /// it.
     fn repair_partitions_of(&mut self, leader: NodeId, report: &ReachabilityReport) {
         let state = self.state;
         let is_led = |partition: &Partition| partition.leader == leader;

@@ -172,6 +172,8 @@ impl DecisionBuilder<'_, '_> {
                 change.replicas.clone_from(&replicas);
                 change.adding.clear();
             } else {
+                // The added replicas become the ones to remove, so the cancellation completes like a
+                // reassignment.
                 change.replicas = [&partition.adding_replicas[..], &replicas].concat();
             }
             change.removing.clone_from(&change.adding);

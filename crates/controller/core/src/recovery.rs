@@ -163,6 +163,7 @@ impl DecisionBuilder<'_, '_> {
         self.ballot(id, &*self.partition(topic, index)?, rules).unclean_winner()
     }
 
+    /// Collects what the controller knows about each replica of a leaderless partition.
     fn ballot(&self, id: TopicPartitionId, partition: &Partition, rules: ElectionConfig) -> Candidates<'_> {
         let recovery = &self.soft.recovery;
         let presence = |node| match recovery.report(node, id, partition) {

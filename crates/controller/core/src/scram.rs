@@ -78,6 +78,7 @@ impl DecisionBuilder<'_, '_> {
             .into())
     }
 
+    /// Checks what deletions and upsertions have in common, and returns the hash function of the mechanism.
     fn check_scram_user(&self, name: &str, mechanism: i8) -> Result<Hash, ApiError> {
         if self.state.level() < levels::SCRAM {
             let old = "The current metadata.version does not support SCRAM";

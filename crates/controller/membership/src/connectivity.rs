@@ -51,6 +51,7 @@ pub fn start(parts: ConnectivityContext) -> Task {
     Task::start("connectivity", async move {
         parts.image.watch().until(|image| image.brokers.len() > 1).await;
         let options = PeerOptions { request_timeout: PROBE_TIMEOUT, ..parts.peers.clone() };
+        // The responses to probes are small, so no buffers are kept for large ones.
         let connections = Connections::new(options, 0);
         let (asked, failures, probes, report) = Default::default();
         Driver { parts, connections, asked, failures, probes, report }.run().await;
@@ -86,6 +87,8 @@ impl Driver {
         }
     }
 
+    /// Advances the connectivity state, closes connections that are no longer needed, and sends the probes
+    /// that are due.
     fn tick(&mut self) {
         let image = self.parts.image.get();
         let responses = self.parts.replicas.leader_responses();
@@ -101,6 +104,7 @@ impl Driver {
             let voters: Vec<NodeId> = quorum.view().voters.iter().map(|voter| voter.id).collect();
             rules.set_voters(node, &voters);
         }
+        // Probes check whether this broker is fenced only while its own heartbeats fail.
         let newer_than = if rules.heartbeats_are_failing() { image.position.offset } else { Offset::MAX };
         drop(rules);
         self.failures.retain(|id| image.broker(*id).is_some());
@@ -129,6 +133,7 @@ impl Driver {
         }
     }
 
+    /// Passes the result of a probe to the connectivity state.
     fn note(&mut self, id: NodeId, probed: ProbeResult) {
         self.asked.remove(&id);
         self.failures.remove(&id);
@@ -147,7 +152,8 @@ impl Driver {
         }
     }
 
-    /// Puts the decisions of the rules into effect.
+    /// Acts on the connectivity state: notifies the heartbeat task of a changed report, and starts or ends
+    /// self-fencing.
     fn publish(&mut self) {
         let connectivity = self.parts.replicas.connectivity();
         let report = connectivity.state.lock().report();

@@ -56,6 +56,7 @@ fn is_wildcard(host: &str) -> bool {
     matches!(host, "" | "0.0.0.0" | "::")
 }
 
+/// Builds the endpoint to advertise for `at`. With `use_host_name`, the machine's name replaces its host.
 fn endpoint(
     config: &BrokerConfig,
     open: &Ports,

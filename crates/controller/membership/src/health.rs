@@ -34,7 +34,8 @@ pub type BrokerIncarnation = (NodeId, i64);
 pub struct PeerHealth {
     image: Arc<ImageCell>,
     table: Mutex<HashMap<BrokerIncarnation, Health>>,
-    /// Notified when a broker is no longer missing.
+    /// Notified when a broker is no longer missing, that is, when [`Self::clear_missing`] ends a loss of
+    /// contact.
     found: Notify,
 }
 

@@ -161,6 +161,7 @@ pub fn start(
 /// Interval in ms between syncs of a growing log. Records lost in a power failure are fetched again.
 const SYNC_MS: i64 = 5000;
 
+/// The state of the fetcher's thread.
 struct Runner {
     observer: Observer,
     store: ObserverStore,
@@ -179,6 +180,7 @@ struct Runner {
 }
 
 impl Runner {
+    /// Sends one request at a time and performs the resulting action, until the fetcher is stopped or fails.
     async fn run(mut self, mut stopping: watch::Receiver<bool>) -> Result<()> {
         // Publish the image of the local snapshot without waiting for a controller, which is safe because a
         // snapshot contains only committed records.
@@ -217,6 +219,8 @@ impl Runner {
         self.store.sync()
     }
 
+    /// Sends the observer's next request, a Fetch or a FetchSnapshot, and lets the observer process the
+    /// response.
     async fn exchange(&mut self, target: &Address) -> Result<Action, PeerError> {
         let observer = &self.observer;
         let end = self.store.end();

@@ -99,6 +99,7 @@ impl NetworkWatch {
             let notices = ClockReporter::new(metrics, clock.ticks());
             loop {
                 let basis = self.basis(&controller);
+                // This round is not urgent, so it waits for all witnesses.
                 let round = self.round(&controller, false).await;
                 notices.update(clock.corrector(), clock.ticks());
                 self.pause(&controller, &basis, &round).await;
@@ -110,6 +111,7 @@ impl NetworkWatch {
     pub fn check_clock<'a>(&'a self, controller: &'a ActiveController) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if self.parts.clock.corrector().confirmed().is_none() {
+                // An urgent round, which ends as soon as a majority agrees.
                 self.round(controller, true).await;
             }
         })
@@ -123,6 +125,7 @@ impl NetworkWatch {
     /// Waits until the round after `last` is due.
     async fn pause(&self, controller: &ActiveController, basis: &RoundConditions, last: &ClockRound) {
         let clock = &self.parts.clock;
+        // Without other nodes there is no clock to compare with, so wait until one appears in the metadata.
         if last.connectivity == Connectivity::Alone {
             self.parts.image.watch().until(|image| self.knows_others(image)).await;
             return;

@@ -74,6 +74,7 @@ pub struct BrokerLossDetector {
     quorum: Handle<Controller>,
     image: Arc<ImageCell>,
     clock: Arc<dyn Clock>,
+    /// The controller's idle connections to the brokers' ports, which provide the second and third signs.
     ports: Arc<IdleConnections>,
     /// Connections of the last heartbeats, with the broker epochs.
     connections: Mutex<PeerConnections<i64>>,

@@ -269,6 +269,9 @@ impl Registration {
         })
     }
 
+    /// Sends one heartbeat, which requests a controlled shutdown if `shut_down` is true. Ottla's own tagged
+    /// fields carry the broker's log reports and its connectivity. An error code in the response is returned
+    /// as an error.
     async fn heartbeat(&self, shut_down: bool) -> Result<BrokerHeartbeatResponse> {
         let RegistrationContext { controller, image, replicas } = &self.links;
         let image = image.load();

@@ -55,6 +55,8 @@ struct Filter {
 }
 
 impl Filter {
+    /// Parses a filter, or returns `None` if it is malformed. An empty field, a missing one and `*` match
+    /// everything.
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(';').map(str::trim);
         let mut next = || parts.next().filter(|part| !["", "*"].contains(part));
@@ -90,6 +92,7 @@ pub struct AclRules {
 }
 
 impl AclRules {
+    /// Parses the two settings, each of which is a list of filters separated by `||`.
     pub(crate) fn parse(include: &str, exclude: &str) -> Result<Self, String> {
         let parse = |key: &str, text: &str| {
             let parts = text.split("||").filter(|part| !part.trim().is_empty());

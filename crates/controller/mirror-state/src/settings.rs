@@ -176,6 +176,7 @@ fn is_local(key: &str) -> bool {
     LOCAL.iter().any(|start| key.starts_with(start))
 }
 
+/// Checks that a setting is known and that its value is not too long. The error may suggest a similar name.
 fn check_key(key: &str, value: &str) -> Result<(), String> {
     let known = || KEYS.iter().map(|(name, _)| *name).chain(TLS_KEYS.iter().copied());
     if known().any(|name| name == key) {
@@ -208,6 +209,7 @@ fn address(text: &str) -> Result<(Arc<str>, u16), String> {
     parse(text.trim()).ok_or_else(|| "set bootstrap.servers to the source's HOST:PORT,...".to_owned())
 }
 
+/// Reads single settings from the values, and falls back on the defaults in [`KEYS`].
 struct Reader<'a>(&'a Values);
 
 impl Reader<'_> {

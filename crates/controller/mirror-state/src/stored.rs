@@ -51,6 +51,7 @@ pub fn complete_values(partitions: &[(Offset, i64)], now: Millis) -> Vec<(i64, V
     values.collect()
 }
 
+/// Returns a partition's time from [`COMPLETE`].
 fn stored_time(configs: &ConfigValues, partition: usize, log_end: Offset) -> Option<Millis> {
     let (time, offsets) = COMPLETE.at(partition / PARTITIONS_PER_KEY).get(configs).ok()??;
     // Ignore the time if the log no longer reaches the offset, as after a restore or an unclean election.
@@ -115,6 +116,7 @@ impl Mirror {
     /// A value that the mirror depends on is unreadable.
     pub fn find(image: &Image, name: &str) -> Result<Option<Self>, UnreadableState> {
         let defaults = image.configs.broker_default();
+        // Only checks that the value is readable.
         OLD_PRODUCER_IDS.get(defaults)?;
         let mut values = Values::new();
         for family in [SETTINGS, SECRETS] {

@@ -1,5 +1,9 @@
 //! One member of the quorum, without thread, clock or disk.
 //!
+//! The member replicates a [`StateMachine`], called "the machine" in this crate; in production it is the
+//! controller. It has two logs: raft's own log of entries, and the Kafka-format metadata log, which receives
+//! the batch of each entry once that is committed.
+//!
 //! Callers pass time and random numbers with every call ([`Ctx`]). Persistent data is behind [`Disk`].
 //! Effects come out as [`Output`].
 //!
@@ -70,6 +74,7 @@ pub struct Core<M: StateMachine> {
     quorum: Membership,
     /// Accepted commands without an answer yet.
     waiting: BTreeSet<RequestToken>,
+    /// Responses that the next round emits.
     answers: VecDeque<(RequestToken, Result<M::Response, SubmitError>)>,
     changes: voters::VoterChanges,
     /// Term in which this member proposed a leader change record.
@@ -86,17 +91,20 @@ pub struct Core<M: StateMachine> {
     ends: VecDeque<(u64, Offset)>,
     /// Points at which raft's log may be compacted.
     compaction_points: recover::CompactionPoints,
+    /// The leader's last contact with each member, by raft id.
     contacts: HashMap<u64, view::Contact>,
     /// `Some` while this member must not count as a voter.
     rejoining: Option<rejoin::Rejoining>,
     /// Messages that this crate generates itself, rather than raft-rs. They are sent in the next round.
     own_messages: Vec<Message>,
+    /// Tracks observers that can reach a follower but not this leader.
     stranded: StrandedObservers,
     /// Earliest time of the next handover, on the clock [`time::Timers::awake`].
     next_handover: Millis,
     /// True once this member is shutting down. It accepts no commands, and transfers its leadership if it
     /// leads.
     leaving: bool,
+    /// The leader and epoch that [`Self::record_leader`] saw last.
     recorded_leader: (Option<NodeId>, LeaderEpoch),
     /// Sender and reason of the last rejected message, so that a rejection is logged only once although
     /// members resend a message several times a second.
@@ -224,6 +232,7 @@ impl<M: StateMachine> Core<M> {
         self.raw.raft.state == StateRole::Leader
     }
 
+    /// Returns raft's own list of the voters and learners, by raft id.
     fn conf(&self) -> &ConfState {
         self.raw.store().conf_state()
     }
@@ -299,11 +308,13 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
+    /// Fails all accepted commands that have no response yet.
     fn refuse_waiting(&mut self, error: SubmitError) {
         let waiting = std::mem::take(&mut self.waiting);
         self.answers.extend(waiting.into_iter().map(|token| (token, Err(error))));
     }
 
+    /// Emits the pending responses, and the members' addresses if they have changed.
     fn send_answers(&mut self, out: &mut Sink<'_, M>) {
         while let Some((token, answer)) = self.answers.pop_front() {
             out(Output::Response(token, answer));
@@ -328,6 +339,7 @@ impl<M: StateMachine> Core<M> {
             self.tick(ctx);
             self.update_leadership(ctx)?;
             for command in self.machine.due(ctx.now) {
+                // The machine's own timers created this command, so no caller waits for token 0.
                 self.decide(RequestToken(0), command, ctx);
             }
             while let Some((token, answer)) = self.machine.poll_response() {

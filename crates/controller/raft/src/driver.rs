@@ -28,9 +28,11 @@ use crate::{
 
 /// Capacity of the event queue. Beyond it, commands fail with [`SubmitError::Busy`] and messages are dropped.
 const QUEUE_CAPACITY: usize = 4096;
-/// Maximum number of events per round.
+/// Maximum number of events per round. A round passes the queued events to the core, and ends with one call
+/// of [`Core::process`].
 const MAX_EVENTS_PER_ROUND: usize = 1024;
-/// Maximum age of the view for `DescribeQuorum`, in milliseconds.
+/// Maximum age in milliseconds of the published view: the copy of the [`QuorumView`](crate::QuorumView) that
+/// handles read for `DescribeQuorum`.
 const MAX_VIEW_AGE_MS: i64 = 50;
 /// Longest time in milliseconds that a stopping member waits for [`Core::has_resigned`].
 const RESIGNATION_MS: i64 = 1000;
@@ -148,6 +150,7 @@ struct Effects<M: StateMachine> {
     clock: Arc<dyn Clock>,
     /// Callers, each with the monotonic time of its command.
     waiting: HashMap<RequestToken, (Duration, Reply<M>)>,
+    /// Callers that wait for a change of the voters.
     changing: HashMap<RequestToken, VoterChangeReply>,
 }
 

@@ -40,8 +40,11 @@ pub(crate) type VoterChangeReply = oneshot::Sender<Result<(), ApiError>>;
 pub(crate) enum Event<M: StateMachine> {
     Command(M::Command, Reply<M>),
     Change(VoterChange, VoterChangeReply),
+    /// A raft message from another member.
     Step(Box<Message>),
+    /// A node has reported its identity and addresses, and its raft id.
     PeerAnnounced(PeerInfo, u64),
+    /// The connection that carried this node's last message was closed.
     Lost(NodeId),
     /// A second process claims this raft id.
     Contested(u64),
@@ -70,6 +73,7 @@ impl HandleState {
     }
 }
 
+/// The progress of an observer as of its last fetch, for `DescribeQuorum`.
 #[derive(Clone, Copy)]
 struct Observer {
     log_end: Offset,
@@ -173,7 +177,8 @@ impl<M: StateMachine> Handle<M> {
         messages: Vec<Message>,
     ) -> Result<(), RejectedSender> {
         let plain = raft_id(sender.id, Uuid::nil());
-        // A node with `controller.quorum.voters` has the plain raft id, whatever its directory is.
+        // A node with `controller.quorum.voters` has the plain raft id, which is derived from the node id
+        // alone, whatever its directory is.
         let is_plain = sender_raft_id == plain;
         let recorded = self.other_voter(&sender);
         if is_plain && !self.shared.claims.lock().admit(sender.id, sender.directory_id, recorded) {

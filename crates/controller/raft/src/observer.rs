@@ -362,6 +362,7 @@ impl Observer {
         Some(Action::Wait((!expected).then(|| format!("The controller responded with {error}"))))
     }
 
+    /// Handles a top-level error code in a response, and switches to another controller.
     fn refused(&mut self, error: ErrorCode) -> Action {
         self.failed();
         if error == ErrorCode::INCONSISTENT_CLUSTER_ID {
@@ -374,6 +375,7 @@ impl Observer {
         Action::Wait(Some(format!("The controller refused to send its log: {error}")))
     }
 
+    /// Handles a response that violates the protocol, and switches to another controller.
     fn malformed(&mut self, what: &str) -> Action {
         self.failed();
         Action::Wait(Some(format!("The controller sent {what}")))

@@ -39,6 +39,10 @@ pub(crate) struct Recovered<S> {
 }
 
 /// Recovers a member. `options` has the initial voters, in case raft has never run here.
+///
+/// It first decides whether raft's stored state is usable, then replays the newest intact snapshot and the
+/// metadata log, and then compares the two logs. If raft's state is missing or unusable, it creates a new
+/// one.
 pub(crate) fn recover<M: StateMachine>(
     codec: &Codec<M>,
     initial: M::State,
@@ -49,6 +53,7 @@ pub(crate) fn recover<M: StateMachine>(
     let old = RaftStore::open(keys)?;
     let raft_end = old.as_ref().ok().map(end_of).transpose()?.flatten();
     let raft_end = raft_end.filter(|end| !is_longer(&*log, *end));
+    // From here on, `raft` is `Some` only while raft's stored state is still considered usable.
     let raft = if raft_end.is_some() { old.as_ref().ok() } else { None };
     let mut chosen = SnapshotSelection::read(&*files, raft_end)?;
     let mut replayed =
@@ -79,7 +84,9 @@ pub(crate) fn recover<M: StateMachine>(
     }
     let is_alone = is_alone && !has_lost_all;
     let (mut store, (applied, compaction_points)) = match (old, progress, corruption) {
+        // A single voter has no other member from which it could get the lost records.
         (_, _, Some(error)) if is_alone => return Err(error),
+        // Raft's state matches the metadata log, so it is kept.
         (Ok(store), Some(progress), _) => (store, progress),
         (old, _, corruption) => {
             let store = match is_alone {

@@ -102,6 +102,7 @@ impl MetadataLog for SegmentLog {
     }
 
     fn advance_start(&mut self, start: Offset) -> Result<(), RaftError> {
+        // The metadata log has no producer state to store with the new start offset.
         self.log.advance_log_start(start, b"")?;
         // Older records are in a snapshot, so whole segments of them can be deleted.
         self.log.delete_below_start()?;

@@ -96,8 +96,10 @@ pub(crate) struct RaftStore {
     raft_id: u64,
     lost_term: Option<u64>,
     last: u64,
+    /// The newest entries, without gaps.
     cache: VecDeque<Entry>,
     cache_bytes: usize,
+    /// The snapshot that is kept for followers.
     snapshot: Option<Snapshot>,
     snapshot_requested: std::cell::Cell<bool>,
 }
@@ -473,6 +475,7 @@ impl Storage for RaftStore {
                 Ok(snapshot.clone())
             }
             _ => {
+                // The core builds a snapshot at the end of the round, and raft-rs asks again later.
                 self.snapshot_requested.set(true);
                 Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }

@@ -1,4 +1,6 @@
-//! Consumer groups (KIP-848). [`modern`] has the rules for epochs and assignments.
+//! Consumer groups (KIP-848). [`modern`] has the rules for epochs and assignments that they share with
+//! Streams groups and share groups. This file adds what is specific to consumers: subscriptions by topic name
+//! or regular expression, and the choice of the assignor.
 
 mod assignor;
 mod classic_members;
@@ -39,7 +41,9 @@ pub(crate) struct Subscriptions {
     topics: BTreeMap<Arc<str>, usize>,
     regexes: BTreeMap<Arc<str>, usize>,
     assignors: BTreeMap<Arc<str>, usize>,
+    /// The topics that each regular expression matched when it was last resolved.
     resolved: BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
+    /// The value of the group's [`ConsumerGroupRecord::LegacyPartitionMetadata`] record, if it has one.
     old_topics: Option<Bytes>,
     refresh: RegexRefresh,
     /// True if a downgrade was rolled back because the log refused its records, perhaps because the classic
@@ -89,6 +93,7 @@ pub(crate) fn existing_topics<'a>(
     }
 }
 
+/// Increments the count of `key` if `comes` is true, and decrements it otherwise. A count of 0 is removed.
 pub(crate) fn adjust_count(counts: &mut BTreeMap<Arc<str>, usize>, key: &Arc<str>, comes: bool) {
     let count = counts.entry(key.clone()).or_default();
     *count = if comes { *count + 1 } else { count.saturating_sub(1) };

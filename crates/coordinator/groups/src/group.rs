@@ -37,9 +37,10 @@ impl Group {
         Self { id, members, offsets: OffsetTable::default(), replaced: Vec::new() }
     }
 
-    /// Prepares the group for a heartbeat of a modern group. A joining member sets the type of a new group,
-    /// and converts a classic group without members. As in Kafka, only a new group can become a share group.
-    /// `is_new` is true if the group did not exist before the heartbeat.
+    /// Prepares the group for a heartbeat of a modern group, that is, a consumer, Streams or share group. A
+    /// joining member sets the type of a new group, and converts a classic group without members. As in
+    /// Kafka, only a new group can become a share group. `is_new` is true if the group did not exist before
+    /// the heartbeat.
     pub(crate) fn open_modern(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,

@@ -1,4 +1,8 @@
 //! All groups of one partition: finds the group of each command and runs the timers.
+//!
+//! Each command results in a *decision*: records to append, and responses. Changes to members are applied
+//! while the decision is made, and a journal remembers how to undo them in case the log refuses the records.
+//! Offsets change only once the log has accepted their records.
 
 mod classic;
 mod consumer;
@@ -156,6 +160,8 @@ impl Groups {
         self.change(ctx, id, rule).0
     }
 
+    /// Applies a change of the metadata. If topics were deleted, all groups drop their offsets and share
+    /// groups forget these topics.
     fn on_metadata(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -179,6 +185,7 @@ impl Groups {
         turn.finish()
     }
 
+    /// Passes an expired timer to its group. A timer of a type that the group no longer has is ignored.
     fn on_due(&mut self, ctx: &mut Ctx<'_>, timer: &Timer) -> GroupDecision {
         let (Timer::Classic(id, _) | Timer::Modern(id, _) | Timer::Expiry(id) | Timer::MissingTombstones(id)) =
             timer;

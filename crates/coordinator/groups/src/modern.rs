@@ -8,9 +8,8 @@
 //! ```
 //!
 //! Each member is stored as three records: its [`MemberMetadata`], its target assignment and its
-//! [`CurrentAssignment`] assignment. The state of a group is the last value of each key, so a compacted log
-//! yields the same group. A decision applies its records immediately, and undoes those that the log refuses
-//! (ADR 0030).
+//! [`CurrentAssignment`]. The state of a group is the last value of each key, so a compacted log yields the
+//! same group. A decision applies its records immediately, and undoes those that the log refuses (ADR 0030).
 
 mod commits;
 mod membership;
@@ -212,6 +211,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         }
     }
 
+    /// Adds a static member to the index of instance ids, or removes it if `comes` is false.
     fn index_profile(&mut self, id: &Arc<str>, profile: &MemberMetadata<K>, comes: bool) {
         let Some(instance_id) = &profile.instance_id else { return };
         if comes {
@@ -221,6 +221,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         }
     }
 
+    /// Adds the member to the owners of its partitions, or removes it if `comes` is false.
     fn index_owners(&mut self, id: &Arc<str>, current: &CurrentAssignment<K>, comes: bool) {
         for item in current.assigned.keys().chain(current.revoking.keys()) {
             let holders = self.holders.entry(item.clone()).or_default();
@@ -246,6 +247,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
             || !K::specific_records(&self.type_state).is_empty()
     }
 
+    /// Returns the records from which the group can be loaded again.
     pub(crate) fn records(&self) -> Vec<Record> {
         let mut records = vec![ModernRecord::Epoch(self.epoch.clone())];
         records.extend(
@@ -263,6 +265,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         values.map(|record| K::record(self.id.clone(), record)).collect()
     }
 
+    /// Returns the tombstones that delete the group, with that of the group epoch last.
     pub(crate) fn tombstones(&self) -> Vec<Record> {
         let members = self.ids().into_iter().flat_map(Self::member_tombstones);
         let own = K::specific_records(&self.type_state)
@@ -290,6 +293,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         self.profiles.is_empty() && self.targets.is_empty() && self.currents.is_empty()
     }
 
+    /// Returns the group epoch, which is never lower than the epoch of the target assignment.
     pub(crate) fn group_epoch(&self) -> i32 {
         self.epoch.as_ref().map_or(FIRST_EPOCH, |it| it.epoch).max(self.target_epoch())
     }

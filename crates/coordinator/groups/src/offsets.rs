@@ -232,6 +232,7 @@ fn commit_topic(
 ) -> Vec<ErrorCode> {
     let mut errors = Vec::with_capacity(topic.partitions.len());
     for partition in &topic.partitions {
+        // The length is counted in UTF-16 code units, like that of a Java string.
         if partition.metadata.encode_utf16().count() > turn.config.offset_metadata_max_bytes {
             errors.push(ErrorCode::OFFSET_METADATA_TOO_LARGE);
             continue;

@@ -145,6 +145,7 @@ impl GroupTypeRules for Streams {
     }
 
     fn assignor(group: &StreamsGroup, _: &DecisionContext<'_, '_>) -> modern::Assignor<Self> {
+        // While the topology is not ready, every member gets an empty assignment.
         let Some(topology) =
             group.type_state.configured.clone().filter(|topology| topology.problem.is_none())
         else {
@@ -166,7 +167,7 @@ impl GroupTypeRules for Streams {
     /// task, in any role.
     fn must_wait(group: &StreamsGroup, member_id: &str, task: &Task) -> bool {
         let process = |id: &str| group.profiles.get(id).map(|profile| &profile.details.process_id);
-        // A corrupt log may lack the profile of a member. Such a member could be in any process.
+        // A corrupt log may lack the metadata of a member. Such a member could be in any process.
         let may_share = |other: &Arc<str>| process(other).is_none_or(|it| Some(it) == process(member_id));
         let is_near = |copy: &Task| group.other_holders(member_id, copy).any(may_share);
         (task.role == Role::Active && group.other_holders(member_id, task).next().is_some())

@@ -39,8 +39,8 @@ pub struct Coordinators<C: HostedCoordinator = Groups> {
     initial_partitions: i32,
     pub(crate) world: Arc<SharedContext<C>>,
     shards: RwLock<Shards<C>>,
-    /// Held while an image or a change to the shared parts is applied, so that all shards see the changes in
-    /// the same order.
+    /// Held while an image or a change to the shared dependencies is applied, so that all shards see the
+    /// changes in the same order.
     applying: Mutex<()>,
     closed: AtomicBool,
     timers: OnceLock<Task>,
@@ -207,8 +207,8 @@ impl<C: HostedCoordinator> Coordinators<C> {
         self.update_shards(image, C::on_change(&before, image));
     }
 
-    /// Changes the shared parts, and passes the command that `change` returns to all shards, including those
-    /// that are still loading.
+    /// Changes the shared dependencies, and passes the command that `change` returns to all shards, including
+    /// those that are still loading.
     pub(crate) fn change_parts(&self, change: impl FnOnce(&C::Dependencies) -> Option<C::Command>) {
         let _applying = self.applying.lock();
         if let Some(command) = change(&self.world.parts) {
@@ -236,6 +236,8 @@ impl<C: HostedCoordinator> Coordinators<C> {
         }
     }
 
+    /// Opens a shard for each partition that this broker newly leads, and closes those that it no longer
+    /// leads or whose state must be loaded again.
     fn follow_leadership(&self, image: &Arc<Image>) {
         let topic = image.topic(C::TOPIC);
         let led = image.led_by(C::TOPIC, self.node_id);

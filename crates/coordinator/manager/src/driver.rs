@@ -149,6 +149,7 @@ impl<C: HostedCoordinator> Driver<C> {
     /// Starts serving requests with a loaded core. Does nothing if leadership was lost during the load.
     pub(crate) fn lead(self: &Arc<Self>, core: C) {
         let state = &mut *self.lock();
+        // `kept` are the commands that the shard has put off until it leads.
         if let Some((decision, kept)) = self.world.with_ctx(|ctx| state.shard.lead(ctx, core)) {
             state.recount(self.world.clock.ticks());
             self.carry_out(state, decision, None);
@@ -226,8 +227,9 @@ impl<C: HostedCoordinator> Driver<C> {
         })
     }
 
-    /// Appends a barrier if reads are waiting for leadership to be confirmed. Returns the response to the
-    /// request `own` if it is due.
+    /// Appends a barrier if reads are waiting for leadership to be confirmed. A barrier is a record without
+    /// effect, whose replication proves that this broker still leads. Returns the response to the request
+    /// `own` if it is due.
     fn confirm_leadership(
         self: &Arc<Self>,
         state: &mut State<C>,
@@ -303,7 +305,9 @@ impl<C: HostedCoordinator> Driver<C> {
                     spawn_job_on(&self.world.runtime, self.clone().watch_appends());
                 }
             }
+            // The accepted records are already durable.
             Some(None) => state.shard.commit(position),
+            // The log has accepted no records.
             None => {}
         }
         self.start_work(state);
@@ -357,6 +361,8 @@ impl<C: HostedCoordinator> Driver<C> {
         self.confirm_leadership(state, None);
     }
 
+    /// Takes the oldest append that is not durable yet. If there is none, records that the watching task
+    /// ends.
     fn next_append(&self) -> Option<(u64, Durable)> {
         let state = &mut *self.lock();
         let next = state.appends.pop_front();
@@ -364,6 +370,7 @@ impl<C: HostedCoordinator> Driver<C> {
         next
     }
 
+    /// Waits until all in-sync replicas have the whole log, or until the shard is closed.
     async fn wait_until_settled(&self) {
         while !self.with_shard(|shard| shard.is_closed()) {
             let epoch = self.with_shard(|shard| shard.epoch());

@@ -1,4 +1,4 @@
-//! Group coordinators, on `__consumer_offsets`.
+//! Runs the group coordinators on `__consumer_offsets`, with their background work and metrics.
 
 mod first_commits;
 mod share;
@@ -24,7 +24,7 @@ use crate::{Brokers, Coordinators, HostedCoordinator, ShareStateClient, driver::
 /// Maximum number of [`Computation`]s that run at once, which equals Kafka's default. Further ones wait.
 const COMPUTATIONS: usize = 2;
 
-/// The parts that all group coordinators of this broker share.
+/// The dependencies that all group coordinators of this broker share.
 pub struct GroupDependencies {
     /// The newest configuration. A shard starts with it.
     config: Mutex<Arc<GroupsConfig>>,
@@ -37,7 +37,8 @@ pub struct GroupDependencies {
 }
 
 impl GroupDependencies {
-    /// Returns the parts with the initial configuration, which [`Coordinators::reconfigure`] can replace.
+    /// Returns the dependencies with the initial configuration, which [`Coordinators::reconfigure`] can
+    /// replace.
     #[must_use]
     pub fn new(config: GroupsConfig, state_store: Arc<ShareStateClient>, brokers: Arc<dyn Brokers>) -> Self {
         let config = Mutex::new(Arc::new(config));

@@ -86,6 +86,8 @@ impl MarkerWriter {
         WriteTxnMarkersResponse::default().with_markers(refused.collect())
     }
 
+    /// Starts writing the marker to one partition, through the group coordinator if it belongs to
+    /// `__consumer_offsets`.
     fn write_one(&self, topic: &str, partition: i32, wire: &WritableTxnMarker) -> PendingMarker {
         let producer = (wire.producer_id.0, wire.producer_epoch);
         let marker = Marker {

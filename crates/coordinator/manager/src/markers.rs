@@ -52,6 +52,8 @@ impl MarkerSender {
     }
 }
 
+/// Drives the [`MarkerQueue`]: passes it new markers, responses and due retries, and carries out the actions
+/// that it returns.
 async fn run(inbox: Arc<Inbox>, brokers: Arc<dyn Brokers>, clock: Arc<dyn Clock>) {
     let mut queue = MarkerQueue::default();
     let mut in_flight: FuturesUnordered<BoxFuture<'static, MarkerResponse>> = FuturesUnordered::new();
@@ -98,6 +100,7 @@ fn send(
     })
 }
 
+/// Sends one WriteTxnMarkers request. `markers` must not be empty.
 fn ask(
     brokers: &dyn Brokers,
     broker: NodeId,

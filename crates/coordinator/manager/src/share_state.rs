@@ -1,4 +1,4 @@
-//! Share coordinators, on `__share_group_state`.
+//! Runs the share coordinators on `__share_group_state`, and prunes their logs.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 
 use crate::{Coordinators, HostedCoordinator, PendingResponse, driver::Driver};
 
-/// The parts that all share coordinators of this broker share.
+/// The dependencies that all share coordinators of this broker share.
 pub struct ShareStateDependencies {
     config: StateConfig,
     /// Only one log is pruned at a time, so that the fsyncs occupy at most one thread.
@@ -21,7 +21,7 @@ pub struct ShareStateDependencies {
 }
 
 impl ShareStateDependencies {
-    /// Returns the parts with these settings.
+    /// Returns the dependencies with these settings.
     #[must_use]
     pub fn new(config: StateConfig) -> Self {
         Self { config, pruning: Semaphore::new(1) }

@@ -126,6 +126,8 @@ impl ShareStateClient {
         self.clone().ask(Delete { key: key.clone() }).boxed()
     }
 
+    /// Sends a request to its coordinator, on this broker or another, and retries transient errors until
+    /// [`RETRY_TIMEOUT`] has passed.
     async fn ask<Q: RemoteRequest>(self: Arc<Self>, question: Q) -> Result<Q::Value, ApiError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut backoff = BACKOFF;

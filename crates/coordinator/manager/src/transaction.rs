@@ -1,4 +1,5 @@
-//! Transaction coordinators, on `__transaction_state`.
+//! Runs the transaction coordinators on `__transaction_state`, and lets partition leaders add or verify the
+//! partitions of a transaction at its coordinator.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -25,7 +26,7 @@ use crate::{Brokers, Coordinators, HostedCoordinator, MarkerSender, driver::Driv
 /// that long.
 const FIRST_RETRY_MS: i64 = 1;
 
-/// The parts that all transaction coordinators of this broker share.
+/// The dependencies that all transaction coordinators of this broker share.
 pub struct TransactionDependencies {
     /// Limits and timeouts.
     pub config: TransactionsConfig,
@@ -106,6 +107,7 @@ impl Coordinators<Transactions> {
         }
     }
 
+    /// Makes one attempt of [`add_or_verify_partitions`](Self::add_or_verify_partitions).
     async fn join_now(
         &self,
         producer: Producer,

@@ -211,6 +211,7 @@ impl Coordinator for ShareStates {
     fn load_marker(&mut self, _: ProducerId, _: bool) {}
 
     fn lead(&mut self, ctx: &mut Ctx<'_>) -> DecisionOf<Self> {
+        // With more than one record per share partition, the log may have records to prune.
         if self.loaded > self.states.len() {
             self.timers.start(&self.config, ctx.now, self.next_offset);
         }
@@ -224,7 +225,8 @@ impl Coordinator for ShareStates {
         decision: DecisionOf<Self>,
         error: ErrorCode,
     ) -> DecisionOf<Self> {
-        // The next round of cold snapshots retries the refused snapshots and tombstones.
+        // The next periodic snapshot of idle (cold) share partitions retries the refused snapshots and
+        // tombstones.
         self.timers.start(&self.config, ctx.now, self.next_offset);
         let answers = decision.responses.into_iter().map(|(to, answer)| (to, Self::failed(answer, error)));
         Decision { records: Vec::new(), responses: answers.collect() }

@@ -1,4 +1,5 @@
-//! EndTxn: commits or aborts.
+//! Handles EndTxn: decides whether a request commits or aborts the transaction, retries an earlier request,
+//! or is refused.
 
 use ottla_types::ErrorCode;
 
@@ -23,6 +24,7 @@ impl Transaction {
         wall_ms: i64,
     ) -> Result<Option<Self>, ErrorCode> {
         let has_epochs = bumps_epoch(client_version);
+        // Without epoch bumps, any request with the current epoch may be a retry.
         let is_repeated = if !has_epochs {
             self.check(producer)?;
             true

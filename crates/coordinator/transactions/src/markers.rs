@@ -44,6 +44,7 @@ impl<S: Clone> PendingMarkers<S> {
         Self { shard, markers: Arc::new(markers), partitions, since: None, retries: 0 }
     }
 
+    /// Returns the same transaction, restricted to these partitions.
     fn part(&self, partitions: Vec<TopicPartition>) -> Self {
         let shard = self.shard.clone();
         let markers = Arc::clone(&self.markers);
@@ -208,6 +209,8 @@ impl<S: Clone> MarkerQueue<S> {
         }
     }
 
+    /// Schedules a retry with backoff, and warns once per partition if its marker is overdue. `missing`
+    /// returns the reason for the warning.
     fn postpone(
         &mut self,
         now: Millis,

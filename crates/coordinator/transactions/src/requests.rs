@@ -60,6 +60,8 @@ impl Transactions {
         Decision::with(records, from, Response::Producer(answer))
     }
 
+    /// Handles [`AddPartitions`](crate::AddPartitions). If `waits` is true, the response may be deferred
+    /// until the previous transaction is complete.
     pub(crate) fn add_partitions(
         &mut self,
         ctx: &Ctx<'_>,
@@ -105,6 +107,8 @@ impl Transactions {
         partitions.iter().map(verify).collect()
     }
 
+    /// Handles EndTxn. Only clients that use `transaction.version` 2 get a producer id and epoch in the
+    /// response.
     pub(crate) fn end(
         &mut self,
         ctx: &Ctx<'_>,
@@ -207,6 +211,7 @@ impl Transactions {
                         .push(format!("Aborting the transaction of transactionalId {id} due to timeout"));
                     self.change(ctx, id, next)
                 }
+                // The producer needs a new id and none is available, so retry later.
                 Err(_) => {
                     self.wake_at(id, ctx.now.plus(RETRY_MS));
                     Vec::new()
@@ -247,6 +252,7 @@ impl Transactions {
         {
             let left = due_ms.saturating_sub(ctx.earliest.0.max(transaction.started_ms));
             let due = ctx.now.plus(left.max(0));
+            // Round up to a multiple of the abort interval.
             let until_check = (-due.0).rem_euclid(self.config.abort_interval_ms.into());
             self.timeouts.insert(id.clone(), due.plus(until_check));
         }

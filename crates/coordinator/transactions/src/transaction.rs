@@ -134,6 +134,7 @@ impl Transaction {
         self.producer_epoch >= LAST_EPOCH
     }
 
+    /// Returns a copy in a new state, with the fields that every transition updates.
     fn change(&self, state: State, wall_ms: i64) -> Self {
         Self { previous_producer_id: self.producer_id, state, updated_ms: wall_ms, ..self.clone() }
     }

@@ -60,6 +60,7 @@ pub struct CursorParams {
 }
 
 impl CursorParams {
+    /// True if the operator has consented to skip all offsets before `end`.
     fn may_skip(&self, end: Offset) -> bool {
         matches!(self.consent, Some(Consent::Skip(to)) if end <= to)
     }
@@ -218,6 +219,9 @@ impl Cursor {
         }
     }
 
+    /// Validates the fetched batches in order, and adds them to `batches` until one is rejected. If `is_late`
+    /// is true, the mirror may have missed a tombstone, so offsets that compaction has removed are an error
+    /// unless the operator has consented to skip them.
     fn read(
         &mut self,
         records: &Bytes,
@@ -257,7 +261,9 @@ impl Cursor {
         Ok(())
     }
 
-    /// True if the source has sent the last common batch. False if compaction has removed it.
+    /// Compares the last common batch with the first fetched one. Returns true if they are the same batch,
+    /// and false if compaction has removed it from the source. Fails if they differ, or if the logs diverge
+    /// after it.
     fn compare(&mut self, ours: &BatchHeader, theirs: &BatchHeader) -> Result<bool, MirrorProblem> {
         let is_compacted = self.terms.tombstone_ms.is_some();
         let place = |it: &BatchHeader| (it.last_offset(), it.partition_leader_epoch);
@@ -272,6 +278,7 @@ impl Cursor {
         self.divergence.take().map_or(Ok(is_same), Err)
     }
 
+    /// Checks that a batch continues the log's offsets and leader epochs, and is not a compressed marker.
     /// `is_first` is true for the first batch of a log, which may begin before the requested offset if
     /// DeleteRecords has removed a part of it.
     fn check_order(&self, header: &BatchHeader, is_first: bool) -> Result<(), &'static str> {
@@ -297,7 +304,7 @@ impl Cursor {
     }
 }
 
-/// Returns the offset up to which both logs have the same leader epochs (KIP-279).
+/// Returns the fork: the offset up to which both logs have the same leader epochs (KIP-279).
 fn fork(local: &MirroredLog, source: &SourceLog) -> Result<Offset, MirrorProblem> {
     let theirs = source.epoch_end;
     let ours = local.epochs.end_of(theirs.epoch, local.end);

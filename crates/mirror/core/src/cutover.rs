@@ -1,5 +1,9 @@
-//! Decides from the brokers' responses how the cutover of each topic continues. The `topics` arguments must
-//! have been read from the metadata before the queries were sent.
+//! Decides from the brokers' responses how the cutover of each topic continues.
+//!
+//! A cutover makes a mirror topic writable. A planned one begins with a [drain](crate::drain), which waits
+//! until everything is copied and stores the end offsets. Then each leader writes *cutover markers*, which
+//! abort the open mirrored transactions and reset old producer ids. The `topics` arguments must have been
+//! read from the metadata before the queries were sent.
 
 use std::collections::BTreeSet;
 
@@ -31,6 +35,7 @@ impl DrainCheck {
                 Some((leaders, epoch)) if is_shortened(copy, leaders) => {
                     compared.shortened.push((name, epoch))
                 }
+                // A planned cutover waits until all leaders have reported.
                 None if !copy.drained_ends.is_empty() => {}
                 _ => drop(compared.intact.insert(name)),
             }

@@ -50,6 +50,7 @@ pub struct DrainRound {
 }
 
 impl DrainRound {
+    /// Checks that this round found all topics, records and offsets copied. The error is the first obstacle.
     fn check(&self) -> Result<(), String> {
         // Report failed partitions first, because their messages include a remedy, and the notes may only be
         // their consequences.

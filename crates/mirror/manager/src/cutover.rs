@@ -1,11 +1,13 @@
 //! Performs a cutover, which makes mirror topics writable. Each step can be repeated, even by another leader
 //! or by another coordinating broker (the active one with the lowest id).
 //!
-//! 1. The leaders write their cutover markers, and wait until their logs are replicated and synced.
+//! 1. The leaders write their cutover markers, which abort the open mirrored transactions and reset old
+//!    producer ids, and wait until their logs are replicated and synced.
 //! 2. The group coordinators lower the committed offsets that are beyond the mirrored records.
 //! 3. The controller makes the topic writable.
 //!
-//! A planned cutover is canceled before the first step if a log has become shorter since the drain.
+//! A planned cutover is canceled before the first step if a log has become shorter since the
+//! [drain](ottla_mirror_core::drain), which confirmed that everything was copied.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,6 +44,8 @@ const MAX_TOPICS: usize = 1_000;
 pub(crate) const DURABILITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl MirrorLink {
+    /// Repeats the steps while any topic is stopping, and otherwise waits for a change of the configs, which
+    /// store the topics' states. Only the coordinating broker performs the steps.
     pub(crate) async fn finish_cutovers(self: Arc<Self>) {
         let mut images = self.parts.image.watch();
         loop {
@@ -72,6 +76,7 @@ impl MirrorLink {
         outcome
     }
 
+    /// Performs the steps once for these topics. Topics whose leaders are not ready remain stopping.
     async fn finish_some(&self, topics: &[MirroredTopic]) -> Result<(), String> {
         let DrainCheck { shortened, intact } = DrainCheck::of(
             topics,

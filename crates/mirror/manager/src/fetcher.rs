@@ -2,8 +2,9 @@
 //! to the local leaders.
 //!
 //! The fetcher reuses the core of the follower fetcher, which manages the fetch session and divides the size
-//! of a response among the partitions. A partition is assigned to that core only while it has a cursor, which
-//! it gets when its log has been compared with the source's (`align`).
+//! of a response among the partitions. A partition is assigned to that core only while it has a [`Cursor`], a
+//! fetch position that validates the next batches. It gets one when its log has been compared with the
+//! source's (`align`).
 
 mod align;
 mod message;
@@ -85,10 +86,12 @@ pub(crate) struct Jobs {
 struct PartitionState {
     job: PartitionToMirror,
     cursor: Option<Cursor>,
+    /// The source's log start offset according to the last fetch; 0 if it is unknown.
     source_start: Offset,
     backoff: Backoff,
 }
 
+/// Copies partitions over one connection to their leader at the source.
 pub(crate) struct Fetcher {
     link: Arc<MirrorLink>,
     source: Arc<Source>,
@@ -137,6 +140,7 @@ impl Fetcher {
         self.link.parts.clock.ticks()
     }
 
+    /// Compares logs and fetches in a loop. `jobs` delivers the partitions to copy.
     pub(crate) async fn run(mut self, mut jobs: watch::Receiver<Jobs>) {
         loop {
             if jobs.has_changed().unwrap_or(false) {
@@ -206,6 +210,7 @@ impl Fetcher {
         });
     }
 
+    /// Sends one Fetch request, appends the records, and then pauses if a quota or the throttle requires it.
     async fn fetch(&mut self, request: &SessionRequest, wait_ms: i32) {
         let names = &self.names;
         let asked =
@@ -248,6 +253,7 @@ impl Fetcher {
         let partitions = self.names.partitions(response);
         let sizes = partitions.iter().filter_map(|(key, data)| Some((*key, data.records.as_ref()?.len())));
         let sizes: Vec<_> = sizes.filter(|(_, bytes)| *bytes > 0).collect();
+        // No partition is throttled individually, because the mirror's throttle pauses the whole fetcher.
         self.core.received(&sizes, |_| false);
         let bytes = sizes.iter().map(|(_, bytes)| bytes).sum();
         let frame = FrameRef::new(bytes);
@@ -262,6 +268,8 @@ impl Fetcher {
         bytes
     }
 
+    /// Validates and appends one partition of a response. `is_first` is true for the first partition with
+    /// records, which must contain a complete batch. After an error, the caller must drop the cursor.
     fn append(
         &mut self,
         key: TopicPartitionId,
@@ -269,6 +277,8 @@ impl Fetcher {
         is_first: bool,
         frame: &FrameRef,
     ) -> Result<(), MirrorProblem> {
+        // The core only decides whether the response is outdated. The partition's error code is handled
+        // below.
         let is_asked = self.core.check(&key, ErrorCode::NONE, self.now()) != ResponseAction::Ignore;
         let (true, Some(PartitionState { job, cursor: Some(cursor), source_start, backoff, .. })) =
             (is_asked, self.entries.get_mut(&key))

@@ -1,4 +1,8 @@
-//! Copies the offsets of the groups that this broker coordinates.
+//! Copies the committed offsets of the groups that this broker coordinates from the source.
+//!
+//! Each offset is capped at the end of the mirrored records, because the group would otherwise skip the first
+//! records written after a cutover. This module also keeps copied offsets from expiring, and lowers them once
+//! more during the cutover.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -46,6 +50,7 @@ async fn fetch(source: &Source, group: &SourceGroup, is_exact: bool) -> Result<S
 }
 
 impl MirrorLink {
+    /// Copies the offsets periodically, unless the mirror is stopped.
     pub(crate) async fn follow_groups(self: Arc<Self>) {
         loop {
             let interval = millis(self.connected().await.source.settings.offsets_ms);
@@ -71,6 +76,7 @@ impl MirrorLink {
                 MirrorState::Mirroring => has_errors || status.is_none_or(|it| it.problem.is_some()),
                 _ => state.is_read_only(),
             });
+            // A cap of `Offset::MAX` lowers nothing, so the call only renews the offsets.
             let ends = interrupted.map(|(name, _, index, _)| (name.to_owned(), index, Offset::MAX));
             let ends: Vec<_> = ends.collect();
             if !ends.is_empty() {
@@ -116,11 +122,14 @@ impl MirrorLink {
         partitions.map(|(index, it)| (index, it.leader == self.parts.replicas.node())).collect()
     }
 
+    /// Fetches the source's offsets of this broker's groups, commits them here, and adds each group's state
+    /// to `report`.
     async fn copy_groups(&self, view: &SourceMetadata, is_exact: bool, report: &mut Status) {
         let mut groups = self.list_groups(view, report).await;
         report.group_partitions = self.group_partitions();
         if report.group_partitions.is_empty() && !groups.is_empty() {
             (self.parts.create_offsets_topic)().await;
+            // An unprocessed partition blocks a planned cutover until a later run has copied the offsets.
             report.group_partitions.insert(0, false);
         }
         groups
@@ -155,6 +164,8 @@ impl MirrorLink {
         }
     }
 
+    /// Returns the selected groups of all source brokers. Adds a note to `report` for each failure, and for
+    /// each share group, which cannot be copied.
     async fn list_groups(&self, view: &SourceMetadata, report: &mut Status) -> Vec<SourceGroup> {
         // If a partition of `__consumer_offsets` has no leader, no broker lists its groups.
         if view.topics.get(OFFSETS_TOPIC).is_some_and(|it| it.leaders.values().any(|(leader, _)| *leader < 0))

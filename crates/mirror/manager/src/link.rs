@@ -1,4 +1,5 @@
-//! The state that the tasks of one mirror share on one broker.
+//! The link: the state that the tasks of one mirror share on one broker, such as the connections to the
+//! source, its latest metadata, and the progress of the partitions that this broker leads.
 
 use std::{
     collections::HashMap,
@@ -77,6 +78,8 @@ impl LedPartition {
         topic.complete_at(self.replica.name().partition, self.replica.view().log_end)
     }
 
+    /// True if the metadata should record that this partition was caught up at `time`: the topic is
+    /// compacted, and the stored time is missing or too old (see [`STEPS_PER_RETENTION`]).
     fn is_worth_storing(&self, topic: &MirroredTopic, time: Millis) -> bool {
         let configs = self.replica.settings();
         let step = (configs.delete_retention_ms / STEPS_PER_RETENTION).max(MIN_STEP_MS);
@@ -146,6 +149,7 @@ impl MirrorLink {
         }
     }
 
+    /// Refreshes the source's metadata periodically or on request, and rotates among the source's brokers.
     pub(crate) async fn watch_source(self: Arc<Self>) {
         let mut pause = REFRESH_PAUSE;
         let mut before = None;
@@ -207,6 +211,7 @@ impl MirrorLink {
         MirroredTopic::all(&self.parts.image.get(), &self.name)
     }
 
+    /// True if the mirror is stopped, deleted, or unreadable in the metadata.
     pub(crate) fn is_stopped(&self) -> bool {
         !matches!(Mirror::find(&self.parts.image.get(), &self.name), Ok(Some(mirror)) if !mirror.is_stopped)
     }

@@ -17,7 +17,8 @@ use crate::{MirrorContext, check::check, link::MirrorLink};
 /// expires.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Runs a link for each mirror in the metadata.
+/// Runs a link (the connections, state and tasks of one mirror on this broker) for each mirror in the
+/// metadata.
 pub struct Mirrors {
     parts: Arc<MirrorContext>,
     links: Mutex<BTreeMap<String, Arc<MirrorLink>>>,
@@ -31,6 +32,7 @@ impl Mirrors {
         (mirrors, task)
     }
 
+    /// Updates the links whenever the default broker configs change, because mirrors are stored there.
     async fn follow(self: Arc<Self>) {
         let mut tasks = BTreeMap::new();
         let mut images = self.parts.image.watch();
@@ -43,6 +45,8 @@ impl Mirrors {
         }
     }
 
+    /// Starts a link for each new mirror, stops those of deleted mirrors, and replaces those whose settings
+    /// have changed.
     fn apply(&self, image: &Image, tasks: &mut BTreeMap<String, [Task; 7]>) {
         let find = |name: &str| {
             let found = Mirror::find(image, name).inspect_err(|why| error!("The mirror {name} stops: {why}"));

@@ -22,8 +22,8 @@ use crate::{
     source::SourceMetadata,
 };
 
-/// Time between two checks for new local leaders. Polling is needed, because a pending leader begins to serve
-/// without any change of the metadata.
+/// Time between two checks for new local leaders. Polling is needed, because a pending leader (elected, but
+/// still comparing its log with remote storage) begins to serve without any change of the metadata.
 const TICK: Duration = Duration::from_secs(1);
 
 /// One of the connections to a broker of the source.
@@ -31,10 +31,13 @@ const TICK: Duration = Duration::from_secs(1);
 struct Route {
     leader: NodeId,
     address: Address,
+    /// Index among the connections to this broker.
     number: u64,
 }
 
 impl MirrorLink {
+    /// Starts, updates and stops the fetchers whenever the source's metadata, the local leaders or the
+    /// configs change.
     pub(crate) async fn route(self: Arc<Self>) {
         let mut fetchers: HashMap<Route, (watch::Sender<Jobs>, Task)> = HashMap::new();
         let mut images = self.parts.image.watch();
@@ -102,6 +105,7 @@ impl MirrorLink {
     }
 }
 
+/// Returns the connection and the fetch parameters for a partition, or the reason why it cannot be fetched.
 fn job(
     view: &SourceMetadata,
     topic: &MirroredTopic,

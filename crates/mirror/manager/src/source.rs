@@ -33,7 +33,7 @@ use crate::MirrorContext;
 
 /// Timeout for a request that makes no progress, and for all attempts of a call together.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for a Metadata request to the broker whose [`MetadataBroker`] it is. After it, any broker is used.
+/// Timeout for a Metadata request to the current [`MetadataBroker`]. After it, any broker is used.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a connection without any packet. It is generous, because a network link between regions stalls
 /// for longer than one within a cluster.
@@ -79,8 +79,8 @@ impl PartialEq for SourceMetadata {
 }
 
 impl SourceMetadata {
-    /// Checks that all brokers in this view report the same set of brokers, and the same leaders for these
-    /// topics.
+    /// Checks that all brokers in this metadata report the same set of brokers, and the same leaders for
+    /// these topics.
     pub(crate) async fn confirm(&self, topics: &BTreeSet<Arc<str>>) -> Result<(), String> {
         for brokers in self.brokers.chunks(MAX_CONFIRMING) {
             try_join_all(brokers.iter().map(|broker| self.confirm_at(broker.id, topics))).await?;
@@ -112,7 +112,7 @@ impl SourceMetadata {
         }
     }
 
-    /// Directs the following Metadata requests to the next broker of this view.
+    /// Directs the following Metadata requests to the next broker in this metadata.
     ///
     /// The rotation protects against stale metadata. A broker that is isolated from its controller still
     /// lists the other brokers, but they no longer list it, so the rotation moves away from it and does not
@@ -137,6 +137,7 @@ impl Source {
     /// Validates the settings and reads their key stores. No connection is made before the first request.
     pub(crate) fn open(name: &str, values: &Values, parts: &MirrorContext) -> Result<Arc<Self>, String> {
         let settings = block_in_place(|| Settings::parse(values))?;
+        // `false` means that these TLS settings only connect, and accept no connections.
         let tls = settings.tls.clone().map(|tls| block_in_place(|| Tls::new("mirror", tls, false)));
         let tls = tls.transpose().map_err(|error| error.problem().to_string())?;
         let auth = settings.auth.clone().map(|auth| {

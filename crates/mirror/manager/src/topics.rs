@@ -1,4 +1,8 @@
 //! Copies the source's ACLs, topics, partitions and configs.
+//!
+//! The coordinating broker (the active one with the lowest id) periodically compares the source with the
+//! local metadata, and sends the differences to the controller. Whatever cannot be copied becomes a [`Note`]
+//! in the mirror's status.
 
 use std::{sync::Arc, time::Duration};
 
@@ -66,6 +70,7 @@ impl MirrorLink {
                 Err(text) => drop(report.notes.insert(Note::of_topic(name, &text))),
             }
         }
+        // Only a change that creates a topic has a replication factor.
         changes.retain(|change| may_create || change.replicas.is_none());
         while !changes.is_empty() {
             let next = changes.split_off(changes.len().saturating_sub(AT_ONCE));
@@ -117,6 +122,8 @@ impl MirrorLink {
         names
     }
 
+    /// Returns the change that creates or updates a mirror topic, if one is needed and safe now. `logs`
+    /// contains the reports of all local leaders.
     fn plan_topic(
         &self,
         image: &Image,
@@ -137,6 +144,8 @@ impl MirrorLink {
         let update = theirs.update(name, configs.changes(settings, image.topic_config(name)));
         let leaders = logs.topics.get(name)?;
         if copy.state == MirrorState::Starting {
+            // A formerly writable topic begins to mirror only after all leaders have committed their
+            // transaction markers.
             let epoch = leaders.lowest(|it| it.is_sealed.then_some(it.leader_epoch))?;
             return Some(MirrorTopicSpec { sealed_epoch: Some(epoch), ..update });
         }

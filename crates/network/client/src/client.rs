@@ -362,6 +362,8 @@ impl Client {
         Some(self.connections.at(-id, host, *port))
     }
 
+    /// Resolves a destination to a connection. Looks up the coordinator, or refreshes the list of nodes, if
+    /// necessary.
     async fn find_peer(&self, to: Destination<'_>) -> Result<Option<Peer>, Error> {
         let id = match to {
             Destination::Controller | Destination::Broker(_) if self.controllers => {

@@ -128,6 +128,7 @@ impl Client {
 
     fn describe_cluster(&self, version: i16, fenced: bool) -> DescribeClusterRequest {
         let request = DescribeClusterRequest::default().with_include_fenced_brokers(fenced && version >= 2);
+        // Endpoint type 1 lists the brokers, and 2 the controllers.
         if version == 0 { request } else { request.with_endpoint_type(if self.controllers { 2 } else { 1 }) }
     }
 

@@ -32,6 +32,7 @@ pub struct Consumer<'a> {
     positions: BTreeMap<TopicPartition, i64>,
     leaders: BTreeMap<NodeId, Vec<TopicPartition>>,
     in_flight: FuturesUnordered<BoxFuture<'a, LeaderFetchResult>>,
+    /// The leaders that have a fetch in flight.
     busy: Vec<NodeId>,
     /// True if a leader has moved or did not answer.
     needs_leaders: bool,
@@ -148,6 +149,7 @@ impl<'a> Consumer<'a> {
         Ok(())
     }
 
+    /// Schedules a new lookup of the leaders. Returns the error only if it is not retriable.
     fn failed(&mut self, error: Error) -> Result<(), Error> {
         self.needs_leaders = true;
         if error.is_retriable() { Ok(()) } else { Err(error) }

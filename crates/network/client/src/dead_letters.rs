@@ -109,6 +109,7 @@ pub struct DeadLetters<'a> {
     /// write to the dead letter topic can forge them.
     targets: BTreeSet<Arc<str>>,
     ends: Vec<i64>,
+    /// The offset ranges of the dead letter topic to work on, in order.
     chosen: Vec<(TopicPartition, Range<i64>)>,
     trusts_offsets: bool,
     progress: Progress<'a>,
@@ -208,6 +209,8 @@ impl<'a> DeadLetters<'a> {
     pub async fn discard(&mut self) -> Result<(), ResendError> {
         let ends: BTreeMap<_, _> = self.chosen.iter().map(|(at, offsets)| (at, offsets.end)).collect();
         for (at, end) in ends {
+            // Read the last selected offset with `read_committed`, to check that no open transaction hides
+            // records.
             if !self.reader.step(at, &mut (end - 1..end), true, &mut |_| true).await? {
                 return Err(ResendError::Hidden(at.clone()));
             }

@@ -101,6 +101,7 @@ impl<'a> Producer<'a> {
         })
     }
 
+    /// Sends the batch once. After a retriable error, looks up the leader for the next attempt.
     async fn attempt(&mut self, batch: Bytes, left: Duration) -> Result<(), Error> {
         let written = self.client.produce(self.leader, &self.at, batch, self.options, left).await;
         let Err(error) = written.map_err(Error::retriable_if_temporary) else { return Ok(()) };

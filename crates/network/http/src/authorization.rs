@@ -1,7 +1,7 @@
 //! Authenticates API clients, which send an `Authorization` header or a certificate with every request.
 //!
-//! A successful authentication is cached only per connection. A shared cache in front of the gate would let
-//! an attacker confirm guessed passwords without being rate limited.
+//! A successful authentication is cached only per connection. A shared cache in front of the rate limiter
+//! would let an attacker confirm guessed passwords without being rate limited.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -65,6 +65,7 @@ impl SiteAuthenticator {
         let (user, auth) = match header {
             Some(header) if !self.password_listeners(remote).is_empty() => {
                 let (name, password) = credentials(header).ok_or(AuthError::Wrong)?;
+                // API clients have no priority token.
                 let auth = self.clone().authenticate(remote, "", name, password).await?;
                 (auth.user.clone(), Some(auth))
             }

@@ -71,7 +71,7 @@ pub struct SiteAuthenticator {
 }
 
 impl SiteAuthenticator {
-    /// Creates a gate. `configs` has this node's configuration with its dynamic values.
+    /// Creates the authenticator of a site. `configs` has this node's configuration with its dynamic values.
     pub fn new(
         site: Site,
         configs: watch::Receiver<Arc<BrokerConfig>>,

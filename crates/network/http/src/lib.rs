@@ -75,6 +75,7 @@ struct ListenerLimits {
     head_timeout: Duration,
     /// Longest time from the head of a request to that of the next.
     request_timeout: Duration,
+    /// How long the result of checking the client's certificate is reused.
     recheck: Duration,
     allows_half_close: bool,
 }
@@ -107,6 +108,7 @@ struct Connection {
     /// True after the first request. Each request marks it as changed.
     asked: watch::Sender<bool>,
     evicted: Notify,
+    /// The client's IPv4 address or IPv6 prefix.
     machine: Option<IpAddr>,
     /// The original client according to `X-Forwarded-For` in the last request.
     visitor: parking_lot::Mutex<Option<IpAddr>>,
@@ -167,6 +169,7 @@ pub fn start_site(
     Task::start(name, serve(listener, tls, routes.layer(map_request(check_host)), rules))
 }
 
+/// Accepts connections, and serves each one until it ends, times out or is evicted.
 async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, routes: Router, rules: ListenerLimits) {
     let mut open: VecDeque<Weak<Connection>> = VecDeque::new();
     loop {

@@ -24,6 +24,7 @@ enum QueueKey {
     /// A source address and the client that it names in `X-Forwarded-For`. This queue feeds into that of the
     /// source address.
     Behind(IpAddr, Option<IpAddr>),
+    /// All other attempts from a source address.
     Machine(IpAddr),
 }
 
@@ -48,6 +49,7 @@ impl PasswordQueues {
         places
     }
 
+    /// Returns the queue for a key, and removes the queues that are no longer in use.
     fn get(&self, line: QueueKey) -> Arc<Semaphore> {
         let mut lines = self.0.lock();
         lines.retain(|_, line| Arc::strong_count(line) > 1);

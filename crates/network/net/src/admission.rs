@@ -150,6 +150,7 @@ impl Admission {
         }
     }
 
+    /// Reserves a slot, unless the limit of the process, of all listeners or of this listener is reached.
     fn take_slot(self: &Arc<Self>, listener: &Arc<str>) -> Option<ConnectionSlot> {
         let mut counts = self.counts.lock();
         let exempt = counts.limits.exempt.as_ref() == Some(listener);

@@ -158,6 +158,7 @@ impl<'a> ActiveConnection<'a> {
         }
     }
 
+    /// Reads, serves and responds until the connection is idle again, or returns the reason to close it.
     async fn run(
         mut self,
         session: &mut dyn AnySession,
@@ -193,6 +194,8 @@ impl<'a> ActiveConnection<'a> {
         session.frame_max_bytes().map_or(all, |own| own.min(all))
     }
 
+    /// Reads the available bytes into frames of at most `max` bytes. Without pending responses, small frames
+    /// may be read outside the memory budget.
     async fn read(&mut self, max: usize) -> Result<(), CloseReason> {
         let Self { shared, transport, .. } = *self;
         loop {

@@ -270,6 +270,7 @@ impl PartialFrame {
         Self { buf, filled: data.len(), len, permit }
     }
 
+    /// Replaces a full buffer by a larger one, waiting for memory if necessary.
     async fn make_room(&mut self, transport: &Transport, memory: &RequestMemory, is_fast: bool) {
         if self.filled < self.buf.capacity() {
             return;

@@ -248,6 +248,7 @@ fn reset_at_close(stream: &TcpStream) {
     let _ = sockopt::set_socket_linger(stream, Some(Duration::ZERO));
 }
 
+/// Spawns the task that performs the TLS handshake, if any, and serves the connection.
 fn start(
     stream: TcpStream,
     peer: SocketAddr,

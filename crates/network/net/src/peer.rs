@@ -345,6 +345,9 @@ impl Peer {
         }
     }
 
+    /// Records a response that may have come from the wrong node, and resolves the host name again. If such
+    /// responses persist, the next connection tries another address first. Does nothing unless this process
+    /// is a node.
     fn doubt(&self, link: &PeerConnection) {
         let Inner { target, options, .. } = &*self.0;
         if options.network.cluster_id.is_none() {

@@ -101,7 +101,8 @@ impl ResponseMemory {
         }
     }
 
-    /// Completes when a response that is ready now has exceeded its time limit and its budget is exhausted.
+    /// Completes once `unsent_max` has passed since this call and the budget for `kind` is exhausted. The
+    /// caller must then close the connection.
     pub(crate) async fn overdue(&self, kind: ResponseKind) -> CloseReason {
         sleep(kind.unsent_max()).await;
         while !self.is_full(kind) {

@@ -2,7 +2,7 @@
 //!
 //! An expensive call would delay every other connection on its Tokio worker, so it runs with
 //! `block_in_place`. To limit the number of threads and the memory that such calls use, each must first
-//! acquire a permit, called a turn, from the semaphore for its kind of work.
+//! acquire a permit from the semaphore for its kind of work.
 
 use std::{sync::Arc, task::Poll, time::Duration};
 
@@ -62,6 +62,7 @@ impl CallPermits {
         let permits = |count: usize| Arc::new(Semaphore::new(count.max(BLOCKING_MAX)));
         Self {
             handshakes: permits(workers),
+            // 0 selects the minimum, `BLOCKING_MAX`.
             authentications: permits(0),
             large: permits(workers),
             cluster: permits(workers),
@@ -85,7 +86,7 @@ impl ListenerState {
     }
 
     /// Calls the service. Unless the work is quick, the worker's other tasks are first handed to another
-    /// thread.
+    /// thread. For large and long requests, the same applies to each poll of the response's future.
     pub(crate) fn call(&self, session: &mut dyn AnySession, frame: Bytes, work: WorkClass) -> CallOutcome {
         let outcome = block_in_place_if(!work.is_quick(), || session.call(frame));
         match work {

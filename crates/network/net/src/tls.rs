@@ -71,7 +71,8 @@ struct ActiveTlsSettings {
     client: Arc<ClientConfig>,
 }
 
-/// All settings except the revocation lists, and the files that they were read from.
+/// The key store, the trust store and all other settings except the revocation lists, with the files that
+/// they were read from.
 #[derive(Debug)]
 struct Stores {
     files: Vec<FileState>,

@@ -167,6 +167,8 @@ impl Transport {
         Ok(())
     }
 
+    /// Writes the parts in order: long file ranges with `sendfile`, and everything between them with vectored
+    /// writes.
     async fn write_parts(&self, parts: &mut [FramePart], limits: WriteLimits<'_>) -> io::Result<()> {
         let mut at = 0;
         let mut slice = TimeSlice::begin();
@@ -179,6 +181,7 @@ impl Transport {
             } else {
                 let end = at + read_short_ranges(&mut parts[at..])?;
                 self.write_bytes(&mut parts[at..end], limits, &mut slice).await?;
+                // Free the sent buffers now, rather than when the whole frame has been sent.
                 parts[at..end].fill(FramePart::Bytes(Bytes::new()));
                 at = end;
             }
@@ -217,6 +220,8 @@ impl Transport {
         }
     }
 
+    /// Sends a file range with `sendfile`. Until the range is found in the page cache, each call may wait for
+    /// the disk, so it runs with `block_in_place`.
     async fn write_file(
         &self,
         file: &Arc<File>,

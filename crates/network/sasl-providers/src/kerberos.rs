@@ -41,6 +41,8 @@ pub(crate) fn connect(login: &KerberosLogin, host: &str) -> Result<Box<dyn Secur
     Ok(Box::new(Context::new(credential, Some(service))))
 }
 
+/// Acquires the credential of a client if `connects` is true, and otherwise that of a server. `store` gives
+/// the locations of the keytab and the ticket cache.
 fn credential(
     identity: &KerberosIdentity,
     connects: bool,

@@ -28,6 +28,7 @@ pub(crate) struct Instances {
     random: Box<dyn FnMut() -> u64 + Send>,
 }
 
+/// The state of one client, which is identified by its client instance id.
 struct Instance {
     wanted: ClientSubscription,
     /// Version of the subscriptions that `wanted` was computed from.
@@ -159,6 +160,7 @@ impl Instance {
         last.is_none_or(|last| now.since(last) >= i64::from(self.wanted.interval_ms))
     }
 
+    /// Validates a push, and records its time if it is on schedule. A terminating push is never throttled.
     fn check(&mut self, push: &Push<'_>, max_bytes: usize, now: Millis) -> Result<(), ErrorCode> {
         if self.terminating {
             return Err(ErrorCode::INVALID_REQUEST);

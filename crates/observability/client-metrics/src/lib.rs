@@ -121,6 +121,7 @@ impl Telemetry {
         kept
     }
 
+    /// Decompresses and decodes the metrics of a push, and stores them.
     fn keep(
         &self,
         instance: Uuid,

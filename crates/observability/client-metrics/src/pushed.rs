@@ -120,6 +120,8 @@ impl Metric {
 }
 
 impl ClientMetrics {
+    /// Merges a push into the client's metrics, and removes the samples that the last [`MISSED`] pushes
+    /// lacked.
     fn update(&mut self, id: Uuid, client: &Client<'_>, data: MetricsData) {
         self.pushes += 1;
         let labels = Labels::default()

@@ -61,6 +61,7 @@ impl BrokerState {
     }
 }
 
+/// Returns the findings on the quorum, brokers, disks and network, and on what the user may not see of them.
 pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let mut found = of_quorum(&snapshot.controllers);
     let mut ids: Vec<_> = snapshot.brokers.iter().map(|broker| broker.id).collect();
@@ -89,6 +90,7 @@ pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     found
 }
 
+/// Returns the finding that the user may not see `parts`, for lack of the permission Describe on `resource`.
 pub(crate) fn hidden(parts: &str, resource: &str) -> Finding {
     Finding::new(Unknown, "no permission", format!("You may not see {parts}, so their state is unknown."))
         .remedy(&format!("That needs the permission Describe on {resource}."))
@@ -138,6 +140,8 @@ fn of_quorum(controllers: &QuorumState) -> Vec<Finding> {
     }
 }
 
+/// Returns a finding unless the broker is running normally. The remedy depends on whether it still has
+/// replicas, and whether other brokers could take them.
 fn of_broker(snapshot: &ClusterSnapshot, id: NodeId) -> Option<Finding> {
     let state = BrokerState::of(snapshot, id);
     let found =

@@ -1,5 +1,5 @@
 //! Diagnoses groups of all types. It determines for each partition why the group is not keeping up, and then
-//! reports one finding per cause.
+//! reports one finding per cause. In messages for the operator, a share group is called a queue.
 
 mod cause;
 mod messages;
@@ -95,7 +95,8 @@ impl<'a> GroupIndex<'a> {
         self.listed.values().copied()
     }
 
-    /// Returns the positions of a group.
+    /// Joins the group's offset in each partition with the state of the log there, and with the state of the
+    /// share partition if it is a share group.
     #[must_use]
     pub fn positions(&self, group: &'a GroupLag) -> Vec<Position<'a>> {
         let mut positions = Vec::new();
@@ -201,6 +202,8 @@ impl<'a> GroupIndex<'a> {
         self.listed().filter(|group| group.is_queue()).filter_map(unproven).collect()
     }
 
+    /// Returns a finding if a share group has dead letters that were neither resent nor discarded, or if
+    /// their number is unknown.
     fn dead_letters(&self, group: &GroupLag, positions: &[Position<'_>]) -> Option<Finding> {
         if positions.iter().any(|it| it.queue.is_some_and(|queue| queue.hides_dead_letters)) {
             return Some(cluster::hidden("the queue's dead letters", "their topic"));

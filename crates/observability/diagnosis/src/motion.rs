@@ -24,6 +24,7 @@ pub struct OffsetTracker(HashMap<u64, TrackedOffset>);
 /// The last observed value of an offset. All times are in seconds.
 struct TrackedOffset {
     offset: i64,
+    /// The time of the last observed change.
     moved: Option<u32>,
     /// The time since which the offset has been unchanged and behind the end of the log.
     waits_since: u32,

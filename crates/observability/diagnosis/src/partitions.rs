@@ -52,6 +52,8 @@ impl Placement<'_> {
     }
 }
 
+/// Returns the findings on partitions that are offline, under-replicated or being reassigned, and on a
+/// replication throttle that the balancer has left behind.
 pub(crate) fn findings(snapshot: &ClusterSnapshot) -> Vec<Finding> {
     let Some(layout) = &snapshot.layout else {
         let unknown = Finding::new(Unknown, "partitions unknown", "No broker describes the partitions.");

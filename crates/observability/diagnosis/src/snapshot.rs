@@ -20,7 +20,8 @@ pub struct ClusterSnapshot {
     pub controllers: QuorumState,
     /// The network views of the nodes that have reported one.
     pub network: Vec<NodeView>,
-    /// The leaders' responses to probes, by topic and then by partition and offset.
+    /// The state of each log at the offsets of groups, as reported by its leader, by topic and then by
+    /// partition and offset.
     pub logs: HashMap<String, HashMap<(i32, i64), ProbeResult>>,
     /// Share partitions that no leader has loaded. They have only their stored start and lag.
     pub stored_queues: Vec<SharePartitionReport>,

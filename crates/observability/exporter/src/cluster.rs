@@ -118,6 +118,7 @@ impl QuorumRates {
     pub(crate) fn update(&mut self, quorum: &Status) {
         let before = self.end.replace(quorum.high_watermark).unwrap_or(quorum.high_watermark);
         let new = u64::try_from(quorum.high_watermark - before).unwrap_or(0);
+        // The active controller has appended the new records, and the others have fetched them.
         self.records[usize::from(!quorum.is_active)].0 += new;
         for (count, rates) in &mut self.records {
             rates.update(*count);

@@ -68,6 +68,7 @@ pub(crate) struct Groups {
     /// True if each coordinator has answered.
     pub(crate) is_complete: bool,
     ends: PartitionOffsets,
+    /// The log start offsets. Unlike `ends`, they never come from a cache.
     starts: PartitionOffsets,
     /// The committed offsets after which only transaction markers and aborted records follow.
     finished: CommittedOffsets,
@@ -265,7 +266,8 @@ impl Groups {
         groups.collect()
     }
 
-    /// Finds the groups that only seem to be behind, because markers follow their last record.
+    /// Finds the groups that only seem to be behind, because nothing but transaction markers and aborted
+    /// records follows their committed offset.
     pub(crate) async fn skip_markers(&mut self, broker: &Broker) {
         let topics = self.groups.iter().flat_map(|group| &group.topics);
         let near_end = topics.flat_map(|topic| {

@@ -38,6 +38,7 @@ pub(crate) struct History {
 #[derive(Clone, Copy, Default)]
 struct CounterSnapshot {
     at: Duration,
+    /// Incoming and outgoing bytes of all topics.
     bytes: [u64; 2],
     /// Answered requests of Produce and Fetch.
     requests: [u64; 2],
@@ -98,6 +99,7 @@ impl Exporter {
         }
     }
 
+    /// Takes a sample every [`SAMPLE_SECONDS`], for as long as the process runs.
     async fn keep_history(self: Arc<Self>) {
         let Some(broker) = self.broker.get() else { return };
         let interval = i64::from(SAMPLE_SECONDS) * 1000;
@@ -128,6 +130,8 @@ impl Exporter {
         }
     }
 
+    /// Computes the throughput between two snapshots, and the 99th percentile of Produce and Fetch latency.
+    /// For Fetch, only the time in the handler counts, not the wait for records.
     fn sample(&self, time: u32, before: &CounterSnapshot, now: &CounterSnapshot) -> LoadSample {
         let seconds = now.at.saturating_sub(before.at).as_secs_f32().max(0.001);
         let [bytes_in, bytes_out] =
@@ -142,6 +146,8 @@ impl Exporter {
         LoadSample { time, bytes_in, bytes_out, produce_ms, fetch_ms, ..LoadSample::default() }
     }
 
+    /// Tracks the committed offsets of groups and the start offsets of share partitions, so that the
+    /// diagnosis can tell whether they move.
     fn record_offsets(&self, groups: &Groups, report: &Report) {
         let now = self.node.clock.monotonic();
         let motions = &mut self.history.lock().motions;

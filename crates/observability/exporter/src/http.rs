@@ -68,6 +68,7 @@ async fn scrape(exporter: &Exporter, page: impl Future<Output = mpsc::Receiver<S
     };
     let mut parts = page.await;
     let body = stream::poll_fn(move |context| {
+        // The body owns the permit, so that it is released only when the response ends.
         let _held = &place;
         parts.poll_recv(context).map(|part| part.map(Ok::<_, Infallible>))
     });

@@ -17,7 +17,8 @@ const SHOWN_PARTITIONS: usize = 5;
 type NamedPartition<'a> = (&'a str, i32, &'a Partition);
 
 impl Exporter {
-    /// Returns one sentence for each thing that `/health/in-sync` waits for.
+    /// Returns one sentence for each thing that `/health/in-sync` waits for. Once the node has been in sync,
+    /// only its readiness is checked.
     pub(crate) async fn in_sync_waits(self: Arc<Self>) -> Vec<String> {
         if let Some(reason) = self.why_unready() {
             return vec![reason.to_owned()];

@@ -14,6 +14,7 @@ use crate::{Detail, liveness::BrokerLiveness};
 struct ReplicaSnapshot {
     labels: Labels,
     node: NodeId,
+    /// The partition as the metadata describes it.
     assigned: Arc<Partition>,
     /// Number of in-sync replicas on running brokers.
     in_sync: usize,
@@ -129,6 +130,7 @@ impl ReplicaSnapshot {
     }
 }
 
+/// Writes the broker-wide metrics of replicas, and the per-topic and per-partition ones that `detail` allows.
 pub(crate) fn write(
     text: &mut MetricsWriter,
     replicas: &ReplicaManager,

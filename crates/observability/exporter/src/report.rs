@@ -20,7 +20,8 @@ use crate::{
 
 impl Exporter {
     /// Returns the sections of the report that the bit mask `parts` selects. `name` restricts it to one topic
-    /// or group. The decisions in it are those that this node has recorded.
+    /// or group. Each of the `probes` asks for the state of a log at a group's offset. The report's decisions
+    /// are those that this node has recorded.
     pub fn report(
         self: Arc<Self>,
         parts: i32,
@@ -117,6 +118,8 @@ impl Exporter {
         }
     }
 
+    /// Returns the size and traffic of each topic on this broker. If `name` selects one topic, the sizes of
+    /// the partitions that this broker leads are included.
     fn topics(&self, broker: &Broker, name: Option<&str>) -> Vec<TopicUsage> {
         let (hosted, _) = broker.replicas.traffic();
         let tiered = broker.tiering.as_ref().map(|tiering| tiering.progress()).unwrap_or_default();

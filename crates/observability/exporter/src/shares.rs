@@ -156,6 +156,7 @@ pub(crate) fn write_queues(
     }
 }
 
+/// Writes one sample per group and topic for each metric, aggregated over the share partitions in `queues`.
 fn write_topics(text: &mut MetricsWriter, queues: &[QueueStatus]) {
     let all = || queues.chunk_by(|one, other| one.key.group == other.key.group && one.topic == other.topic);
     let name = "ottla_share_stalled_partitions";
@@ -195,7 +196,7 @@ fn write_topics(text: &mut MetricsWriter, queues: &[QueueStatus]) {
 }
 
 /// True if no consumer holds records or can acquire any. Reaching a limit is not sufficient, because a busy
-/// queue with few keys also reaches the limits.
+/// share partition with few keys also reaches the limits.
 fn is_stalled(queue: &QueueStatus) -> bool {
     let DeliveryDiagnostics { limit, held, .. } = queue.backlog.progress.obstacles;
     queue.load_error.is_some()

@@ -21,13 +21,13 @@ use parking_lot::Mutex;
 /// Timeout for the responses of other brokers. When it expires, the metrics page is written without them.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// High watermarks by partition.
+/// High watermarks or log start offsets, by partition.
 pub(crate) type PartitionOffsets = HashMap<TopicPartition, Offset>;
 
 /// Committed offsets with their partitions.
 pub(crate) type CommittedOffsets = HashSet<(TopicPartition, Offset)>;
 
-/// Connections to other brokers.
+/// Queries other brokers for the offsets of the partitions that they lead, and checks whether they respond.
 pub struct LeaderOffsetClient {
     client: Client,
     /// The high watermarks from the last scrape, which are used if a leader does not respond.

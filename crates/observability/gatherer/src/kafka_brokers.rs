@@ -52,6 +52,7 @@ fn disk(dir: &Dir) -> LogDirReport {
     }
 }
 
+/// Finds the abnormal partitions of a topic, as an Ottla broker would for its report.
 fn state(cluster: &Cluster, brokers: &[Broker], topic: &Topic) -> TopicState {
     let has_racks = brokers.windows(2).any(|pair| pair[0].rack != pair[1].rack);
     let mut state = TopicState { name: topic.name.to_string(), ..TopicState::default() };

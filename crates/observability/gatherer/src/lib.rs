@@ -63,6 +63,7 @@ pub fn gather<'a>(
         if parts & section::POSITIONS != 0 {
             queues::add_stored(client, &mut snapshot, name.is_some()).await;
             logs::add(client, &mut snapshot).await;
+            // After an offset reset, the stored start offsets replace the leaders' and need new probes.
             if name.is_some() && queues::drop_outdated(&mut snapshot) {
                 logs::add(client, &mut snapshot).await;
             }
@@ -89,6 +90,7 @@ pub async fn controllers(client: &Client) -> QuorumState {
     watched.ok().and_then(Result::ok).map_or(QuorumState::Silent, QuorumState::Known)
 }
 
+/// Requests a report from each unfenced broker, and omits the brokers that do not respond.
 async fn reports(
     client: &Client,
     nodes: &[Node],

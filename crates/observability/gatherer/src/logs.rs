@@ -1,5 +1,5 @@
-//! Asks partition leaders for the next record at each group's offset. Groups at the same offset share one
-//! probe.
+//! Asks partition leaders for the next record at each group's offset. Such a query is called a probe, and
+//! groups at the same offset share one.
 
 use std::{
     cell::RefCell,
@@ -19,6 +19,7 @@ use crate::STEP_TIMEOUT;
 type Probe<'a> = (&'a str, i32, i64);
 type Logs = HashMap<String, HashMap<(i32, i64), ProbeResult>>;
 
+/// Fills `snapshot.logs` by probing all leaders concurrently.
 pub(crate) async fn add(client: &Client, snapshot: &mut ClusterSnapshot) {
     let groups = GroupIndex::of(snapshot);
     let logs = RefCell::new(tables_for(&groups));
@@ -56,6 +57,7 @@ fn next_batch<'a>(probes: impl Iterator<Item = Probe<'a>>, logs: &Logs) -> Vec<P
     probes.filter(|probe| !has_answer(probe) && seen.insert(*probe)).take(MAX_PROBES).collect()
 }
 
+/// Sends a leader its probes in batches, and stops at the first batch that gets no response.
 async fn ask(client: &Client, leader: NodeId, groups: &GroupIndex<'_>, logs: &RefCell<Logs>) {
     let mut probes = probes(groups, leader);
     loop {

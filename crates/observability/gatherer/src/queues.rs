@@ -13,8 +13,8 @@ use tokio::time::timeout;
 
 use crate::STEP_TIMEOUT;
 
-/// Maximum bytes read for one queue from a dead letter topic that several queues share. If there are more,
-/// the queue's count remains an upper bound.
+/// Maximum bytes read for one share group from a dead letter topic that several groups use. If there are
+/// more, the group's count remains an upper bound.
 const READ_BYTES: usize = 1 << 20;
 
 /// Adds the stored progress of share partitions that their leaders have not loaded.
@@ -69,8 +69,8 @@ pub(crate) fn drop_outdated(snapshot: &mut ClusterSnapshot) -> bool {
     snapshot.reports.values_mut().flat_map(|report| report.queues.extract_if(.., is_outdated)).count() > 0
 }
 
-/// Counts the dead letters of each queue. A request per group is only needed if the dead letter topic has
-/// records.
+/// Counts the dead letters of each share group. A request per group is only needed if the dead letter topic
+/// has records.
 pub(crate) async fn count_dead_letters(client: &Client, snapshot: &mut ClusterSnapshot) {
     let queues = snapshot.reports.values().flat_map(|report| &report.queues);
     let topics: HashMap<_, _> =
@@ -94,9 +94,10 @@ pub(crate) async fn count_dead_letters(client: &Client, snapshot: &mut ClusterSn
     _ = timeout(STEP_TIMEOUT, Box::pin(asked)).await;
 }
 
-/// Sets the count of a queue to 0 if all dead letters in its topic belong to other queues.
+/// Sets the count of a share group to 0 if all dead letters in its topic belong to other groups.
 pub(crate) async fn exclude_other_groups_dead_letters(client: &Client, snapshot: &mut ClusterSnapshot) {
     let unsure = GroupIndex::of(snapshot).with_unattributed_dead_letters();
+    // `should_stop` is always false, because the timeout below ends the read.
     let access = ReadContext { client, fetcher: client, record_limit: READ_BYTES, should_stop: &|| false };
     let asked = async {
         for (group, topic) in unsure {

@@ -109,6 +109,7 @@ pub fn malformed_record(
     grow_malformed(shapes::record(name)?, version, fill, random)
 }
 
+/// Generates the malformed body and its canonical form from the same random numbers.
 fn grow_malformed<L: Copy>(
     message: &MessageShape<L>,
     version: i16,
@@ -166,7 +167,8 @@ impl Sample<'_> {
         self.out.push(value as u8);
     }
 
-    /// Writes a length or count. `None` is null.
+    /// Writes a length or count. `None` is null. In versions that are not flexible, the length has four bytes
+    /// if `wide` is true, and two otherwise.
     fn length(&mut self, len: Option<u32>, wide: bool) {
         let strange = self.form == Form::Malformed;
         match (self.flexible, wide) {
@@ -238,6 +240,8 @@ impl Sample<'_> {
         }
     }
 
+    /// Writes a bytes field if `wide` is true, and otherwise a string. A malformed string begins with a byte
+    /// that is invalid in UTF-8.
     fn content(&mut self, null: bool, wide: bool, fill: Fill) {
         if null {
             return self.length(None, wide);
@@ -256,6 +260,7 @@ impl Sample<'_> {
         }
     }
 
+    /// Writes a tag section with the known tags that `fill` selects, and an unknown one for [`Fill::All`].
     fn tags<L: Copy>(&mut self, shape: &Shape<L>, fill: Fill) {
         let mut known: Vec<&Field<L>> =
             shape.0.iter().filter(|field| field.is_tagged(self.version)).collect();

@@ -277,6 +277,7 @@ impl RecordFields<'_> {
         let count = headers.len() as i64;
         let size = self.size(count, headers.clone());
         varint::write(out, size as i64);
+        // The record's attributes, which are unused.
         out.push(0);
         varint::write(out, self.timestamp_delta);
         varint::write(out, i64::from(self.offset_delta));

@@ -111,6 +111,7 @@ impl BatchFilter {
             if self.kept[index.unsigned_abs() as usize / 64] >> (index % 64) & 1 == 0 {
                 return Ok(());
             }
+            // The timestamp delta follows one byte of attributes.
             let mut at = 1;
             let delta =
                 varint::read_i64(body, &mut at).map_err(|error| BatchError::Record { index, error })?;

@@ -48,6 +48,7 @@ pub(crate) fn large_record(cursor: &mut Cursor<'_>) -> Result<RecordSummary, Bat
     Ok(shape)
 }
 
+/// Reads the fields of one record from a stream, without passing the end of the record.
 struct Reader<'r, 'a> {
     stream: &'r mut Stream<'a>,
     /// Unread bytes of the record.
@@ -57,6 +58,7 @@ struct Reader<'r, 'a> {
 
 impl Reader<'_, '_> {
     fn body(&mut self, size: usize) -> Result<RecordSummary, BatchError> {
+        // The fields are attributes, timestamp delta, offset delta, key, value and headers.
         self.skip(1)?;
         let timestamp_delta = self.number(varint::read_i64)?;
         let offset_delta = self.number(varint::read_i32)?;

@@ -20,6 +20,7 @@ pub(crate) enum Source<'a> {
     Stream(Box<Stream<'a>>),
 }
 
+/// A compressed payload that is being read. `window` holds the decompressed bytes that are not consumed yet.
 #[derive(Debug)]
 pub(crate) struct Stream<'a> {
     decoder: Decoder<'a>,
@@ -151,6 +152,8 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Decompresses chunks until the window holds the whole next record, or its length is known to exceed
+    /// `hold`.
     fn locate_in_stream(&mut self, hold: usize) -> Result<Option<(usize, usize)>, BatchError> {
         loop {
             let Source::Stream(stream) = &mut self.source else {

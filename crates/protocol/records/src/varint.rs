@@ -56,6 +56,7 @@ fn read_long(bytes: &[u8], at: &mut usize, max: usize) -> Result<i64, RecordErro
     read_raw(bytes, at, max).map(zigzag)
 }
 
+/// Reads a number of at most `max` bytes, without undoing the zigzag encoding.
 fn read_raw(bytes: &[u8], at: &mut usize, max: usize) -> Result<u64, RecordError> {
     let mut value = 0u64;
     for i in 0..max {

@@ -7,9 +7,12 @@
 //! - whether the broker fences itself by closing client connections, so that its clients go elsewhere;
 //! - which leaders its heartbeats report as unreachable.
 //!
+//! A *probe* is a request that checks whether another broker responds. No probes are sent as long as fetches
+//! and heartbeats get responses. In a *handover*, the controller moves the leadership of partitions away from
+//! a broker that its followers cannot reach.
+//!
 //! The session expires in real time, because the controller does not wait for a paused broker. In contrast,
-//! the time for which another broker has been silent counts only while this process runs. No probes are sent
-//! as long as fetches and heartbeats get responses.
+//! the time for which another broker has been silent counts only while this process runs.
 
 mod fields;
 #[cfg(test)]
@@ -187,6 +190,7 @@ impl Connectivity {
         self.unconfirmed_ms >= self.settings.session_ms / 2
     }
 
+    /// True if the session has not been confirmed for a whole session timeout, not counting process pauses.
     fn has_lapsed(&self) -> bool {
         self.unconfirmed_ms >= self.settings.session_ms
     }
@@ -220,6 +224,7 @@ impl Connectivity {
         due
     }
 
+    /// Advances the session's age and the silence of the other brokers. Returns the brokers to probe.
     fn tick(&mut self, now: Millis, offset: Offset, others: &[OtherBroker]) -> Vec<NodeId> {
         let passed = now.since(std::mem::replace(&mut self.last_tick, now)).clamp(0, self.settings.tick_ms);
         self.age_session(now, offset, passed);
@@ -233,6 +238,8 @@ impl Connectivity {
         self.watched.values().filter(is_due).map(|one| one.broker.id).collect()
     }
 
+    /// Adds `passed` ms to the session's age, and updates the evidence for self-fencing. A renewal counts
+    /// only once the image at `offset` has the changes that this broker has missed.
     fn age_session(&mut self, now: Millis, offset: Offset, passed: i64) {
         let had_lapsed = self.has_lapsed();
         self.unconfirmed_ms += passed;

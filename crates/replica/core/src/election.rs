@@ -29,8 +29,8 @@ pub struct LogReport {
     pub end: Offset,
     /// The last epochs that have records, each with its first offset. At most [`Self::MAX_EPOCHS`].
     pub epochs: Vec<(LeaderEpoch, Offset)>,
-    /// What an incomplete replica has lost. A salvaged log is reported as closed, because its gap means that
-    /// it is not a prefix of the partition.
+    /// What an incomplete replica has lost. A [`LogLoss::Salvaged`] is reported as [`LogLoss::Closed`],
+    /// because a salvaged log lacks records before its end, and is therefore not a prefix of the partition.
     pub loss: Option<LogLoss>,
 }
 

@@ -202,6 +202,7 @@ impl FetcherCore {
     /// Follows a partition from `position` on. Replaces its earlier state.
     pub fn assign(&mut self, key: TopicPartitionId, leader_epoch: LeaderEpoch, position: LogPosition) {
         self.remove(&key);
+        // `Failed` is in none of the per-stage indexes, so `enter` has nothing to remove.
         let stage = Stage::Failed;
         self.partitions.insert(key, FetchedPartition { leader_epoch, position, stage, failures: 0, lag: -1 });
         self.enter(key, Stage::Ready);
@@ -234,6 +235,8 @@ impl FetcherCore {
         self.failures = 0;
     }
 
+    /// Moves a partition to `stage`, and updates the per-stage indexes and the fetch session. Entering
+    /// [`Stage::Failed`] removes the partition from all indexes.
     fn enter(&mut self, key: TopicPartitionId, stage: Stage) {
         let Some(partition) = self.partitions.get_mut(&key) else { return };
         match partition.stage {
@@ -340,6 +343,7 @@ impl FetcherCore {
         Step::Fetch(self.request())
     }
 
+    /// Builds the next Fetch request from the ready partitions.
     fn request(&mut self) -> SessionRequest {
         let all = self.partitions.iter().filter_map(|(key, partition)| Some((*key, partition.fetch()?)));
         let partitions = &self.partitions;
@@ -445,6 +449,7 @@ impl FetcherCore {
     pub fn check(&mut self, key: &TopicPartitionId, error: ErrorCode, now: Millis) -> ResponseAction {
         let Some(partition) = self.partitions.get(key) else { return ResponseAction::Ignore };
         let sent = self.session.remembered(key).copied();
+        // The data is outdated if the partition's position, epoch or stage has changed since the request.
         let Some(sent) = sent.filter(|sent| partition.fetch() == Some(*sent)) else {
             self.session.request_offsets_again(*key);
             return ResponseAction::Ignore;
@@ -459,7 +464,8 @@ impl FetcherCore {
         ResponseAction::Ignore
     }
 
-    /// Pauses a partition after an error.
+    /// Pauses a partition after an error. If `out_of_range` is true, the leader's offset range is requested
+    /// after the pause, instead of fetching again.
     pub fn pause(&mut self, key: &TopicPartitionId, out_of_range: bool, now: Millis) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         partition.failures = partition.failures.saturating_add(1);

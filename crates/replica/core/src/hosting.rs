@@ -43,7 +43,7 @@ impl RemovalReason {
     }
 
     /// True if the log is deleted. Without evidence of a deletion or reassignment, it is kept as a stray
-    /// directory.
+    /// directory: renamed to end in `-stray`, and left to the operator.
     pub fn deletes_log(self) -> bool {
         self != Self::Absent
     }

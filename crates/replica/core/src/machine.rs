@@ -8,6 +8,9 @@
 //! - `remote`: a log whose older records are in remote storage.
 //! - `pending_leader`: a pending leader, which compares its log with remote storage before it serves clients.
 //! - `mirrored`, `cutover`: a mirrored partition, and its cutover.
+//!
+//! A log has a *gap* ([`Partition::gap`]) if it was salvaged, that is, opened although it lacks records
+//! before its end.
 
 use ottla_types::{
     LeaderEpoch, Millis, NO_LEADER, NO_PRODUCER_ID, NodeId, Offset, ProducerEpoch, ProducerId,
@@ -63,6 +66,7 @@ pub struct Partition {
     awaits_store: bool,
     /// A follower's records before this offset [match those of its leader](Self::matches_leader).
     matched_end: Offset,
+    /// The records that this replica has lost and not fetched again yet.
     loss: Option<Box<LogLoss>>,
 }
 
@@ -131,6 +135,8 @@ impl Partition {
         }
         let placed = BatchInfo { base_offset: self.log_end, ..*batch };
         let verdict = self.producers.get().check(&placed, origin).or_else(|refusal| {
+            // A refused batch may be the retry of one from an earlier leader epoch. After a truncation,
+            // however, the log may no longer contain that batch.
             if leader.has_truncated {
                 return Err(refusal);
             }
@@ -196,6 +202,7 @@ impl Partition {
         out: &mut Effects,
     ) {
         assert!(batch.base_offset >= self.log_end, "a batch must not begin before the log end");
+        // Before a producer's first append in this epoch, save its batches for duplicate detection.
         if origin.is_client()
             && self.epoch_if_no_appends(batch.producer_id).is_some()
             && let Some(known) = self.producers.get().get(batch.producer_id)
@@ -232,6 +239,7 @@ impl Partition {
     ) {
         assert!(matches!(self.state, State::Follower { .. }), "only followers append batches of a leader");
         self.epochs.assign(epoch, batch.base_offset);
+        // Only a leader uses the monotonic time, to advance its high watermark.
         self.appended((Millis(0), wall), batch, Origin::Replication, end, out);
     }
 
@@ -314,6 +322,7 @@ impl Partition {
         self.rules.min_insync_replicas.min(leader.remotes.iter().filter(|it| !it.is_newcomer).count() + 1)
     }
 
+    /// Becomes the leader, or updates the leader's state if the epoch is the same. Ignores an older epoch.
     fn lead(&mut self, now: Millis, term: LeaderTerm, out: &mut Effects) {
         let recovering = term.recovering;
         self.rules = term.rules;
@@ -346,6 +355,7 @@ impl Partition {
             // A mirrored partition must be a prefix of its source, from which the records after the gap are
             // fetched again.
             Some(gap) if self.must_be_prefix() => self.truncate_diverged(gap, out),
+            // Followers may still have the lost records, and need a new epoch to notice the divergence.
             Some(gap) if !self.remotes().is_empty() => out.rewrite_epoch_from = Some(gap),
             _ => self.mark_caught_up(out),
         }
@@ -384,6 +394,7 @@ impl Partition {
         }
     }
 
+    /// Records a follower's fetch, which may add the follower to the ISR and advance the high watermark.
     fn follower_fetched(&mut self, now: Millis, fetch: &FollowerFetch, out: &mut Effects) {
         let may_join = !self.cannot_compare(fetch);
         let State::Leader(leader) = &mut self.state else { return };
@@ -396,6 +407,7 @@ impl Partition {
         }
     }
 
+    /// Adopts the leader's high watermark and log start, as far as this follower's log reaches.
     fn leader_progress(&mut self, high_watermark: Offset, log_start: Offset, out: &mut Effects) {
         if self.leader().is_some() || self.must_resync() {
             return;
@@ -414,6 +426,7 @@ impl Partition {
         }
     }
 
+    /// Records that all records were removed, and that the empty log now starts at `at`.
     fn on_log_reset(&mut self, at: Offset, out: &mut Effects) {
         if let (Some(_), State::Leader(leader)) = (self.gap(), &mut self.state) {
             leader.has_truncated = true;
@@ -431,6 +444,7 @@ impl Partition {
         out.view_changed = true;
     }
 
+    /// Records that the log was truncated to `end`. `producers` is the producer state of the remaining log.
     fn truncated(&mut self, end: Offset, producers: ProducerTable, out: &mut Effects) {
         if let State::Leader(leader) = &mut self.state {
             leader.has_truncated |= end < self.log_end;

@@ -30,6 +30,7 @@ impl Partition {
     /// Takes the log changes out of `effects`, and applies them to `log`. The partition's state is updated
     /// only for the changes that succeed.
     pub fn perform(&mut self, log: &mut impl ReplicaLog, effects: &mut Effects) {
+        // None of the events below depends on the time, so they are given `Millis(0)`.
         let is_replaced = effects.truncate_fully_at.is_some() || effects.start_from.is_some();
         // A pending leader does not need to keep its old segments, because its comparison has shown that
         // remote storage has all their records.

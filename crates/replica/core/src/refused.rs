@@ -100,6 +100,8 @@ impl RecentRefusals {
             ErrorCode::UNKNOWN_PRODUCER_ID => is_at_or_after(first_sequence, before.next),
             _ => before.next == first_sequence,
         };
+        // A retriable error is only remembered. A gap right after a refused batch gets that batch's error,
+        // and any other gap is excused once per leader epoch.
         let (answer, excused) = match before {
             _ if !gap => (code, before.and_then(|before| before.excused)),
             Some(before) if follows(&before) => (before.code, before.excused),

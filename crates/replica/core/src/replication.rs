@@ -59,6 +59,8 @@ impl RemoteReplica {
         Self { last_caught_up: since, last_fetch: since, leader_end_at_last_fetch: leader_end, ..self }
     }
 
+    /// Records a fetch. As in Kafka, a follower that has reached the leader's log end as of its previous
+    /// fetch counts as caught up at the time of that fetch.
     fn fetched(&mut self, now: Millis, fetch: &FollowerFetch, leader_end: Offset) {
         if fetch.offset >= leader_end {
             self.last_caught_up = self.last_caught_up.max(now);
@@ -211,12 +213,14 @@ impl Leader {
         self.brokers = brokers;
     }
 
+    /// See [`Partition::needs_local_sync`](crate::Partition::needs_local_sync).
     pub(crate) fn is_alone(&self) -> bool {
         self.isr.len() <= 1
             || self.awaited_sync.is_some()
             || self.pending.as_ref().is_some_and(|asked| asked.isr.len() <= 1)
     }
 
+    /// True if the broker is in the ISR, or in the ISR of the pending proposal.
     fn is_counted(&self, broker: NodeId) -> bool {
         self.isr.contains(&broker) || self.pending.as_ref().is_some_and(|asked| asked.isr.contains(&broker))
     }
@@ -304,7 +308,8 @@ impl Leader {
         (self.awaited_sync.is_some() && self.pending.is_none()).then(|| self.propose(self.isr.clone()))
     }
 
-    /// Continues a reassignment that has waited for a scrub in `epoch`.
+    /// Continues a reassignment that has waited in `epoch` for a scrub, which verifies the checksums of the
+    /// whole log.
     pub(crate) fn scrubbed(&mut self, epoch: LeaderEpoch, log_end: Offset) -> Option<IsrProposal> {
         if self.scrub == ScrubState::Awaited && self.leader_epoch == epoch {
             self.scrub = ScrubState::Passed;
@@ -364,6 +369,7 @@ impl Leader {
         (isr.len() < self.isr.len()).then(|| self.propose(isr))
     }
 
+    /// Creates the proposal for `isr`, and records it as pending.
     fn propose(&mut self, isr: Vec<NodeId>) -> IsrProposal {
         let epoch_of = |broker: &NodeId| {
             let remote = self.remotes.iter().find(|remote| remote.broker == *broker);

@@ -1,4 +1,5 @@
-//! The published offsets of a partition, and the checks of a Fetch against them.
+//! A snapshot of a partition's offsets and role, and the checks of a Fetch against it. The driver publishes a
+//! new snapshot after each change, so that readers do not need the partition's lock.
 
 use ottla_storage_core::EpochEnd;
 use ottla_types::{ErrorCode, LeaderEpoch, NodeId, Offset};
@@ -32,7 +33,8 @@ pub struct PartitionView {
     /// True if this broker is a pending leader: it is elected, but compares its log with remote storage
     /// before it leads.
     pub is_pending_leader: bool,
-    /// True if the producer state in memory has aborted transactions. The RocksDB store may have older ones.
+    /// True if the producer state in memory has aborted transactions. The log directory's RocksDB store may
+    /// have older ones.
     pub has_aborted: bool,
     /// True if the replica has lost records, and has not fetched them again yet.
     pub has_loss: bool,
@@ -91,8 +93,9 @@ impl PartitionView {
         self.is_leader && !self.leads_copy && from < self.log_end && self.epoch_start == self.log_end
     }
 
-    /// True if a repair fetch for the batch at `from` may be served from unconfirmed data: from a closed log,
-    /// from the old log that a resync has kept, or from above the high watermark.
+    /// True if a Fetch that repairs another replica's corrupt batch at `from` may be served from unconfirmed
+    /// data: from a log whose files contradict their checkpoint, from the old log that a resync has kept, or
+    /// from above the high watermark.
     ///
     /// This applies to followers even without a loss. A loss ends once the replica reaches the leader's high
     /// watermark, so the old files can outlast it, and a follower that is stuck at the leader's corruption

@@ -29,7 +29,7 @@ pub struct SharedConnectivity {
 }
 
 impl SharedConnectivity {
-    /// Time between two ticks of the rules, in ms.
+    /// Time between two calls of [`Connectivity::tick_with`], in ms.
     pub const TICK_MS: i64 = 500;
 
     pub(crate) fn new(registry: Arc<ReplicaRegistry>) -> Self {
@@ -49,7 +49,7 @@ impl SharedConnectivity {
         Self { state: rules, report_changed: Notify::new(), is_self_fenced, session_bounds, registry }
     }
 
-    /// Returns the monotonic time for the rules.
+    /// Returns the monotonic time to pass to [`Connectivity`].
     pub fn now(&self) -> Millis {
         self.registry.clock.ticks()
     }

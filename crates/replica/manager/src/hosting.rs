@@ -45,7 +45,8 @@ struct PendingChanges {
     leaderless: Vec<TopicPartitionId>,
     /// Replicated partitions that this broker leads after an unclean election.
     unclean: Vec<TopicPartition>,
-    /// Leaders that commit nothing, because the store has refused to persist the state of their election.
+    /// Leaders that commit nothing, because the RocksDB store has refused to persist the state of their
+    /// election.
     unstored: Vec<Arc<Replica>>,
     /// Pending leaders: elected replicas that may be behind remote storage.
     pending_leaders: Vec<PendingLeader>,
@@ -161,6 +162,7 @@ impl Hosting {
         self.report_changes();
     }
 
+    /// Logs the collected [`PendingChanges`], and passes them to the components that act on them.
     fn report_changes(&mut self) {
         let PendingChanges { following, proposing, leaderless, unclean, unstored, pending_leaders, .. } =
             std::mem::take(&mut self.changes);
@@ -215,6 +217,7 @@ impl Hosting {
         let mut replicas = Vec::new();
         registry.each_in(dir, |replica| replicas.push(Arc::clone(replica)));
         let topics: HashSet<TopicId> = replicas.iter().map(|replica| replica.topic_id).collect();
+        // Configuration changes were skipped during the hang, so apply the settings of all topics.
         self.apply_topic_configs(&image, &image, true);
         self.host(topics.into_iter().filter_map(|id| image.topic_by_id(id)).map(|topic| (None, topic)));
         // Requests are served only from here on, because only now have former leaders learned that they were
@@ -223,8 +226,8 @@ impl Hosting {
         for (replica, why) in std::mem::take(&mut self.pending_removals) {
             self.remove(&replica, why);
         }
-        // Skip the retired replicas: a closed log that was elected during the hang has been salvaged, and has
-        // a new replica.
+        // Skip the retired replicas: a log that was elected during the hang and has been salvaged has a new
+        // replica (see `salvage_if_elected`).
         for replica in replicas.into_iter().filter(|replica| replica.is_in_service()) {
             assignments.set_ineligible(&replica, IneligibleReason::Hang, false);
             let view = replica.view();
@@ -281,6 +284,8 @@ impl Hosting {
         self.log_counts = counts;
     }
 
+    /// Creates the missing replicas of one topic, and applies the role of each partition that has changed
+    /// since `before`. Returns the topic's new entry for the registry.
     fn host_topic(&mut self, before: Option<&Arc<Topic>>, topic: &Arc<Topic>) -> HostedTopic {
         let registry = Arc::clone(&self.parts.registry);
         let hosted = registry.topic_by_id(topic.id);
@@ -356,8 +361,8 @@ impl Hosting {
         });
         let is_closed = before.has_loss && replica.location().reader.loss_description().is_some();
         if leads && is_closed {
-            // A closed log cannot lead. Either the controller has not learned yet that the replica is
-            // ineligible, or the salvage has failed.
+            // A closed log, whose files contradict their checkpoint, cannot lead. Either the controller has
+            // not learned yet that the replica is ineligible, or the salvage has failed.
             replica.on(Event::Follow { leader: NO_LEADER, leader_epoch });
         } else if leads {
             let is_new = before.leader != assigned.leader;

@@ -414,7 +414,7 @@ impl ReplicaManager {
     /// Starts to follow leaders and to send requests to the controller. Nothing is sent before
     /// [`set_broker_epoch`](Self::set_broker_epoch). Call it once.
     pub fn start_replication(&self, parts: ReplicationContext) {
-        // No image is applied under this lock, so no change of a leader is missed.
+        // No image can be applied while this lock is held, so no change of a leader is missed.
         let _hosting = self.hosting.lock();
         self.parts.in_sync.start(&parts.runtime, Arc::clone(&parts.controller));
         self.parts.assignments.start(&parts.runtime, Arc::clone(&parts.controller));

@@ -3,6 +3,10 @@
 //! This file defines [`Replica`] and the state behind its lock. Each operation has its own file, which adds
 //! methods to that type. Nothing here knows other replicas of this broker or starts a thread.
 //!
+//! The replication logic itself is in [`Partition`], the core, which does no I/O. After each change, the
+//! replica publishes a view ([`PartitionView`]), which is a copy of the offsets and the leader that requests
+//! can read without the state lock.
+//!
 //! | File | Job |
 //! |---|---|
 //! | `append` | writes batches from producers, coordinators, the leader and mirrors |
@@ -112,9 +116,13 @@ impl ReplicaState {
 /// Reason why a replica leaves the ISR and marks itself ineligible for leadership.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum IneligibleReason {
+    /// The disk does not respond.
     Hang = 1,
+    /// The repair of a corrupt log requires it.
     Repair = 2,
+    /// The log has lost records.
     Loss = 4,
+    /// The disk is full.
     Full = 8,
 }
 
@@ -153,6 +161,7 @@ pub struct Replica {
     /// The writer lock, which serializes changes to the log. Taken before `state`, see [`locks`].
     writer_lock: Mutex<()>,
     state: Mutex<ReplicaState>,
+    /// The published view, which has its own lock so that reading it never waits for the disk.
     view: Mutex<PartitionView>,
 }
 
@@ -260,7 +269,7 @@ impl Replica {
 
     /// Waits for a move that is being completed, and returns the location of the log.
     fn location_after_move(&self) -> Arc<LogLocation> {
-        // A move holds the lock until the new place is stored.
+        // A move holds the lock until the new location is stored.
         self.with(|_| ());
         self.place.load_full()
     }
@@ -430,6 +439,8 @@ impl Replica {
                         return Some(Ok(batch));
                     }
                     Err(error) => {
+                        // If the log has moved to another directory, continue there. Otherwise return the
+                        // error.
                         let now = replica.location_after_move();
                         if !place.reader.is_removed() || Arc::ptr_eq(&now, &place) {
                             if let ReadError::StorageError(error) = &error

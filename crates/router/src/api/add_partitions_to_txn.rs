@@ -59,6 +59,7 @@ impl AddPartitionsToTxn {
         if transaction.verify_only {
             return self.coordinators.submit(&id, VerifyPartitions { producer, partitions });
         }
+        // Brokers add partitions only for producers with `transaction.version` 2.
         let client_version = if is_from_broker { 2 } else { 0 };
         // A broker's request must not wait for the previous transaction to end, because requests for other
         // transactions share its connection, and responses are sent in order.
@@ -71,6 +72,7 @@ fn is_for_brokers(version: i16) -> bool {
     version >= 4
 }
 
+/// True if clients of this version know PRODUCER_FENCED.
 fn knows_fenced(version: i16) -> bool {
     version >= 2
 }
@@ -192,6 +194,8 @@ fn response(
     }
 }
 
+/// Builds the results of one transaction. `outcome` has either one error per partition, in request order, or
+/// one for all. `verifies` is the request's `verify_only`.
 fn results(
     topics: &[AddPartitionsToTxnTopic],
     version: i16,

@@ -65,6 +65,7 @@ struct ValidatedOffsets {
 }
 
 impl ValidatedOffsets {
+    /// Checks that each partition exists, that the client may read it, and that its offset is valid.
     fn new(ctx: &RequestContext, image: &Image, topics: Vec<NamedTopic>) -> Self {
         let mut plan = Self::default();
         for named in topics {

@@ -83,6 +83,7 @@ impl Handler for ApiVersions {
             (None, _) | (_, -1) => return refused(ErrorCode::INVALID_REQUEST),
             (Some(cluster), node) if *cluster == self.cluster_id && node == self.node_id => {
                 ctx.client.set_verified_node();
+                // Another node sends its local port. If we see a different one, there is a proxy in between.
                 let port = request.unknown_tagged_fields.get(&SOURCE_PORT_TAG);
                 if port.is_some_and(|port| **port != ctx.peer.port().to_be_bytes()) {
                     ctx.client.set_proxied();
@@ -118,6 +119,7 @@ impl ApiVersions {
         listed
     }
 
+    /// Adds the features that this node supports, and those that the cluster has finalized.
     fn with_features(&self, response: ApiVersionsResponse, version: i16) -> ApiVersionsResponse {
         let image: &Image = &self.image.load();
         let registered = || image.broker(self.node_id).map_or(&[][..], |broker| &broker.features);

@@ -1,5 +1,8 @@
 //! ConsumerGroupDescribe (69), versions 0–1 (KIP-848).
 //!
+//! Describes the members of consumer groups, with their current and target assignments. The client needs
+//! Describe on the group and on the assigned topics.
+//!
 //! Versions: 1 adds the protocol of each member (KIP-1099).
 
 use std::ops::RangeInclusive;

@@ -1,5 +1,9 @@
 //! ConsumerGroupHeartbeat (68), versions 0–1 (KIP-848).
 //!
+//! With this request, a member joins or leaves a consumer group, reports the partitions that it owns, and
+//! receives its assignment. The handler checks the ACLs and the subscription's regular expression, and leaves
+//! the rest to the group coordinator.
+//!
 //! Versions: 1 adds regular expressions, and the client must choose its member id (KIP-1082).
 
 use std::{collections::BTreeSet, ops::RangeInclusive, sync::Arc};
@@ -93,6 +97,7 @@ fn regex_error(pattern: &str) -> Option<Arc<str>> {
     })
 }
 
+/// Returns the partitions that the member reports as its own. `None` if the request has no list.
 fn owned(request: &Request) -> Option<BTreeSet<TopicPartitionId>> {
     let topics = request.topic_partitions.as_ref()?;
     // A joining member must not list any owned topic, even one without partitions. Returning `None` gives it

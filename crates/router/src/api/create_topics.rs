@@ -1,5 +1,8 @@
 //! CreateTopics (19), versions 2–7 (KIP-4, KIP-464, KIP-516, KIP-525).
 //!
+//! The controller creates the topics. This file authorizes the request: it removes the topics that the client
+//! may not create, and hides the configs of those on which it lacks DescribeConfigs.
+//!
 //! Versions: 4 accepts -1 for the default partition count and replication factor; 5 returns partitions,
 //! replication factor and all effective configurations; 6 may return THROTTLING_QUOTA_EXCEEDED (KIP-599); 7
 //! returns the topic id. Encoding drops the fields that older versions lack.

@@ -60,6 +60,7 @@ impl DeleteRecords {
         (outcomes.collect(), pending_acks)
     }
 
+    /// Returns this broker's replica, unless clients may not delete records of the topic.
     fn find(&self, topic: &str, partition: i32) -> Result<Arc<Replica>, ErrorCode> {
         let image = self.replicas.image();
         let known = TopicRef::Name(topic).find(&image)?;

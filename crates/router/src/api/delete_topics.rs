@@ -1,5 +1,8 @@
 //! DeleteTopics (20), versions 1–6 (KIP-4, KIP-516).
 //!
+//! The controller deletes the topics. This file authorizes each topic first, and chooses the errors so that a
+//! client without Describe cannot learn whether a topic exists or which name an id has.
+//!
 //! Versions: 3 returns TOPIC_DELETION_DISABLED if `delete.topic.enable` is false, older ones INVALID_REQUEST;
 //! 5 may return THROTTLING_QUOTA_EXCEEDED (KIP-599); 6 names topics by name or id.
 

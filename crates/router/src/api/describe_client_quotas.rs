@@ -102,6 +102,7 @@ fn parse_filter(components: &[ComponentData]) -> Result<BTreeMap<&str, Match<'_>
             ));
         }
         let name = component._match.as_deref();
+        // The match types are 0 for an exact name, 1 for the default entity, and 2 for any name.
         let how = match (component.match_type, name) {
             (0, Some(_)) => Match::Name(name),
             (0, None) => {
@@ -129,6 +130,7 @@ fn parse_filter(components: &[ComponentData]) -> Result<BTreeMap<&str, Match<'_>
     Ok(wanted)
 }
 
+/// True if the entity matches every component of the filter and, with `strict`, has no others.
 fn accepts(wanted: &BTreeMap<&str, Match<'_>>, strict: bool, entity: &QuotaEntity) -> bool {
     let has = |(kind, how): (&&str, &Match<'_>)| {
         entity

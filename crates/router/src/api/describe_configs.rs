@@ -1,5 +1,9 @@
 //! DescribeConfigs (32), versions 1–4 (KIP-133, KIP-226, KIP-569).
 //!
+//! Describes the configs of topics, groups, client metrics subscriptions, this node and its loggers, and the
+//! cluster-wide broker defaults (the broker resource with an empty name). Each node answers from its own
+//! metadata image and static configuration.
+//!
 //! Versions: 3 adds the type and the documentation; 4 is flexible. Encoding drops the fields that older
 //! versions lack.
 
@@ -176,6 +180,7 @@ fn dedup_resources(asked: &[DescribeConfigsResource]) -> Vec<DescribeConfigsReso
         (kind, number, number.is_none().then(|| name.clone()))
     };
     merge_repeats(asked.iter().cloned(), key, |first, repeat| {
+        // A null or empty list requests all keys, so it overrides any other list.
         let first = &mut first.configuration_keys;
         let more = repeat.configuration_keys.filter(|keys| !keys.is_empty());
         match (first.as_mut().filter(|keys| !keys.is_empty()), more) {

@@ -116,6 +116,8 @@ impl Handler for DescribeShareGroupOffsets {
 }
 
 impl DescribeShareGroupOffsets {
+    /// Authorizes one group of the request. If it names no topics, asks the group coordinator for all its
+    /// partitions.
     fn wanted(&self, ctx: &RequestContext, id: GroupId, topics: Option<Vec<NamedTopic>>) -> RequestedGroup {
         let mut group = Group::default();
         let mut all = None;

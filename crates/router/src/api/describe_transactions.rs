@@ -1,4 +1,7 @@
 //! DescribeTransactions (65), version 0 (KIP-664).
+//!
+//! Returns the state of each transactional id from its coordinator. The response omits the topics that the
+//! client may not describe.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

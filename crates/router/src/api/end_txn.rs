@@ -21,6 +21,7 @@ pub(crate) struct EndTxn {
     pub(crate) coordinators: Arc<Coordinators<Transactions>>,
 }
 
+/// True if clients of this version know PRODUCER_FENCED.
 fn knows_fenced(version: i16) -> bool {
     version >= 2
 }

@@ -116,6 +116,8 @@ impl Envelope {
         Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
     }
 
+    /// Parses the header of the inner request, and runs its handler with the original client's identity and
+    /// quotas.
     fn serve_inner_request(
         &self,
         ctx: &RequestContext,
@@ -194,6 +196,7 @@ fn refused(code: ErrorCode) -> EnvelopeResponse {
     EnvelopeResponse::default().with_response_data(None).with_error_code(code.0)
 }
 
+/// Puts the inner response into the envelope. `None` stands for one that contains NOT_CONTROLLER.
 fn wrap_response(answer: Option<Encoded>) -> EnvelopeResponse {
     match answer {
         None => refused(ErrorCode::NOT_CONTROLLER),

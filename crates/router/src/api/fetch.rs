@@ -195,6 +195,8 @@ fn delayed_reply(pause: Duration, reply: FetchReply) -> Reply<FetchReply> {
 }
 
 impl Fetch {
+    /// Determines the partitions to read from the request and its session, authorizes and reads them, and
+    /// then either responds or starts a long poll.
     fn serve(
         &self,
         ctx: &RequestContext,
@@ -277,6 +279,8 @@ impl FetchContext {
             let have: usize = found.iter().map(bytes).sum();
             let poll = LongPoll::new(terms.min_bytes.saturating_sub(have));
             let follower = matches!(terms.reader, FetchIsolation::Follower(_));
+            // Register with the session's list of changes, or with each replica if there is none. If
+            // something has changed since the read, skip the wait.
             let mut is_unchanged =
                 watched.as_ref().is_none_or(|watched| watched.changes.watch(&poll, watched.mark));
             if watched.is_none() {

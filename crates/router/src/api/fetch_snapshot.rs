@@ -33,6 +33,7 @@ pub(crate) struct FetchSnapshot {
 }
 
 impl FetchSnapshot {
+    /// Reads the requested chunk of a snapshot, provided that this controller leads in the request's epoch.
     fn answer(
         &self,
         asked: &fetch_snapshot_request::PartitionSnapshot,

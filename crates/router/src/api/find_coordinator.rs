@@ -197,6 +197,7 @@ fn failed(key: &StrBytes, error: ErrorCode, message: &str) -> Coordinator {
         .with_error_message(Some(wire(message)))
 }
 
+/// Returns the coordinator of one key, with its address on the client's listener, or an error.
 fn find(image: &Image, ctx: &RequestContext, key_type: i8, key: &StrBytes) -> Coordinator {
     match key_type {
         GROUP | TRANSACTION => {}

@@ -34,6 +34,7 @@ use crate::{
 const SET: i8 = 0;
 const APPEND: i8 = 2;
 
+/// The handler to which a controller passes the valid resources.
 type Decide = ControllerConfigs<IncrementalAlterConfigsRequest>;
 
 /// Checks a request, then passes the valid resources to `H`.
@@ -115,6 +116,7 @@ where
     }
 
     fn handle(&self, ctx: &RequestContext, mut request: Self::Request) -> Reply<Self::Response> {
+        // Invalid resources and log levels are answered here, and the rest goes to the controller.
         let mut answered = Vec::new();
         let validate_only = request.validate_only;
         let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));

@@ -23,10 +23,13 @@ use crate::{
 
 pub(crate) struct InitProducerId {
     pub(crate) coordinators: Arc<Coordinators<Transactions>>,
+    /// The unused ids of the block that the controller last allocated to this broker.
     pub(crate) ids: Arc<ProducerIds>,
+    /// Requests the next block from the controller.
     pub(crate) blocks: Arc<ProducerIdBlocks>,
 }
 
+/// True if the client knows PRODUCER_FENCED.
 fn knows_fenced(version: i16) -> bool {
     version >= 4
 }
@@ -59,6 +62,7 @@ impl Handler for InitProducerId {
         };
         let blocks = self.blocks.clone();
         let Some(id) = request.transactional_id else {
+            // An idempotent producer needs no coordinator: it gets the next id, with epoch 0.
             return match self.ids.take() {
                 Ok(id) => Reply::Now(given(id, 0)),
                 Err(_) => {

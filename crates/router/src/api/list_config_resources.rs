@@ -62,6 +62,7 @@ impl Handler for ListConfigResources {
     }
 }
 
+/// Lists the resources of one type. Only live brokers that have the request's listener are included.
 fn list(image: &Image, ctx: &RequestContext, kind: ResourceType) -> Vec<ConfigResource> {
     let resource = |name: String| {
         ConfigResource::default().with_resource_name(StrBytes::from_string(name)).with_resource_type(kind.0)

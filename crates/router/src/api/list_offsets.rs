@@ -119,6 +119,8 @@ impl ListOffsets {
 
     /// Answers the partitions that need no search by timestamp, and returns the searches for the others.
     fn answer(&self, request: ListOffsetsRequest, version: i16) -> (ListOffsetsResponse, Vec<Search>) {
+        // The replica id is -1 for a consumer and -2 for a debugging client. Isolation level 1 is
+        // read_committed.
         let isolation = match (request.replica_id.0, request.isolation_level) {
             (-1, 1) => Isolation::Committed,
             (-1, _) => Isolation::Uncommitted,
@@ -151,6 +153,7 @@ impl ListOffsets {
                             let leader_epoch = partition.current_leader_epoch;
                             let replica = Arc::clone(replica);
                             searches.push(Search { response_index, replica, query, isolation, leader_epoch });
+                            // A placeholder, which the search replaces if it finishes in time.
                             Err(ErrorCode::REQUEST_TIMED_OUT)
                         }
                         Some(replica) => {
@@ -183,6 +186,7 @@ fn query(timestamp: i64, version: i16) -> Option<OffsetQuery> {
     }
 }
 
+/// True if the query needs a search by timestamp.
 fn is_search(query: OffsetQuery) -> bool {
     matches!(query, OffsetQuery::At(_) | OffsetQuery::MaxTimestamp)
 }
@@ -225,6 +229,8 @@ fn named_twice(partitions: &[ListOffsetsPartition]) -> HashSet<i32> {
     indexes.filter(|index| !seen.insert(*index)).collect()
 }
 
+/// Returns the same error for all partitions. They are built as for the newest version (`i16::MAX`), so that
+/// the code is not translated.
 fn refuse_all(request: ListOffsetsRequest, code: ErrorCode) -> ListOffsetsResponse {
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {

@@ -100,6 +100,8 @@ impl Handler for Metadata {
         let missing =
             if self.auto_create && request.may_create { request.missing(&image) } else { Vec::new() };
         let (missing, forbidden) = creatable(ctx, missing);
+        // The response waits for the creation of `new` topics, whereas recently `deleted` ones are created
+        // after it.
         let is_deleted = |name: &Arc<str>| self.deleted_topics.contains(name, ctx.now);
         let (deleted, new): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_deleted);
         let cluster = ClusterInfo { cluster_id: self.cluster_id.clone(), health: self.health.clone() };
@@ -272,6 +274,7 @@ impl MetadataQuery {
         asked.iter().filter_map(|asked| find(image, asked)).any(|topic| leads(topic))
     }
 
+    /// Builds the response. `refused` has the errors of the topics that could not be auto-created.
     fn answer(
         &self,
         image: &Image,
@@ -302,6 +305,7 @@ impl MetadataQuery {
             .with_cluster_authorized_operations(operations)
     }
 
+    /// Describes a requested topic, or returns the error that explains why it does not exist.
     fn find(
         &self,
         image: &Image,

@@ -206,6 +206,7 @@ struct GroupOffsetsQuery {
 }
 
 impl GroupOffsetsQuery {
+    /// Returns the query of a request before version 8, which names a single group.
     fn single(request: &OffsetFetchRequest) -> Self {
         let topics = request.topics.as_ref().map(|topics| {
             let by_name = topics.iter().map(|topic| {
@@ -232,6 +233,7 @@ impl GroupOffsetsQuery {
         kept
     }
 
+    /// Returns the query for one entry of a request with several groups, resolving topic ids to names.
     fn group(image: &Image, version: i16, group: &OffsetFetchRequestGroup) -> Self {
         let topics = group.topics.as_ref().map(|topics| {
             let each = topics.iter().map(|topic| {
@@ -258,6 +260,7 @@ impl GroupOffsetsQuery {
         GroupOffsetsResult { group_id: self.group_id, error: ErrorCode::NONE, topics }
     }
 
+    /// Returns the request for the coordinator, without the topics whose id is unknown.
     fn request(&self, require_stable: bool) -> Fetch {
         let known = |topics: &Vec<(FetchTopic, bool)>| {
             topics.iter().filter(|(_, known)| *known).map(|(topic, _)| topic.clone()).collect()
@@ -268,6 +271,7 @@ impl GroupOffsetsQuery {
         Fetch { group_id: shared(&self.group_id), member_id, member_epoch, topics, require_stable }
     }
 
+    /// Adapts the coordinator's outcome to the request's version, and adds the topics whose id is unknown.
     fn answer(&self, image: &Image, version: i16, outcome: Outcome<OffsetFetchResult>) -> GroupOffsetsResult {
         let mut answer = outcome.unwrap_or_else(|error| OffsetFetchResult { error, topics: Vec::new() });
         let is_late = answer.error == ErrorCode::COORDINATOR_NOT_AVAILABLE;

@@ -27,6 +27,8 @@ pub(crate) struct OffsetForLeaderEpoch {
 }
 
 impl OffsetForLeaderEpoch {
+    /// Returns the end of the requested epoch, if this broker leads the partition in the client's current
+    /// leader epoch.
     fn end(
         &self,
         hosted: Option<&HostedTopic>,

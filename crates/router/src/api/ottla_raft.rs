@@ -32,6 +32,8 @@ impl OttlaRaft {
         Self { quorum, sender, connections, cluster_id, node_id, warnings: WarnOnce::default() }
     }
 
+    /// Checks that a message comes from another node of this cluster, and is addressed to this node or to any
+    /// node (-1).
     fn check(&self, request: &OttlaRaftRequest, ctx: &RequestContext) -> ErrorCode {
         if *request.cluster_id != *self.cluster_id {
             warn_once!(

@@ -24,7 +24,8 @@ use ottla_types::ErrorCode;
 
 use crate::{Authorization, Handler, IntoFrame, Reply, RequestContext, Throttled};
 
-/// A report with at least this many probes counts as large.
+/// A report with at least this many probes counts as large. A [`Probe`] queries a partition's leader about
+/// the log at a group's offset.
 const MANY_PROBES: usize = 500;
 
 /// Collects the requested parts of this node's report.
@@ -201,6 +202,7 @@ fn hide(ctx: &RequestContext, name: Option<&str>, report: &mut Report) {
     }
 }
 
+/// Removes the topic states and partition conditions that the client may not see.
 fn hide_states(ctx: &RequestContext, report: &mut Report) {
     let denies = |operation, topic: &str| !ctx.would_allow(operation, Resource::topic(topic));
     if !ctx.would_allow(Operation::Describe, Resource::CLUSTER) {

@@ -92,6 +92,8 @@ impl OttlaSchemas {
         answer.map(|answer| answer.unwrap_or_else(refusal)).boxed()
     }
 
+    /// Returns this broker's replica of `_schemas`, after checking that the request's topic id belongs to
+    /// that topic.
     fn replica(&self, request: &OttlaSchemasRequest) -> Result<Arc<Replica>, ErrorCode> {
         let id = TopicPartitionId { topic: TopicId(request.topic_id), partition: 0 };
         let replica = self.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
@@ -99,6 +101,7 @@ impl OttlaSchemas {
         if is_topic { Ok(replica) } else { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) }
     }
 
+    /// Returns the offset up to which a registry must read to have all acknowledged records.
     fn find_end(&self, replica: &Replica) -> SchemasResult {
         // Once its session has expired, this broker may have been replaced by a leader with newer records
         // without knowing it.
@@ -110,6 +113,7 @@ impl OttlaSchemas {
         Ok(progress(&view, 0))
     }
 
+    /// Fails with NON_EMPTY_GROUP if the group [`SchemaRegistryConfig::GROUP`] has members.
     async fn check_group(&self) -> SchemasResult {
         let id = SchemaRegistryConfig::GROUP;
         match self.groups.submit(id, DescribeGroup(id.into())).outcome().await? {
@@ -149,12 +153,14 @@ fn or_log_start(replica: &Replica, from: ReadPosition) -> ReadPosition {
     if from.next == 0 { ReadPosition { next: replica.view().log_start, ..from } } else { from }
 }
 
+/// Returns the batches from the sender's position on, waiting up to [`WAIT`] for new records.
 async fn read(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> SchemasResult {
     wait_for_records(&[(replica.clone(), position(request))], WAIT).await;
     let read = LeaderRead::read(replica, or_log_start(replica, position(request)), READ_BYTES)?;
     Ok(OttlaSchemasResponse { batches: read.batches, ..progress(&read.view, read.next) })
 }
 
+/// Appends the batch if the log ends at the sender's offset, and waits for the in-sync replicas.
 async fn append(replica: &Arc<Replica>, request: &OttlaSchemasRequest) -> SchemasResult {
     // Within one leader epoch the log only grows, so this check is still valid when `append_at` takes the
     // lock.

@@ -88,13 +88,15 @@ struct ProduceProgress {
     acks: i16,
     /// The partitions that a transaction writes to for the first time.
     joined: VerifiedPartitions,
-    /// `None` once all batches are appended.
+    /// Lets the tail cache (the in-memory cache of each log's newest batches) count the request's buffer only
+    /// once. `None` once all batches are appended.
     frame: Option<FrameRef>,
     response: ProduceResponse,
+    /// True if any batch was refused.
     failed: bool,
     /// Total size in bytes of the per-record error messages in the response.
     record_error_bytes: usize,
-    /// Pending acknowledgements.
+    /// Acknowledgements of the appended batches that have not succeeded yet.
     pending_acks: Vec<PendingAck>,
     /// For each entry of `pending_acks`, the positions of its topic and partition in the response.
     response_indexes: Vec<(usize, usize)>,

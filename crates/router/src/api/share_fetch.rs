@@ -70,6 +70,8 @@ impl Handler for ShareFetch {
 }
 
 impl ShareFetch {
+    /// Updates the session and applies the acknowledgements. The reply waits until they are persisted, and
+    /// then acquires records. An error applies to the whole request.
     fn serve(
         &self,
         ctx: &RequestContext,
@@ -85,6 +87,7 @@ impl ShareFetch {
         let mut reply = ShareReply::new(parts.lock_ms(&member));
         let mut readable = ReadAccessCache::new(ctx, parts.image.get());
         let has_acknowledgements = has_acknowledgements(request);
+        // Every partition of the request gets an entry in the response, even without acknowledgements.
         let listed = acknowledgements.into_iter().filter(|(id, _)| {
             reply.partition(*id);
             has_acknowledgements
@@ -181,6 +184,7 @@ impl ShareFetch {
         let by_quota = ctx.charge.as_ref().map_or(usize::MAX, Charge::fetch_max_bytes);
         fetch.max_bytes = fetch.max_bytes.min(self.max_bytes).min(by_quota);
         fetch.min_bytes = fetch.min_bytes.min(fetch.max_bytes);
+        // Charging 0 bytes only checks the quota. The records are charged once they are acquired.
         let (throttle_time_ms, is_refused) =
             ctx.charge.as_ref().map_or((0, false), |charge| charge.add_fetch(0));
         if is_refused {

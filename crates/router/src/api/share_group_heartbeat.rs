@@ -1,4 +1,7 @@
 //! ShareGroupHeartbeat (76), version 1 (KIP-932).
+//!
+//! A member joins its share group, stays in it or leaves it, and receives its assignment. The handler checks
+//! permissions and ids, and the group coordinator does the rest.
 
 use std::{ops::RangeInclusive, sync::Arc};
 

@@ -195,6 +195,7 @@ fn error_of_transaction(error: ErrorCode, version: i16) -> ErrorCode {
     }
 }
 
+/// Converts a topic to the type of OffsetCommit, so that both APIs can share their code.
 fn as_offset_commit(topic: &TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
     let partitions = topic.partitions.iter().map(|partition| {
         OffsetCommitRequestPartition::default()
@@ -209,6 +210,7 @@ fn as_offset_commit(topic: &TxnOffsetCommitRequestTopic) -> OffsetCommitRequestT
         .with_partitions(partitions.collect())
 }
 
+/// Converts the response back from the type of OffsetCommit, replacing an error that old clients do not know.
 fn to_wire(version: i16, response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
     let error = |code: i16| match ErrorCode(code) {
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS if !knows_loading(version) => {

@@ -30,6 +30,7 @@ impl UpdateRaftVoter {
         Self { voters, leader }
     }
 
+    /// Validates the request, and converts it to a change of the voters.
     fn change(&self, request: &UpdateRaftVoterRequest) -> Result<VoterChange, ApiError> {
         self.voters.check_cluster(request.cluster_id.as_ref())?;
         check_leader(&self.voters.quorum.status().borrow(), request.current_leader_epoch)

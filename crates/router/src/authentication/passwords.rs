@@ -23,7 +23,8 @@ pub struct AcceptedPassword {
     basis: CredentialSnapshot,
 }
 
-/// The credentials that an authentication was based on. It stays valid only as long as they do.
+/// The credentials that an authentication was based on. The authentication stays valid only as long as they
+/// do.
 #[derive(PartialEq)]
 enum CredentialSnapshot {
     Token(Secret),
@@ -86,6 +87,7 @@ impl Authenticator {
             other => Client::with_password(&PasswordCredentials::new(other, name, password), &self.random()),
         };
         let mut sasl = Authentication::default();
+        // 1 is the version of SaslHandshake.
         sasl.handshake(rules, mechanism.name(), 1).ok()?;
         loop {
             let accepted = self.check(&mut sasl, rules, &token).ok()?;

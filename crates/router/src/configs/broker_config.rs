@@ -22,7 +22,8 @@ const SUBTRACT: i8 = 3;
 /// Checks new values that refer to files, such as key stores. The error is a message for the client.
 pub type CheckFiles = Arc<dyn Fn(&Layers) -> Result<(), String> + Send + Sync>;
 
-/// All layers of this broker's configuration.
+/// Validates configuration changes against all layers of this broker's configuration: its static values, the
+/// cluster-wide defaults, and its own dynamic values.
 #[derive(Clone)]
 pub(crate) struct BrokerConfigValidator {
     pub(crate) image: Arc<ImageCell>,
@@ -68,6 +69,8 @@ impl BrokerConfigValidator {
         self.check(&wanted.collect(), which)
     }
 
+    /// Checks that this broker could apply `wanted` as the complete dynamic values of a resource, including
+    /// the files that they refer to.
     fn check(&self, wanted: &Overrides, which: BrokerResource) -> Result<(), ApiError> {
         let image = self.image.get();
         let cluster = image.configs.broker_default();
@@ -123,6 +126,7 @@ impl LocalResourceCounts {
         if is_repeated { Err(duplicate_resource_error()) } else { Ok(()) }
     }
 
+    /// Returns the index of a resource's counter, or `None` if the resource is not counted.
     fn place(&self, kind: i8, name: &str) -> Option<usize> {
         let is_own = name.parse::<NodeId>() == Ok(self.node_id);
         match ResourceType(kind) {
@@ -138,6 +142,7 @@ fn invalid(message: String) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REQUEST, message)
 }
 
+/// True if the operation needs a value but has none.
 fn needs_value(config: &AlterableConfig) -> bool {
     // 1 is DELETE.
     config.config_operation != 1 && config.value.is_none()
@@ -150,6 +155,7 @@ fn is_malformed<'a>(configs: impl Iterator<Item = (&'a str, bool)>) -> bool {
     lacking.contains(&true) || names.windows(2).any(|pair| pair[0] == pair[1])
 }
 
+/// Allows APPEND and SUBTRACT only for known settings whose type is a list.
 fn check_operation(config: &AlterableConfig) -> Result<(), ApiError> {
     let what = match config.config_operation {
         APPEND => "append",

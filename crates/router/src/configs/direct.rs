@@ -46,6 +46,7 @@ impl<R: ConfigRequest> Handler for ControllerConfigs<R> {
     }
 
     fn handle(&self, ctx: &RequestContext, mut request: R) -> Reply<R::Response> {
+        // Only requests that bypass the brokers are validated here.
         let is_forwarded = ctx.protocol.is_none();
         if is_forwarded {
             return self.controller.handle(ctx, request);

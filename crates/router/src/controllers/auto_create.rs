@@ -23,9 +23,11 @@ use crate::RequestContext;
 const CREATION_WAIT: Duration = Duration::from_secs(5);
 
 impl ControllerForwarder {
-    /// Registers a callback that creates `__share_group_state` when the state store needs it.
+    /// Registers a callback that creates `__share_group_state` when the client of the share coordinators
+    /// needs it.
     pub fn create_topic_for(self: &Arc<Self>, store: &ShareStateClient) {
-        // A strong reference would be a cycle: this node's controller passes its images to the store.
+        // A strong reference would be a cycle, because this node's controller passes its images to that
+        // client.
         let controllers = Arc::downgrade(self);
         store.create_topic_with(move || {
             let controllers = controllers.upgrade();
@@ -94,6 +96,7 @@ impl ControllerForwarder {
         });
     }
 
+    /// Returns the settings of an internal topic, or else this broker's defaults without any topic configs.
     fn creatable(&self, name: &str) -> CreatableTopic {
         match self.internal_topics.iter().find(|internal| internal.name == name) {
             Some(topic) => new_topic(name, topic.partitions, topic.replication_factor, &topic.configs),
@@ -105,6 +108,7 @@ impl ControllerForwarder {
         warn_once!(self.warnings, "{}", explain(&self.internal_topics, name, code, message));
     }
 
+    /// Logs the topics that were not created, and returns them with the error for the client.
     fn refused(&self, response: &CreateTopicsResponse) -> HashMap<Arc<str>, ErrorCode> {
         let mut refused = HashMap::new();
         for topic in &response.topics {

@@ -64,8 +64,8 @@ where
     type Response = R::Response;
     const VERSIONS: RangeInclusive<i16> = H::VERSIONS;
 
-    /// Not `WorkClass::Long`, because a step of a long request may have to wait for its turn. That could
-    /// delay opening the connection to the controller, which all forwarded requests share.
+    /// Not `WorkClass::Long`, because such requests run with limited concurrency, and waiting for that limit
+    /// could delay opening the connection to the controller, which all forwarded requests share.
     fn work(&self, _: crate::RawRequest<'_>) -> ottla_net::WorkClass {
         ottla_net::WorkClass::Large
     }
@@ -250,6 +250,7 @@ fn envelope<R: Request>(ctx: &RequestContext, request: &R) -> Result<EnvelopeReq
     Ok(envelope_around(ctx, encode_request(ctx.api_version, CORRELATION_ID, client_id, request)?))
 }
 
+/// Wraps an encoded request, without its length prefix, together with the identity of its client.
 fn envelope_around(ctx: &RequestContext, mut frame: Bytes) -> EnvelopeRequest {
     frame.advance(PREFIX);
     let address = match ctx.peer.ip().to_canonical() {

@@ -68,6 +68,7 @@ impl StreamsTopics {
         report
     }
 
+    /// Sends CreateTopics in the background, and records the outcome for the group's later heartbeats.
     fn attempt(self: &Arc<Self>, client: &RequestContext, group_id: Arc<str>, topics: &[TopicInfo]) {
         let request = CreateTopicsRequest::default()
             .with_topics(topics.iter().map(creatable).collect())

@@ -23,8 +23,8 @@ use crate::{Reply, RequestContext, Services, coordinators::groups::ask_all, text
 /// Maximum number of partitions or tasks in a response that is built on a Tokio worker thread.
 pub(crate) const MAX_INLINE_ASSIGNMENT: usize = 4096;
 
-/// Moves the building of responses that grow with a group off the Tokio worker threads, which is where a
-/// result arrives if it had to wait for the log.
+/// Builds responses that grow with a group off the Tokio worker threads. Without it, they would be built on a
+/// worker whenever the coordinator's result had to wait for the log.
 pub(crate) static LARGE_GROUP_RESPONSES: ComputationLimiter = ComputationLimiter::new();
 
 /// This broker's groups of one type.

@@ -96,7 +96,7 @@ macro_rules! state_messages {
 }
 pub(crate) use state_messages;
 
-/// The rules of an API.
+/// What distinguishes one API of the share coordinator from the other four.
 pub(crate) trait StateApi: StateMessages {
     type Command: ShareStateRequest;
     const VERSIONS: RangeInclusive<i16>;
@@ -107,6 +107,7 @@ pub(crate) trait StateApi: StateMessages {
     /// True if the size of the response grows with the stored state.
     const RETURNS_BATCHES: bool = false;
 
+    /// Converts one partition of the request into a command for the coordinator.
     fn question(key: ShareKey, entry: Self::Entry) -> Result<Self::Command, ApiError>;
 
     /// Converts a successful result into a partition of the response.

@@ -38,6 +38,7 @@ impl Admission {
         ((mixed ^ (mixed >> 31)) >> 33) as i32
     }
 
+    /// True at most once per [`WARNING_MS`]. Records the time when it returns true.
     fn is_warning_due(&mut self, now: Millis) -> bool {
         let is_due = self.warned.is_none_or(|warned| now.since(warned) >= WARNING_MS);
         if is_due {

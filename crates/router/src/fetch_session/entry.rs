@@ -93,6 +93,7 @@ impl SessionRef {
         self.entry.size()
     }
 
+    /// Runs `work` on the locked session, unless the session has ended or a later request has advanced it.
     fn with<T>(&self, work: impl FnOnce(&mut Session) -> T) -> Result<T, ErrorCode> {
         match self.entry.lock().as_mut() {
             None => Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND),

@@ -154,7 +154,8 @@ pub(crate) struct ChangeWatch {
     pub(crate) changes: Arc<SessionChanges>,
     /// The moment before the partitions were read. Later appends end the wait.
     pub(crate) mark: ChangeCursor,
-    /// Slot of each partition to read.
+    /// For each partition to read, its slot: the index under which its replica reports changes to the
+    /// session.
     pub(crate) slots: Vec<usize>,
 }
 

@@ -50,7 +50,8 @@ impl CachedPartition {
 pub(super) struct Session {
     uses_ids: bool,
     epoch: i32,
-    /// A partition keeps its slot, because its replica reports changes with that number.
+    /// The partitions, indexed by slot. A partition keeps its slot, because its replica reports changes with
+    /// that number.
     slots: Vec<Option<CachedPartition>>,
     free_slots: Vec<usize>,
     by_key: HashMap<PartitionKey, usize>,
@@ -222,7 +223,7 @@ impl Session {
     }
 
     /// Records the result of a read, and returns true if the response must contain the partition. A settled
-    /// partition is not read again until it changes.
+    /// partition, which has nothing more to return, is not read again until it changes.
     pub(super) fn record_read(&mut self, key: &PartitionKey, news: &ReadSummary) -> bool {
         let Some(&slot) = self.by_key.get(key) else { return true };
         let cached = self.slots[slot].as_mut().expect("a key has a partition");

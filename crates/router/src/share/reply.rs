@@ -39,6 +39,7 @@ pub(crate) struct PartitionReply {
 }
 
 impl PartitionReply {
+    /// Returns the error of the fetch and the error of the acknowledgements.
     fn errors(&self) -> [ErrorCode; 2] {
         [self.delivered.error, self.refusal.as_ref().map_or(ErrorCode::NONE, |refusal| refusal.code)]
     }
@@ -58,7 +59,8 @@ impl<const FETCH: bool> ShareReply<FETCH> {
         self.partitions.entry(id).or_default()
     }
 
-    /// Returns each partition with its error code.
+    /// Returns each partition with its error code: that of the fetch for ShareFetch, and that of the
+    /// acknowledgements for ShareAcknowledge.
     pub(crate) fn errors(&self) -> impl Iterator<Item = (TopicPartitionId, ErrorCode)> {
         self.partitions.iter().map(|(id, partition)| (*id, partition.errors()[usize::from(!FETCH)]))
     }
@@ -80,6 +82,7 @@ impl<const FETCH: bool> ShareReply<FETCH> {
         self
     }
 
+    /// Encodes one partition. The response is encoded by hand, so that the records are not copied.
     fn put_partition(gather: &mut GatherEncoder, index: i32, partition: PartitionReply) {
         let [error, refusal] = partition.errors();
         gather.out.put_i32(index);

@@ -68,6 +68,7 @@ impl OffsetLookup {
         ends
     }
 
+    /// Reads an offset from this broker's replica, without checking the leader epoch (-1).
     fn here(&self, id: TopicPartitionId, query: OffsetQuery) -> Result<Offset, ErrorCode> {
         let replica = self.replicas.by_id(id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         Ok(replica.list_offset(query, Isolation::Uncommitted, -1)?.offset)

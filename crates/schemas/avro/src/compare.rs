@@ -57,6 +57,8 @@ struct Comparer<'a> {
 }
 
 impl<'a> Comparer<'a> {
+    /// Checks that the reader's type can read the writer's type. If the writer's type is a union, every
+    /// branch must be readable.
     fn reads(&mut self, reader: TypeIndex, writer: TypeIndex) -> CanRead {
         self.steps.take(1)?;
         let ours = &self.reader[reader];
@@ -83,6 +85,8 @@ impl<'a> Comparer<'a> {
         }
     }
 
+    /// Checks that some branch of the reader's union can read the writer's type. If one can, the problems of
+    /// the branches tried before it are discarded.
     fn any_branch_reads(&mut self, branches: &[TypeIndex], writer: TypeIndex) -> CanRead {
         let theirs = &self.writer[writer];
         let earlier_problems = self.found.problems.len();
@@ -124,7 +128,7 @@ impl<'a> Comparer<'a> {
         Ok(has_name && is_same_kind(ours, theirs))
     }
 
-    /// Compares two types that correspond.
+    /// Compares two types whose kinds and names match, caching the result for named types.
     fn content_reads(&mut self, reader: TypeIndex, writer: TypeIndex) -> CanRead {
         let ours = &self.reader[reader];
         let theirs = &self.writer[writer];
@@ -145,6 +149,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
+    /// Compares what two matching types contain: their items, fields, symbols or size.
     fn parts_read(&mut self, ours: &'a Type, theirs: &Type) -> CanRead {
         if self.depth > MAX_DEPTH {
             return Err(Invalid(format!("Their types are nested deeper than {MAX_DEPTH} levels.")));
@@ -167,6 +172,7 @@ impl<'a> Comparer<'a> {
         verdict
     }
 
+    /// Checks that the reader's enum, which has no default, has every symbol of the writer's.
     fn symbols_read(&mut self, ours: &[String], theirs: &[String]) -> CanRead {
         self.steps.take(ours.iter().chain(theirs).map(|symbol| step_cost(symbol)).sum())?;
         let known: HashSet<&str> = ours.iter().map(String::as_str).collect();
@@ -179,6 +185,8 @@ impl<'a> Comparer<'a> {
         ))
     }
 
+    /// Checks that each of the reader's fields either matches exactly one of the writer's, by name or alias,
+    /// or matches none and has a default.
     fn fields_read(&mut self, ours: &'a [Field], theirs: &[Field]) -> CanRead {
         self.steps.take(theirs.iter().map(|field| step_cost(&field.name)).sum())?;
         let written: HashMap<&str, &Field> = theirs.iter().map(|field| (&*field.name, field)).collect();
@@ -228,6 +236,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
+    /// Warns if the decimal scale or the logical time type differs, which changes the meaning of the values.
     fn warn_of_units(&mut self, ours: Option<Unit>, theirs: Option<Unit>) {
         const HARM: &str = "Avro does not convert the values, so readers get wrong ones.";
         match (ours, theirs) {
@@ -248,6 +257,7 @@ impl<'a> Comparer<'a> {
         }
     }
 
+    /// Records an incompatibility at the current field, and returns `Ok(false)`.
     fn problem(&mut self, rule: Arguments<'_>) -> CanRead {
         if self.found.problems.len() < MAX_FINDINGS {
             self.steps.take(ALLOCATION_STEPS + self.path.len())?;

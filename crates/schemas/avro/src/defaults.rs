@@ -93,6 +93,7 @@ impl DefaultChecker<'_> {
         Ok(fits.then(|| text::reprinted(value)))
     }
 
+    /// Checks an object against a record type. It must have a member for each field without a default.
     fn record(&mut self, fields: &[Field], members: &[(String, Json)]) -> Result<Option<Json>, AvroError> {
         self.steps.take(fields.iter().map(|field| step_cost(&field.name)).sum())?;
         self.steps.take(members.iter().map(|(key, _)| step_cost(key)).sum())?;
@@ -125,6 +126,7 @@ impl DefaultChecker<'_> {
         Ok(Some(Json::Object(fitted)))
     }
 
+    /// Accepts a value whose type is unknown, charging one step per byte of its text.
     fn untyped(&mut self, value: &Json) -> Result<Json, AvroError> {
         self.steps.take(value.to_string().len())?;
         Ok(text::reprinted(value))

@@ -80,6 +80,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    /// Writes a union's value, which in JSON is either null or an object whose only key names the branch.
     fn union(&mut self, branches: &[TypeIndex], json: &Json) -> Result<(), AvroError> {
         let model = self.model;
         let labels = || branches.iter().map(|branch| model[*branch].label());
@@ -152,6 +153,7 @@ impl Encoder<'_> {
         self.payload.extend_from_slice(bytes);
     }
 
+    /// Writes a number as a zigzag varint.
     fn long(&mut self, number: i64) {
         let mut bits = ((number << 1) ^ (number >> 63)).cast_unsigned();
         while bits >= 0x80 {
@@ -166,6 +168,7 @@ fn not_finite(word: &str) -> Option<f64> {
     text::number_in(word).filter(|number| !number.is_finite())
 }
 
+/// Decodes bytes from Avro's JSON encoding, in which each character up to U+00FF stands for one byte.
 fn latin1(text: &str) -> Option<Vec<u8>> {
     text.chars().map(|character| u8::try_from(character).ok()).collect()
 }

@@ -14,6 +14,8 @@ use crate::{
 
 /// Resolves and checks the types from index `first` on, which are those of one schema text.
 pub(crate) fn link(model: &mut Model, first: TypeIndex, steps: &mut StepBudget) -> Result<(), AvroError> {
+    // For each new type, the index that replaces it: the definition for a forward reference, and otherwise
+    // its own.
     let mut targets = Vec::new();
     for id in first..model.types.len() {
         let Kind::ForwardRef(name) = &model[id].kind else {
@@ -38,6 +40,7 @@ pub(crate) fn link(model: &mut Model, first: TypeIndex, steps: &mut StepBudget) 
     (first..model.types.len()).try_for_each(|id| check(model, id, steps))
 }
 
+/// Rejects a union with duplicate branches, and a name with two different definitions.
 fn check(model: &Model, id: TypeIndex, steps: &mut StepBudget) -> Result<(), AvroError> {
     if let Kind::Union(branches) = &model[id].kind {
         let mut seen = HashSet::new();
@@ -83,6 +86,7 @@ impl ModelPair<'_> {
         has_same_content && sorted(&self.0[a].properties) == sorted(&self.1[b].properties)
     }
 
+    /// Compares two nested types: named ones by name, and all others by content.
     fn has_same_use(&self, a: TypeIndex, b: TypeIndex) -> bool {
         let name = self.0[a].name();
         name == self.1[b].name() && (name.is_some() || self.has_same_definition(a, b))

@@ -72,8 +72,8 @@ pub(crate) fn check_word(word: &str) -> Result<(), AvroError> {
     Ok(())
 }
 
-/// Returns the steps that are charged to copy, hash or compare a name. The length matters because one long
-/// namespace can be part of many names.
+/// Returns the steps (units of the work budget) that are charged to copy, hash or compare a name. The length
+/// matters because one long namespace can be part of many names.
 pub(crate) fn step_cost(name: &str) -> usize {
     1 + name.len() / 16
 }

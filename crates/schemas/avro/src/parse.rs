@@ -49,6 +49,7 @@ struct Parser {
 }
 
 impl Parser {
+    /// Adds the types of one schema text to the model, resolves its forward references, and returns its root.
     fn text(&mut self, text: &str) -> Result<TypeIndex, AvroError> {
         if text.len() > MAX_SCHEMA_BYTES {
             refuse!("The schema has {} bytes. The limit is {MAX_SCHEMA_BYTES}.", text.len());
@@ -70,6 +71,7 @@ impl Parser {
         id
     }
 
+    /// Parses a type in any of its three JSON forms: a name, an object, or an array (a union).
     fn any(&mut self, json: &Json, space: &str) -> Result<TypeIndex, AvroError> {
         match json {
             Json::String(name) => self.by_name(name, space),
@@ -135,6 +137,7 @@ impl Parser {
         Ok(self.add(Type { unit: Unit::of(&kind, json), kind, named, properties }))
     }
 
+    /// Parses the name, aliases and documentation of a record, an enum or a fixed type.
     fn named(&mut self, json: &Json, space: &str) -> Result<Box<Named>, AvroError> {
         let space = optional_text(json, "namespace").unwrap_or(space);
         let name = Name::new(required_text(json, "name", "A record, an enum or a fixed type")?, space)?;
@@ -240,6 +243,7 @@ fn aliases(json: &Json) -> Result<Vec<String>, AvroError> {
     Ok(texts.into_iter().filter(|text| seen.insert(*text)).map(Into::into).collect())
 }
 
+/// Returns the custom properties: the members whose keys are not `reserved`.
 fn properties(json: &Json, reserved: &[&str]) -> Members {
     let Json::Object(members) = json else { return Vec::new() };
     let own = members.iter().filter(|(key, _)| !reserved.contains(&key.as_str()));

@@ -73,6 +73,7 @@ struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
+    /// Prints a type. A named type is defined at its first use, and printed as a name after that.
     fn any(&mut self, id: TypeIndex, space: &str, depth: usize) -> Result<Json, Invalid> {
         let this = &self.model[id];
         if let Some(name) = this.name()
@@ -141,6 +142,7 @@ impl<'a> Printer<'a> {
         Ok(Json::Object(out))
     }
 
+    /// Returns the custom properties. The normalized form has `logicalType` first, and the others sorted.
     fn properties(&self, properties: &Members) -> Members {
         let mut properties = properties.clone();
         if self.is_normalizing {

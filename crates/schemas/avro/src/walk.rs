@@ -45,6 +45,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Self { model, rest: payload, values_left, json: String::new(), max_bytes }
     }
 
+    /// Walks the whole payload, which must be exactly one value of the root type.
     fn all(&mut self) -> Result<(), AvroError> {
         // Confluent's serializers write no length prefix if the whole schema is `bytes`.
         if matches!(self.model[self.model.root].kind, Kind::Bytes) {
@@ -90,6 +91,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         self.check_length()
     }
 
+    /// Walks a union. In JSON, every branch except `null` is wrapped as `{"type name": value}`.
     fn union(&mut self, branches: &[TypeIndex], depth: usize) -> Result<(), AvroError> {
         let id = *self.pick(branches, "union")?;
         if !PRINTS || matches!(self.model[id].kind, Kind::Null) {
@@ -146,6 +148,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Ok(())
     }
 
+    /// Charges fields or items to the limit of [`VALUES_PER_BYTE`].
     fn count(&mut self, values: usize) -> Result<(), AvroError> {
         let Some(left) = self.values_left.checked_sub(values) else {
             refuse!(
@@ -156,6 +159,7 @@ impl<'a, const PRINTS: bool> Walk<'a, PRINTS> {
         Ok(())
     }
 
+    /// Reads an index, and returns the enum symbol or union branch that it selects.
     fn pick<'b, T>(&mut self, choices: &'b [T], owner: &str) -> Result<&'b T, AvroError> {
         let index = self.int()?;
         let Some(choice) = usize::try_from(index).ok().and_then(|index| choices.get(index)) else {

@@ -65,6 +65,8 @@ impl<'a> RequestContext<'a> {
         }
     }
 
+    /// Dispatches to the route's handler. Handlers that only read return a response body, whereas those that
+    /// may write return a [`Decision`].
     pub(crate) fn decide(&self, reservations: &IdReservations) -> ApiResult<Decision> {
         Ok(respond(match self.route {
             Route::Fixed(fixed) => self.fixed(*fixed),
@@ -86,6 +88,7 @@ impl<'a> RequestContext<'a> {
         }))
     }
 
+    /// Authorizes and handles a request for one subject, or for its target if `name` is an alias.
     fn on_subject(&self, name: &str, action: Action, reservations: &IdReservations) -> ApiResult<Decision> {
         let operation = match action {
             Action::Register => Operation::Write,
@@ -138,6 +141,7 @@ impl<'a> RequestContext<'a> {
         self.registry.state().versions.of(subject).to_vec()
     }
 
+    /// Parses the request body as a JSON object.
     fn members(&self) -> ApiResult<Members<'a>> {
         Members::parse(self.body).map_err(|error| {
             Code::BadRequest
@@ -157,6 +161,8 @@ impl<'a> RequestContext<'a> {
         Ok(())
     }
 
+    /// Builds an append that is conditional on the log still ending where it did when this request began.
+    /// Fails if the records do not fit into one batch.
     fn append(&self, records: Vec<Record>, response: Option<Response>, audit: String) -> ApiResult<Append> {
         debug_assert!(!records.is_empty(), "a change has at least one record");
         if batch_bytes(&records) > MAX_APPEND_BYTES {

@@ -1,4 +1,4 @@
-//! The config and the mode of a scope, and their inheritance.
+//! The config and the mode of a scope (a subject, a context, or the whole registry), and their inheritance.
 
 use ottla_schema_format::Policy;
 

@@ -100,7 +100,8 @@ impl Contract {
     }
 }
 
-/// The recursion here and in `drop_nulls` is bounded by the JSON parser's depth limit.
+/// Feeds the keys, strings and `true` values in a JSON value into the hash. The recursion here and in
+/// `drop_nulls` is bounded by the JSON parser's depth limit.
 fn hash_value(value: &Value, hash: &mut Md5) {
     match value {
         Value::String(text) => hash.update(text),
@@ -127,6 +128,7 @@ fn drop_nulls(value: &mut Value) {
     }
 }
 
+/// Parses a JSON object, and drops its null members at all levels.
 fn object(json: &str) -> Option<Map<String, Value>> {
     let mut value = serde_json::from_str(json).ok()?;
     drop_nulls(&mut value);
@@ -150,6 +152,7 @@ fn print(mut part: Map<String, Value>) -> Box<str> {
     Value::Object(part).to_string().into()
 }
 
+/// Merges two metadata objects or two rule sets. For entries or rules of the same name, `upper` wins.
 fn merge(lower: Option<&str>, upper: Option<&str>) -> Option<Box<str>> {
     let (Some(mut merged), Some(added)) = (lower.and_then(object), upper.and_then(object)) else {
         return upper.or(lower).map(Box::from);

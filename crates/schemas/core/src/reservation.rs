@@ -1,4 +1,4 @@
-//! Id reservations ("notes"), which are kept outside the topic, in the cluster metadata.
+//! Id reservations, which are kept outside the topic, in the cluster metadata.
 //!
 //! If `_schemas` lost records, the registry would assign their ids again, and consumers would decode old data
 //! with the wrong schema. The driver therefore stores a reservation before it appends a record with a new id.

@@ -16,8 +16,9 @@ use crate::{
     version::Version,
 };
 
-/// The version number of an id marker's record. Other versions of that subject are not treated as markers,
-/// because compaction could change which of them comes last.
+/// The version number of an id marker, the record that preserves a context's highest id (see
+/// [`maintenance`]). Other versions of the marker's subject are not treated as markers, because compaction
+/// could change which of them comes last.
 const MARK_VERSION: i32 = 1;
 /// Estimated memory overhead of a config, mode or context record, excluding its name and value.
 const VALUE_BYTES: usize = 160;
@@ -118,7 +119,8 @@ impl State {
         self.versions.remove(&key.name, key.version)
     }
 
-    /// Returns `None` if the value is unreadable.
+    /// Stores the value of a record, or carries out the deletion that it describes. Returns `None` if the
+    /// value is unreadable.
     fn put(&mut self, key: &Key, timestamp: i64, value: &[u8]) -> Option<()> {
         let mut members = Members::parse(value).ok()?;
         match key.kind {

@@ -34,7 +34,7 @@ const NO_ID: &str = "names no schema: it lacks the magic byte 0 with an id, and 
     KafkaJsonSchemaSerializer.";
 
 /// How up to date the node's copy of `_schemas` is, which determines how a record with an unknown schema is
-/// treated.
+/// treated. In `count` mode, a topic only counts invalid records instead of refusing their batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     /// The schema may be newer than the copy. The batch gets OPERATION_NOT_ATTEMPTED, and the caller catches

@@ -24,6 +24,7 @@ impl Bound {
     }
 }
 
+/// Returns -1 for a keyword that sets an upper bound, and 1 for one that sets a lower bound.
 pub(crate) fn sign(keyword: &str) -> f64 {
     if keyword.starts_with("max") || keyword == "exclusiveMaximum" { -1.0 } else { 1.0 }
 }

@@ -23,7 +23,7 @@ use crate::{
     value::float,
 };
 
-/// The steps that each payload may take, whatever its size.
+/// The steps (units of the work budget) that each payload may take, whatever its size.
 const BASE_STEPS: usize = 20_000;
 /// Additional steps per byte of the payload, up to `MAX_STEPS` in total. A payload that needs more is
 /// refused.
@@ -73,6 +73,7 @@ impl<'a> Check {
         self.steps.take(steps).or_else(|_| Rule::Work.broken())
     }
 
+    /// Checks a value against a subschema, including all subschemas within it.
     fn visit(&mut self, part: Subschema<'a>, value: &'a PayloadValue<'a>, seen: &mut [bool]) -> Outcome<'a> {
         if self.depth == MAX_NESTING {
             return Rule::Nesting.broken();
@@ -187,6 +188,8 @@ impl<'a> Check {
         for edges in part.node().in_place().chunk_by(|a, b| a.role == b.role) {
             self.take(edges.len())?;
             let first = part.at(&edges[0]);
+            // `then` and `else` are handled with their `if`. The last arm covers `allOf` and the
+            // dependencies, which apply only if the value has their property.
             match edges[0].role {
                 role @ (Keyword::AnyOf | Keyword::OneOf) => self.branches(part, role, value, seen)?,
                 Keyword::Not => {

@@ -29,7 +29,7 @@ use crate::{
 
 /// Maximum nesting of branches within a comparison. Deeper nesting is reported as an incompatibility.
 const MAX_NESTING: usize = 120;
-/// The steps charged for storing a pair of subschemas with its path.
+/// The steps (units of the work budget) charged for storing a pair of subschemas with its path.
 const PAIR_STEPS: usize = 8;
 
 pub(crate) fn compare(reader: &Graph, writer: &Graph, policy: Policy, steps: usize) -> Comparison {
@@ -99,7 +99,9 @@ struct Comparer<'a> {
     /// recursive schemas.
     assumed: HashSet<ClaimKey>,
     assumed_in_order: Vec<ClaimKey>,
+    /// Claims whose proof has failed, so that later attempts do not repeat it.
     failed: HashSet<ClaimKey>,
+    /// Caches whether two subschemas are structurally identical.
     sameness: HashMap<same::Pair, bool>,
     result: Comparison,
 }
@@ -117,6 +119,7 @@ impl<'a> Comparer<'a> {
         format!("At {}, {finding}.", if self.path.is_empty() { "the top level" } else { &self.path })
     }
 
+    /// Reports an incompatibility at the current path. Within an attempt, it only makes that attempt fail.
     fn problem(&mut self, finding: &str) -> Outcome {
         self.take(PAIR_STEPS)?;
         if self.mode != Mode::Report {

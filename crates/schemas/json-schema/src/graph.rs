@@ -13,10 +13,13 @@ use crate::{pattern::Patterns, value::Kinds};
 
 /// Maximum length of a chain of subschemas that apply to the same value. A longer one is refused.
 const MAX_CHAIN: usize = 40;
-/// The bytes of text that one step may compare or copy.
+/// The bytes of text that one step (the unit of the work budget) may compare or copy.
 pub(crate) const BYTES_PER_STEP: usize = 16;
 
 /// The keyword that leads to a subschema. A `$ref` is an `AllOf`.
+///
+/// The order matters: the *in-place* keywords, whose subschemas apply to the value itself, come before
+/// `Property`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Keyword {
     AllOf,
@@ -72,7 +75,7 @@ impl Keyword {
 
 pub(crate) struct Edge {
     pub(crate) role: Keyword,
-    /// The property or the pattern, for the roles that have one.
+    /// The property or the pattern, for the keywords that have one.
     pub(crate) name: String,
     pub(crate) to: usize,
 }
@@ -93,7 +96,7 @@ pub(crate) struct Rules {
 #[derive(Default)]
 pub(crate) struct Node {
     pub(crate) rules: Rules,
-    /// Sorted by role and name. Lists keep their order.
+    /// Sorted by keyword and name. Lists keep their order.
     pub(crate) edges: Vec<Edge>,
     pub(crate) has_default: bool,
     /// The cost in steps of one pass over the rules.
@@ -120,6 +123,7 @@ impl Node {
         self.edges.is_empty() && self.rules == Rules::default()
     }
 
+    /// Sorts the edges, and computes `weight`.
     fn finish(&mut self) {
         self.edges.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
         let values = self.rules.values.iter().flat_map(BTreeMap::keys).map(|text| 4 + text.len() / 2);
@@ -217,6 +221,7 @@ impl<'a> Subschema<'a> {
         self.named(Keyword::Property, property).is_some_and(|edge| self.graph.nodes[edge.to].has_default)
     }
 
+    /// Returns the subschema that an edge leads to.
     pub(crate) fn at(self, edge: &Edge) -> Self {
         self.graph.part(edge.to)
     }

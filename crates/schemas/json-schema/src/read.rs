@@ -37,6 +37,7 @@ const COUNTS: [&str; 8] = [
     "maxContains",
 ];
 
+/// Builds the graph of all subschemas that are reachable from the schema's root.
 pub(crate) fn graph(schema: &Json, references: &[SchemaReference<'_>]) -> Result<Graph, Invalid> {
     let mut steps = StepBudget::new(MAX_STEPS);
     let mut parsed = Vec::new();
@@ -91,6 +92,8 @@ impl<'a> Reader<'a> {
         Ok(self.nodes.len() - 1)
     }
 
+    /// Returns the node index of a subschema. On first use, it adds an empty node and queues the subschema
+    /// for reading.
     fn id_of(&mut self, place: SubschemaLocation<'a>, path: &str) -> Result<usize, Invalid> {
         if let Some(id) = self.ids.get(&std::ptr::from_ref(place.json)) {
             return Ok(*id);
@@ -105,6 +108,7 @@ impl<'a> Reader<'a> {
         Invalid(format!("At {}, \"{key}\" must be {shape}.", self.path))
     }
 
+    /// Reads the keywords of the current subschema into its node.
     fn subschema(&mut self) -> Result<(), Invalid> {
         let json = self.place.json;
         let members = match json {
@@ -177,6 +181,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Reads `enum` or `const`. If a subschema has both, only the values in both remain.
     fn allow_only(&mut self, values: &[Json]) -> Result<(), Invalid> {
         let mut allowed = BTreeMap::new();
         for value in values.iter().map(of_json) {
@@ -269,6 +274,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
+    /// Resolves a `$ref`, `$dynamicRef` or `$recursiveRef`, and adds it as an `allOf` edge.
     fn reference(&mut self, key: &str, value: &Json) -> Result<(), Invalid> {
         let reference = value.as_str().ok_or_else(|| self.wrong(key, "a string"))?;
         let to = match self.addresses.find(self.place, reference, &mut self.steps)? {

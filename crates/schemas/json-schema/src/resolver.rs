@@ -94,6 +94,8 @@ impl<'a> RefResolver<'a> {
         Ok(())
     }
 
+    /// Registers a subschema with an `$id` as a resource, and returns its index. A document's root is already
+    /// a resource, so it only gets the new address.
     fn add_resource(&mut self, place: SubschemaLocation<'a>, id: &str) -> usize {
         let outer = &self.resources[place.resource];
         let document = outer.document;
@@ -179,6 +181,7 @@ impl<'a> RefResolver<'a> {
         }
     }
 
+    /// Resolves a URI fragment, which is an anchor or a JSON pointer, within a resource.
     fn descend(&mut self, resource: usize, fragment: &str) -> Option<SubschemaLocation<'a>> {
         let mut place = self.root(resource);
         if !fragment.is_empty() && !fragment.starts_with('/') {

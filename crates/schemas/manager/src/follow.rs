@@ -54,8 +54,8 @@ impl Service {
         self.copy.borrow().clone()
     }
 
-    /// Reads the whole topic. After a failure, the load starts from the beginning, because in the meantime
-    /// compaction may remove the tombstones for records that were already read.
+    /// Reads the whole topic into a new copy. After a failure, the load starts from the beginning, because in
+    /// the meantime compaction may remove the tombstones for records that were already read.
     async fn load(&self, place: TopicLeader) -> Result<(), String> {
         let ask = async |request| self.ask_leader(place, request).await.map_err(|failure| failure.reason);
         let mut state = State::default();

@@ -142,6 +142,7 @@ impl Service {
         Err(Response::error(status, code, message))
     }
 
+    /// Reads a request body. For a large one, it first reserves memory, and also returns that reservation.
     async fn read_body(
         &self,
         head: &Parts,
@@ -172,6 +173,7 @@ impl Service {
         }
     }
 
+    /// Builds the HTTP response. If there is not enough memory for a large body, it sends status 503 instead.
     fn send(&self, head: &Parts, response: Response) -> http::Response<Body> {
         let (status, bytes) = match self.bodies.hold(response.body) {
             Some(bytes) => (response.status, bytes),

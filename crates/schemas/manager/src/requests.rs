@@ -1,5 +1,5 @@
-//! Handles a request: tries the fast path, and otherwise catches up with the log, lets the core decide, and
-//! writes the change, retrying after conflicts.
+//! Handles a request: tries the fast path (a lookup in this node's copy of `_schemas`), and otherwise catches
+//! up with the log, lets the core decide, and writes the change, retrying after conflicts.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -71,6 +71,9 @@ impl Service {
         response
     }
 
+    /// Decides and writes in a loop, until there is a response or [`RETRY_TIMEOUT`] has passed. The loop
+    /// repeats after a conflict, a transient failure, or an append without a response, such as a maintenance
+    /// write.
     async fn answer_slowly(&self, call: &Arc<UserRequest>) -> Result<Response, Response> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let mut turn = None;
@@ -119,8 +122,8 @@ impl Service {
         }
     }
 
-    /// Stores the id ceilings for a change. If that has to wait for object storage, the writer lock (`turn`)
-    /// is released.
+    /// Stores the [id ceilings](crate::StoreCeilings) for a change, which tell a restore how many ids to
+    /// skip. If that has to wait for object storage, the writer lock (`turn`) is released.
     async fn await_ceilings(
         &self,
         append: &Append,

@@ -30,7 +30,8 @@ use crate::{Service, TOPIC};
 
 /// How long a batch waits for the copy to catch up before it gets a retriable error.
 const LONG_WAIT: Duration = Duration::from_secs(4);
-/// How long a batch waits if its topic is in `count` mode. After that, its records count as unchecked.
+/// How long a batch waits if its topic is in `count` mode, which accepts invalid records and only counts
+/// them. After that, its records count as unchecked.
 const SHORT_WAIT: Duration = Duration::from_millis(500);
 /// Minimum interval between catch-up attempts for batches. Batches that arrive in between share the next
 /// attempt.
@@ -76,6 +77,8 @@ impl Validator {
     ) -> Result<AppendResult, ProduceRefusal> {
         let Service { checks, parts, copy, .. } = &*self.0;
         let topic = checks.topics.get(replica);
+        // A topic in `count` mode does not wait again right after a wait. Until it may, the result of the
+        // broker's last wait decides whether the copy is trusted.
         let freshness = match waited {
             Some(Ok(())) => Freshness::Current,
             Some(Err(_)) => Freshness::Unknown,
@@ -146,6 +149,7 @@ impl Validator {
 }
 
 impl Service {
+    /// Catches up with `_schemas`, starting at most one attempt per [`ATTEMPT_PAUSE`].
     async fn catch_up_in_turn(&self) -> Result<(), String> {
         if self.parts.image.get().topic(TOPIC).is_none() {
             return Err(format!(

@@ -1,7 +1,7 @@
 //! Writes a change to `_schemas` by compare-and-append, unless that could lead to an id being assigned twice.
 //!
-//! The order matters: the id ceilings in object storage come first, then the id reservations in the cluster
-//! metadata, and then the records.
+//! The order matters: first the id ceilings in object storage, which tell a restore how many ids to skip;
+//! then the id reservations in the cluster metadata, which reveal lost records; and then the records.
 
 use std::{
     sync::{Arc, Weak},
@@ -30,7 +30,8 @@ const UPKEEP_PAUSE: Duration = Duration::from_secs(10);
 /// Backoff after a conflict of a maintenance write, which usually means that another node has done the same
 /// work.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(200);
-/// The interval at which the claim on the topic is renewed. A claim lasts for 15 seconds.
+/// The interval at which the claim on the topic is renewed. A claim makes the leader reject other producers,
+/// and lasts for 15 seconds.
 const CLAIM_PAUSE: Duration = Duration::from_secs(5);
 
 /// Why a change was not acknowledged. Each message includes the remedy.
@@ -92,6 +93,7 @@ impl Service {
         })
     }
 
+    /// Sends the records to the leader, which appends them only if its log ends where `copy` does.
     async fn append(&self, place: TopicLeader, copy: &LoadedCopy, append: &Append) -> Result<(), WriteError> {
         let mut batch = BatchBuilder::new(0);
         let now = self.parts.clock.wall();
@@ -184,6 +186,7 @@ impl Service {
     async fn claim_topic(&self) {
         loop {
             let place = self.place();
+            // An append at the offset -1, without a batch, only makes the claim.
             let claim = SchemasAction::Append.request().with_offset(-1);
             // Errors are ignored, because the reads already report an unresponsive leader.
             let _ = self.ask_leader(place, claim).await;

@@ -29,6 +29,8 @@ struct Comparer<'a> {
 }
 
 impl Comparer<'_> {
+    /// Pairs each of the writer's messages with the reader's message of that name, and compares these pairs
+    /// and those that their fields lead to.
     fn run(&mut self) -> Result<(), Invalid> {
         let Self { reader, writer, .. } = *self;
         if reader.package != writer.package {
@@ -88,6 +90,7 @@ impl Comparer<'_> {
         }
     }
 
+    /// Compares the types of a field. Another encoding is a problem, and a narrower range is a warning.
     fn kinds(&mut self, place: &str, read: Kind, written: Kind) {
         let Self { reader, writer, .. } = *self;
         let change = || {
@@ -125,6 +128,7 @@ impl Comparer<'_> {
         }
     }
 
+    /// Checks a field that is repeated in only one of the schemas.
     fn labels(&mut self, place: &str, read: &FieldType, written: &FieldType) {
         let only_in = |side| format!("{place} is repeated only in the {side}'s schema.");
         match (read.label, written.label) {
@@ -140,6 +144,8 @@ impl Comparer<'_> {
         }
     }
 
+    /// Reports fields that the writer can set together although the reader has them in one oneof, and fields
+    /// that the reader has removed from a oneof.
     fn oneofs(&mut self, reader: &MessageType, writer: &MessageType) {
         // The first of the writer's fields in each of the reader's oneofs.
         let mut firsts = HashMap::new();

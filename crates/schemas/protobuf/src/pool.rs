@@ -88,6 +88,8 @@ impl DescriptorBuilder<'_> {
         files
     }
 
+    /// Returns the enclosing message and the name of an enum. Only [`NULL_VALUE`] keeps its real full name,
+    /// because it has a special JSON mapping.
     fn enum_name(&self, index: usize) -> (String, &'static str) {
         if self.null == Some(index) {
             ("google.protobuf".into(), "NullValue")
@@ -96,6 +98,7 @@ impl DescriptorBuilder<'_> {
         }
     }
 
+    /// Builds a message's descriptor. Extensions, and fields whose names would collide, get generated names.
     fn message(&self, message: &MessageType, name: &str) -> DescriptorProto {
         let mut taken_names = HashSet::new();
         let mut taken_in_json = HashSet::new();

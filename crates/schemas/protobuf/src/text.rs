@@ -126,6 +126,8 @@ impl Cost {
         self.of_punctuation(character, position)
     }
 
+    /// Returns the steps for a punctuation character. Each `,`, `;` or `{` counts as an item, and the end of
+    /// an option list is charged for the copies that the library makes of it.
     fn of_punctuation(&mut self, character: char, position: usize) -> usize {
         match character {
             '[' if self.options.is_none() => {

@@ -169,6 +169,7 @@ fn plain_string_len(text: &str) -> Option<usize> {
     }
 }
 
+/// Merges members with the same key, keeping the first position and the last value.
 fn without_repetitions(all: Vec<(String, Json)>) -> Vec<(String, Json)> {
     let mut members: Vec<(String, Json)> = Vec::with_capacity(all.len());
     let mut places = HashMap::new();

@@ -8,18 +8,18 @@ use crate::Invalid;
 pub const MAX_SCHEMA_BYTES: usize = 1 << 20;
 /// Maximum nesting of a schema or a payload. Deeper ones are refused, so that a stack of 2 MiB suffices.
 pub const MAX_DEPTH: usize = 100;
-/// Maximum [`StepBudget`] for one parse or one comparison. A schema that needs more is rejected.
+/// Maximum steps for one parse or one comparison. A schema that needs more is rejected.
 pub const MAX_STEPS: usize = 2_000_000;
 /// Maximum number of problems, and of warnings, in a comparison. Further ones are left out.
 pub const MAX_FINDINGS: usize = 20;
 
 thread_local! {
-    /// The total steps used by all [`StepBudget`] budgets that were dropped on this thread.
+    /// The total steps used by all [`StepBudget`]s that were dropped on this thread.
     static TAKEN: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Runs `work`, and returns its result and the number of [`StepBudget`] that it used, so that a caller can
-/// limit the total for many parses and comparisons.
+/// Runs `work`, and returns its result and the number of steps that it used, so that a caller can limit the
+/// total for many parses and comparisons.
 pub fn count_steps<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = TAKEN.get();
     let result = work();

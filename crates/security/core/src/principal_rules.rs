@@ -67,6 +67,7 @@ impl PrincipalRules {
         let mut rules = Vec::new();
         let mut rest = text.trim();
         while !rest.is_empty() {
+            // The groups are: 1 `DEFAULT`, 2 the pattern, 3 the replacement, and 4 the case.
             let found = RULE.captures(rest).ok_or_else(|| format!("Invalid rule: `{rest}`"))?;
             let part = |index| found.get(index).map_or("", |part| part.as_str());
             rules.push(if found.get(1).is_some() {

@@ -211,6 +211,7 @@ impl Quotas {
         self.exempt.get_or_init(|| Usage::new(self.window, None, Millis(0)))
     }
 
+    /// Makes all connections refresh their cached [`ClientQuotas`].
     fn bump_generation(&self, books: &mut QuotaState) {
         books.changes += 1;
         self.generation.store(if books.is_used { books.changes } else { 0 }, Ordering::Release);

@@ -2,7 +2,8 @@
 //!
 //! The receiver cannot tell from the sender's principal whether the sender is a node or an ordinary client. A
 //! node therefore proves that it has access to the metadata log, by attaching HMACs whose keys are the
-//! incarnation ids of nodes. These ids are random, and never appear in a response to a client.
+//! incarnation ids of nodes. These ids are random, and never appear in a response to a client. The attached
+//! list of HMACs is called the *proof*, and one valid HMAC in it suffices.
 
 use core::net::{IpAddr, Ipv6Addr};
 
@@ -88,6 +89,8 @@ fn digest(envelope: &EnvelopeRequest) -> Vec<u8> {
     chain(ENVELOPE, &[principal, &envelope.client_host_address, relay, &envelope.request_data])
 }
 
+/// Computes an HMAC of several fields by using the HMAC of each field as the key for the next, so that the
+/// boundaries between the fields are covered too.
 fn chain(key: &[u8], fields: &[&[u8]]) -> Vec<u8> {
     fields.iter().fold(key.to_vec(), |key, field| Hash::Sha256.hmac(&key, field))
 }
@@ -103,6 +106,8 @@ fn proves(proof: &[u8], fields: &[&[u8]], image: &Image) -> bool {
     })
 }
 
+/// Returns the node id followed by the HMAC of `fields` under that node's key. `None` if the image has no
+/// secret incarnation id for the node.
 fn signature(fields: &[&[u8]], image: &Image, id: NodeId) -> Option<Vec<u8>> {
     let of_broker = image.broker(id).map(|broker| broker.incarnation_id);
     let key = of_broker.or_else(|| Some(image.controllers.get(&id)?.incarnation_id));

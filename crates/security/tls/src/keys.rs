@@ -88,6 +88,7 @@ impl ResolvesServerCert for Keys {
 }
 
 impl ResolvesClientCert for Keys {
+    /// Prefers a key whose chain names one of the CAs that the server accepts.
     fn resolve(&self, cas: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         let known =
             |key: &CertifiedKey| cas.iter().any(|name| key.cert.iter().any(|one| contains(one, name)));
@@ -110,6 +111,7 @@ fn certified(identity: Identity, provider: &CryptoProvider) -> Result<Arc<Certif
         return Err(SettingsError(format!("{source}: {why}")));
     }
     let load = |key| provider.key_provider.load_private_key(key);
+    // Load the key as a P-521 key, or else with ring. If ring rejects it, retry with the public key added.
     let completed = chain.first().and_then(|own| with_public_key(key.secret_der(), own));
     let on_p521 = p521_key::load(key.secret_der());
     let key = on_p521.map_or_else(|| load(key), Ok).or_else(|error| completed.ok_or(error).and_then(load));

@@ -208,6 +208,7 @@ fn check_serial(certificate: &TbsCertificate, lists: &[&RevocationList]) -> Resu
     Ok(())
 }
 
+/// Fails unless at least one of the CA's `lists` has not expired.
 fn check_current(ca: &Name, lists: &[&RevocationList], now: UnixTime) -> Result<(), Error> {
     if lists.iter().any(|list| list.next_update.is_none_or(|time| now.as_secs() < seconds(time))) {
         return Ok(());

@@ -79,7 +79,9 @@ pub(super) fn read(
     if is_whole {
         return Ok(SegmentTail::Clean);
     }
-    // Zeros are preallocated space.
+    // The tail of the last segment is torn rather than corrupt if it is shorter than a header, has a
+    // plausible header whose batch extends beyond the file, or begins with zeros, which are preallocated
+    // space.
     let mut head = [0; BatchHeader::LEN];
     let is_short = File::open(&listed.path).and_then(|file| file.read_exact_at(&mut head, position)).is_err();
     let offsets = listed.base..=listed.base.saturating_add(i32::MAX.into());

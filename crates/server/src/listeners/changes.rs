@@ -37,6 +37,7 @@ pub(crate) struct ListenerContext {
     pub(crate) advertised: Vec<Endpoint>,
 }
 
+/// The task that keeps the open listeners and the broker's registration in line with the configuration.
 struct ListenerUpdater {
     server: Arc<Server>,
     links: ListenerContext,
@@ -76,6 +77,8 @@ fn accept(server: &Server, bound: BoundListener) {
 }
 
 impl ListenerUpdater {
+    /// Applies each change of the listeners, and registers the endpoints with the controller whenever they
+    /// differ from the advertised ones. Returns when the configuration's sender is gone.
     async fn run(mut self) {
         let mut applied = None;
         let mut may_lack_dirs = true;

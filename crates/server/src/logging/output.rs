@@ -57,7 +57,7 @@ pub(super) struct Output {
 #[derive(Default)]
 struct Queue {
     next: LineBatch,
-    /// Bytes of `next`, and of the round that is being written.
+    /// Bytes of `next`, and of the batch that is being written.
     unwritten: usize,
     /// Number of lines submitted so far, including dropped ones.
     offered: u64,
@@ -116,6 +116,8 @@ impl Output {
         self.wait(self.queue.lock(), timeout);
     }
 
+    /// Waits until all lines submitted so far are written or reported as dropped. After a timeout, marks the
+    /// output as stalled.
     fn wait(&self, mut queue: MutexGuard<'_, Queue>, timeout: Duration) {
         let awaited = queue.offered;
         self.has_written.wait_while_for(&mut queue, |queue| queue.settled < awaited, timeout);

@@ -1,4 +1,6 @@
 //! `ottla remote claim`: makes the running cluster the owner of the bucket (docs/bucket-owner.md).
+//!
+//! Ownership is recorded in the bucket as a sequence of claims, whose numbers are called *generations*.
 
 use ottla_bucket::Bucket;
 use ottla_tiered_core::owner::{ClusterIdentity, is_restore_test};
@@ -11,6 +13,7 @@ pub(super) async fn run(bucket: &Bucket, identity: ClusterIdentity) -> Result<St
         return Err("a restore test cannot own a bucket. Restore again without --test".to_owned());
     }
     let takeover = Takeover::begin(bucket).await?;
+    // If this cluster is not the owner yet, watch the owner's heartbeats to make sure that it has stopped.
     if takeover.claims().generation_of(&identity).is_err() {
         takeover.refuse_live_owner(bucket, takeover.silence()).await?;
     }

@@ -1,4 +1,7 @@
 //! `ottla remote list` and `purge`: compares the topics in the bucket with those of the cluster.
+//!
+//! A *notice* is a small marker object in the bucket, which records that a topic was deleted, purged or
+//! undeleted. A topic is *orphaned* if the cluster does not have it, but no notice records its deletion.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -89,6 +89,8 @@ async fn validate(client: &Client, topic: &BucketTopic, wanted: &CreatableTopic)
         }
         Error::check(result.error_code, result.error_message.as_deref()).map(|()| Some(result.topic_id))
     });
+    // `None` means that the name is taken. Another id means that the controller has ignored the requested
+    // one.
     match answer.await.map_err(|error| format!("the cluster refuses topic {topic}: {error}"))? {
         Some(id) if id == topic.id.0 => Ok(()),
         Some(_) => Err("the active controller cannot bring back topics. Upgrade the controllers".to_owned()),
@@ -99,12 +101,14 @@ async fn validate(client: &Client, topic: &BucketTopic, wanted: &CreatableTopic)
     }
 }
 
-/// Cancels the pending deletion. Fails if a broker has begun to delete the objects in the meantime.
+/// Cancels the pending deletion by writing an `Undeleted` notice, a marker object in the bucket. Fails if a
+/// broker has begun to delete the objects in the meantime.
 async fn stop_purge(bucket: &Bucket, topic: &BucketTopic, epoch: LeaderEpoch) -> Result<(), String> {
     notices::write(bucket, topic.id, NoticeKind::Undeleted, epoch).await?;
     let mut now = notices::read(bucket, topic.id).await?;
     // A purge deletes all notices when it finishes, so if ours is gone, the topic has been purged.
     let has_ended = now.undeleted.is_none();
+    // Judge the purge without the new notice, whose epoch would invalidate a `Purged` notice.
     now.undeleted = topic.notices.undeleted;
     if has_ended || now.is_purged() {
         notices::remove(bucket, topic.id, &[NoticeKind::Undeleted]).await?;

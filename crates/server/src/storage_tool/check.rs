@@ -102,6 +102,8 @@ pub(super) fn with_logs(
     }
 }
 
+/// Opens the log directory. Refuses to run as root if the broker runs as another user, because the broker
+/// could not open the files that root writes.
 fn open(path: &Path, clock: Arc<dyn Clock>) -> Result<LogDir> {
     let shown = path.display();
     let user = rustix::process::geteuid();
@@ -130,6 +132,7 @@ pub(super) fn verify_all(logs: &[Log], problems: &mut Vec<String>) -> Result<()>
     Ok(())
 }
 
+/// Scrubs a log from its start. After an error, records it and continues with the next segment.
 fn verify(log: &Log, bar: &ProgressBar, problems: &mut Vec<String>) {
     let reader = log.reader();
     let name = log.partition();

@@ -131,6 +131,7 @@ fn format(
     if found.iter().all(Option::is_some) {
         outcome.say("All of the log directories are already formatted.");
     }
+    // A new node that joins a restored cluster must not protect the data less. See `join_check`.
     let mut is_accepted = args.accept_settings;
     if formatted.is_none() && !args.standalone && !args.accept_settings {
         match super::join_check::check(config, &args.cluster_id) {
@@ -209,6 +210,7 @@ fn features(args: &FormatArgs, release: Release) -> Result<Vec<(String, i16)>, S
             bootstrap.push((name.to_owned(), level));
         }
     }
+    // `metadata.version` stays first.
     bootstrap[1..].sort_unstable();
     bootstrap.retain(|(_, level)| *level > 0);
     Ok(bootstrap)
@@ -254,6 +256,7 @@ pub(super) fn quorum(
     rng: &mut dyn RngCore,
 ) -> Result<(Uuid, Membership), String> {
     let is_static = !config.quorum.voters.is_empty();
+    // A dynamic quorum has `kraft.version` 1.
     let dynamic = |voters| Membership::new(1, voters);
     match first {
         InitialQuorum::Standalone | InitialQuorum::InitialControllers(_) if is_static => {

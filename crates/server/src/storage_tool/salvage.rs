@@ -52,7 +52,8 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Opens the log if it is closed, and then removes its corrupt ranges.
+    /// Opens the log if it is closed, which means that its files contradict their checkpoint, and then
+    /// removes its corrupt ranges.
     fn salvage(&mut self, log: &mut Log, problems: &mut Vec<String>) -> Result<()> {
         let name = log.partition().clone();
         let is_named = !self.args.partitions.is_empty();
@@ -73,6 +74,8 @@ impl Session<'_> {
         Ok(())
     }
 
+    /// Prints what the salvage would discard, asks the operator unless `--yes` was given, and counts the
+    /// answer.
     fn agrees(&mut self, name: &TopicPartition, price: &SalvagePlan) -> bool {
         let shown = writeln!(io::stdout(), "{name}: the salvage {price}");
         let agrees = shown.and_then(|()| if self.args.yes { Ok(true) } else { ask() }).unwrap_or(false);

@@ -78,7 +78,7 @@ pub struct SharePartition {
     /// No lock expires and no backoff ends before this time.
     deadline: Option<Millis>,
     /// The latest range of records that approached the delivery limit together. Each fetch gets only a
-    /// fraction of it, in order to isolate a poison record.
+    /// fraction of it, in order to isolate a poison record (one that makes its consumer fail).
     suspected: Range<Offset>,
     /// End of the records that were taken back without an acknowledgement, because a lock expired or a
     /// session closed. All loaded records count as such, because their history is unknown.
@@ -109,8 +109,9 @@ pub struct DeliveryStats {
 }
 
 impl SharePartition {
-    /// Resumes from the persisted state. If that has no start offset, `reset` is used, and nothing is
-    /// delivered until it is persisted, because otherwise the next leader could choose a different one.
+    /// Resumes from the persisted state. If that has no start offset, `reset` (the result of
+    /// `share.auto.offset.reset`) is used, and nothing is delivered until that offset is persisted, because
+    /// otherwise the next leader could choose a different one.
     #[must_use]
     pub fn load(
         stored: &StoredState,
@@ -126,6 +127,7 @@ impl SharePartition {
             let count = batch.delivery_count.max(0);
             let entry = match batch.state {
                 RecordState::Available | RecordState::Acquired => Entry::stored(State::Available, count),
+                // The cause of a dead letter is not persisted, so infer it from the delivery count.
                 RecordState::Archiving if count < settings.delivery_limit => {
                     Entry::stored(State::Archiving(DeadLetterCause::Rejected), count)
                 }

@@ -199,6 +199,8 @@ impl Sessions {
     }
 }
 
+/// Checks a request's epoch, advances the session's epoch, and makes this request the session's latest.
+/// `requests` is the broker-wide counter from which request ids are taken.
 fn next_request<'a>(
     session: Option<&'a mut Session>,
     epoch: i32,

@@ -22,7 +22,7 @@ const LONG_READ: usize = 4 << 20;
 /// Size in bytes of the largest uncompressed batch that is parsed directly on an async worker thread.
 const LONG_BATCH: usize = 64 << 10;
 
-/// Runs the decompression of batches, for their keys, for excerpts or for dead letters.
+/// Runs the decompression of batches, for their keys, for [excerpts](crate::excerpts) or for dead letters.
 pub(crate) static DECOMPRESSIONS: ComputationLimiter = ComputationLimiter::new();
 
 /// Returns the isolation level with which a group reads.

@@ -87,6 +87,8 @@ impl DeadLetterWriter {
         loop {
             let sender =
                 LetterContext { source: name, group, copies_record: *copies_record, now: self.clock.wall() };
+            // Register before reading, so that the end of a download from remote storage is not missed. The
+            // poll watches as a consumer (`false`), and its byte threshold is too high for appends to end it.
             let download = LongPoll::new(usize::MAX);
             let _ = download.watch(source, &source.view(), false);
             let built = block_in_place(|| fill(LetterBatchBuilder::new(sender, letters, limits), source));

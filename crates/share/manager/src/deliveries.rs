@@ -1,4 +1,8 @@
 //! All share sessions and share partitions of this broker.
+//!
+//! Groups with a retry backoff or per-key ordering need extra memory in two ways, each of which gets half of
+//! [`MemoryPool::Queues`]: for the state of their *waiting* records, and for a cache of *unpacked* batches,
+//! from which single records are redelivered (see [`crate::excerpts`]).
 
 use std::{
     collections::HashMap,
@@ -62,20 +66,20 @@ pub(crate) type Slots = HashMap<Arc<str>, HashMap<TopicPartitionId, Slot>>;
 pub struct Deliveries {
     pub(crate) parts: DeliveryDependencies,
     pub(crate) sessions: Mutex<Sessions>,
-    /// Never lock this while holding the lock of a queue.
+    /// Never lock this while holding the lock of a [`Queue`].
     pub(crate) slots: RwLock<Slots>,
     pub(crate) turns: Arc<LoadScheduler>,
     pub(crate) monitor: UnloadedMonitor,
-    /// Half of the memory pool for queues, in bytes. `unpacked` and `waiting_bytes` each have this limit.
+    /// Half of [`MemoryPool::Queues`], in bytes. `unpacked` and `waiting_bytes` each have this limit.
     pub(crate) half_of_memory: usize,
     pub(crate) unpacked: Mutex<Cache>,
-    /// The memory of the queues whose records can wait for a retry or for their key.
+    /// The memory of the share partitions whose records can wait for a retry or for their key.
     pub(crate) waiting_bytes: AtomicUsize,
-    /// The portion of `waiting_bytes` used by queues whose loaded state is larger than they would have been
-    /// allowed to grow. This memory is borrowed from the `unpacked` cache.
+    /// The portion of `waiting_bytes` used by share partitions whose loaded state is larger than they would
+    /// have been allowed to grow. This memory is borrowed from the `unpacked` cache.
     pub(crate) excess_bytes: AtomicUsize,
     /// The number of dead letters written for each share partition. It is kept here so that it survives a
-    /// reload of the queue.
+    /// reload of the share partition.
     pub(crate) letters: Mutex<HashMap<ShareKey, i64>>,
     pub(crate) timer: Timer,
     /// Limits the warnings about groups that fetch without a state.
@@ -210,8 +214,8 @@ impl Deliveries {
         self.waiting_bytes.load(Ordering::Relaxed) + lock(&self.unpacked).bytes()
     }
 
-    /// True if waiting records use at least half of their memory limit, beyond which a queue may be unable to
-    /// grow.
+    /// True if waiting records use at least half of their memory limit, beyond which a share partition may be
+    /// unable to grow.
     pub(crate) fn is_short_of_memory(&self) -> bool {
         self.waiting_bytes.load(Ordering::Relaxed) >= self.half_of_memory / 2
     }
@@ -246,7 +250,7 @@ impl Deliveries {
     }
 }
 
-/// Calls `step` for each queue, without blocking the async runtime if that takes long.
+/// Calls `step` for each share partition, without blocking the async runtime if that takes long.
 fn each(queues: &[Arc<Queue>], step: impl FnMut(&Arc<Queue>)) {
     TimeSlice::begin().for_each(queues, step);
 }

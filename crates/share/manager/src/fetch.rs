@@ -1,4 +1,8 @@
 //! Serves a ShareFetch request: acquires records, and long-polls while there are none.
+//!
+//! A fetch is a loop of *attempts*, each of which is one pass over the session's partitions. An attempt has a
+//! work budget, so that it yields to other tasks even if it must read many batches that have nothing to
+//! deliver.
 
 use std::{pin::pin, sync::Arc};
 
@@ -82,7 +86,7 @@ impl Attempt {
         self.batches = self.batches.saturating_sub(batches);
     }
 
-    /// Adds a batch to the response, or its excerpt if there is one.
+    /// Adds a batch to the response, or its [excerpt](crate::excerpts) if there is one.
     fn send(&mut self, outgoing: &mut ResponseRecords, batch: LogBatch, excerpt: Option<Batch>) {
         let bytes = excerpt.as_ref().map_or(batch.header, |excerpt| excerpt.header).size_in_bytes();
         self.has_records = true;
@@ -124,6 +128,8 @@ impl Deliveries {
                 };
                 self.attempt(fetch, is_last).map(|attempt| (is_loading, attempt))
             })?;
+            // Without records, all results are errors. They end the wait only if every partition has failed,
+            // or if there are more of them than in the first attempt.
             let errors = attempt.found.len();
             let has_news =
                 errors == fetch.partitions.len() || first_errors.is_some_and(|first| errors > first);
@@ -152,8 +158,8 @@ impl Deliveries {
                 Slot::Loading => is_loading = true,
                 Slot::Failed(_) => {}
                 Slot::Loaded(queue) if queue.watch(changed) => {
-                    // The result can be ignored, because the following attempt sees any change that has
-                    // already happened.
+                    // Watch as a consumer (`false`). The result can be ignored, because the following attempt
+                    // sees any change that has already happened.
                     let _ = poll.watch(&queue.replica, &queue.replica.view(), false);
                 }
                 Slot::Loaded(_) => {}
@@ -162,6 +168,8 @@ impl Deliveries {
         is_loading
     }
 
+    /// Makes one pass over the partitions. Acquires nothing while fewer than `min_bytes` are available,
+    /// unless `is_last` says that the deadline has passed.
     fn attempt(self: &Arc<Self>, fetch: &Fetch, is_last: bool) -> Result<Attempt, ErrorCode> {
         lock(&self.sessions).check(&fetch.member, fetch.request)?;
         let slots: Vec<Slot> =
@@ -200,6 +208,7 @@ impl Deliveries {
         Ok(attempt)
     }
 
+    /// Acquires records from one share partition, and deducts them from the budgets of `attempt`.
     fn acquire(&self, queue: &Arc<Queue>, fetch: &Fetch, attempt: &mut Attempt) -> PartitionDelivery {
         let now = self.parts.clock.ticks();
         let mut acquisition = Acquisition::new(fetch.member.id.clone(), attempt.records, fetch.mode, now)
@@ -224,7 +233,8 @@ impl Deliveries {
         PartitionDelivery { error, records, acquired }
     }
 
-    /// Offers batches to the core as long as it wants them, and collects those with acquired records.
+    /// Offers batches to the [`SharePartition`] as long as it requests them, and collects those with acquired
+    /// records.
     fn offer_batches(
         &self,
         queue: &Arc<Queue>,

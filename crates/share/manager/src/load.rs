@@ -1,4 +1,7 @@
 //! Loads a share partition from its share coordinator.
+//!
+//! The first fetch starts the load in a background task, and a [`Slot`] holds its status. After a failure,
+//! the slot is cleared following a short delay, so that a later fetch tries again.
 
 mod scheduler;
 
@@ -78,12 +81,13 @@ impl Deliveries {
         self.slots.write().entry(key.group.clone()).or_default().insert(key.partition, slot);
     }
 
+    /// Runs a load, stores its outcome in the slot, and wakes the waiting fetches.
     async fn fill_slot(self: Arc<Self>, key: ShareKey, replica: Arc<Replica>, place: LoadPermit) {
         let began = Instant::now();
         let Some((loaded, place)) = place.run(self.load(&key, &replica)).await else { return };
         match loaded {
-            // The queues that hold the borrowed memory cannot grow, so this wait ends as their groups make
-            // progress.
+            // The share partitions that hold the excess memory cannot grow, so this wait ends as their groups
+            // make progress.
             Ok(core) if core.needs_memory() && !self.reserve_excess(core.memory()) => {
                 drop((core, place));
                 if self.warned.warns(self.parts.clock.ticks()) {
@@ -120,7 +124,7 @@ impl Deliveries {
         self.turns.changed.notify_waiters();
     }
 
-    /// Charges a loaded state to `excess_bytes` until its queue updates the amount. Returns false if the
+    /// Charges a loaded state to `excess_bytes` until its [`Queue`] updates the amount. Returns false if the
     /// limit is already exceeded.
     fn reserve_excess(&self, bytes: usize) -> bool {
         let add = |excess| (excess <= self.half_of_memory).then_some(excess + bytes);
@@ -192,6 +196,7 @@ impl Deliveries {
     /// Applies `share.auto.offset.reset`. After a restore, which may have lost the group's start offset, the
     /// group starts at the earliest offset instead.
     fn first_offset(&self, replica: &Replica, settings: &DeliverySettings) -> Result<Offset, ErrorCode> {
+        // -1 stands for no current leader epoch.
         let find = |query| replica.list_offset(query, Isolation::Uncommitted, -1).map(|found| found.offset);
         let now = self.parts.clock.earliest();
         if restored::starts_unknown_groups_early(self.parts.replicas.image().configs.broker_default(), now) {

@@ -4,6 +4,9 @@
 //! missing from the metrics and the console. A background task therefore finds these share partitions through
 //! the group coordinators and reads their persisted state. It loads one only if dead letters are pending,
 //! because a load would set the start offset of a new group and mark its state as used.
+//!
+//! Each query of all group coordinators is a *round*. Rounds run periodically, and whenever this broker's
+//! leaderships change.
 
 mod groups;
 
@@ -61,7 +64,7 @@ impl UnloadedMonitor {
         lock(&self.statuses).remove(key);
     }
 
-    /// Starts monitoring a share partition whose queue was closed.
+    /// Starts monitoring a share partition that was unloaded.
     pub(crate) fn take_over(&self, key: &ShareKey) {
         lock(&self.needs_refresh).insert(key.clone());
         self.changed.notify_one();
@@ -89,6 +92,8 @@ impl Deliveries {
         }
     }
 
+    /// The monitoring task. Each iteration frees memory if that is scarce, runs a round if one is due, and
+    /// refreshes the statuses that need it. After a failure, the next round comes early.
     async fn run_monitor(self: Arc<Self>) {
         let finder = GroupFinder::new(&self);
         let mut backoff = BACKOFF;
@@ -174,7 +179,8 @@ impl Deliveries {
         let is_settled = found.is_ok() && !has_letters;
         lock(&self.monitor.statuses).insert(key.clone(), found);
         if has_letters {
-            // Dead letters must be written even without consumers, but only a loaded queue writes them.
+            // Dead letters must be written even without consumers, but only a loaded share partition writes
+            // them, so start a load.
             self.slot(&key.group, key.partition);
         }
         is_settled
@@ -206,8 +212,8 @@ impl Deliveries {
         })
     }
 
-    /// Unloads the idle queues of groups without sessions, whose waiting records would otherwise keep memory
-    /// from active groups.
+    /// Unloads the idle share partitions of groups without sessions, whose waiting records would otherwise
+    /// keep memory from active groups.
     fn unload_idle_queues(&self) {
         for queue in self.all_queues() {
             if !lock(&self.sessions).has_group(&queue.key.group) {

@@ -1,5 +1,9 @@
 //! The driver of one loaded share partition. It holds the state machine under a lock, together with the
 //! fetches and acknowledgements that are waiting for it.
+//!
+//! An administrator can reset or delete the state at the share coordinator without this broker noticing. A
+//! *check* therefore compares it with the state in memory, periodically and when a group opens its first
+//! session.
 
 mod tasks;
 
@@ -44,7 +48,7 @@ pub(crate) struct Queue {
     deliveries: Arc<Deliveries>,
     pub(crate) key: ShareKey,
     pub(crate) replica: Arc<Replica>,
-    /// `None` after the queue was closed.
+    /// `None` after the share partition was closed.
     state: Mutex<Option<State>>,
 }
 
@@ -70,7 +74,7 @@ struct State {
     /// The errors of the last attempts to write dead letters and state.
     dead_letter_error: Option<String>,
     write_error: Option<ErrorCode>,
-    /// This queue's contribution to [`Deliveries::waiting_bytes`].
+    /// This share partition's contribution to [`Deliveries::waiting_bytes`].
     bytes: usize,
     /// Its contribution to `excess_bytes`, as long as the loaded state is larger than this broker would have
     /// let it grow.
@@ -111,7 +115,8 @@ impl Queue {
         Arc::new(Self { deliveries, key, replica, state: Mutex::new(Some(state)) })
     }
 
-    /// Changes the state, and starts the tasks that become due. Returns `None` if the queue is closed.
+    /// Changes the state, and then updates the memory accounting, starts the tasks that have become due, sets
+    /// the timer and wakes waiting fetches. Returns `None` if the share partition is closed.
     fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut State) -> T) -> Option<T> {
         let mut guard = lock(&self.state);
         let state = guard.as_mut()?;
@@ -131,7 +136,8 @@ impl Queue {
         Some(result)
     }
 
-    /// Runs a step of a fetch on the core. Returns `None` if the queue is closed or is checking its state.
+    /// Runs a step of a fetch on the state machine. Returns `None` if the share partition is closed or is
+    /// checking its state.
     pub(crate) fn deliver<T>(self: &Arc<Self>, step: impl FnOnce(&mut SharePartition) -> T) -> Option<T> {
         self.change(|state| (!state.is_checking).then(|| step(&mut state.core)))?
     }
@@ -188,9 +194,9 @@ impl Queue {
         self.change(|state| self.deliveries.with_ctx(|ctx| state.core.release_all(ctx, member)));
     }
 
-    /// Ensures that no record is delivered from a state that was replaced. An idle queue is closed, so that
-    /// the next fetch reloads it. A busy queue pauses deliveries until the share coordinator has confirmed
-    /// its state.
+    /// Ensures that no record is delivered from a state that was replaced. An idle share partition is closed,
+    /// so that the next fetch reloads it. A busy one pauses deliveries until the share coordinator has
+    /// confirmed its state.
     pub(crate) fn check_state(self: &Arc<Self>) {
         let mut guard = lock(&self.state);
         let idle = guard.take_if(|state| state.core.is_idle());
@@ -199,13 +205,15 @@ impl Queue {
         self.change(|state| state.wants_check = true);
     }
 
-    /// Closes the queue if it uses memory for waiting records and is idle, so that the next fetch can reload
-    /// it without loss.
+    /// Closes the share partition if it uses memory for waiting records and is idle, so that the next fetch
+    /// can reload it without loss.
     pub(crate) fn free_memory(&self) {
         let idle = lock(&self.state).take_if(|state| state.bytes > 0 && state.core.is_idle());
         self.forget(idle, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
 
+    /// Expires locks and backoffs, requests a check if one is due, and verifies that members whose locks were
+    /// extended are still in the group.
     pub(crate) fn on_deadline(self: &Arc<Self>) {
         let expired = self.change(|state| {
             self.deliveries.with_ctx(|ctx| {
@@ -224,7 +232,7 @@ impl Queue {
         }
     }
 
-    /// Applies new group settings, and closes the queue if this broker has lost the leadership.
+    /// Applies new group settings, and closes the share partition if this broker has lost the leadership.
     pub(crate) fn follow_metadata(self: &Arc<Self>, settings: impl FnOnce() -> Arc<DeliverySettings>) {
         let leader = self.deliveries.leader(self.key.partition).ok();
         let epoch = leader
@@ -245,6 +253,8 @@ impl Queue {
         self.forget(state, error);
     }
 
+    /// Completes a close: releases the memory and the slot, hands the share partition to the monitor, fails
+    /// the waiting acknowledgements with `error`, and wakes the waiting fetches.
     fn forget(&self, state: Option<State>, error: ErrorCode) {
         let Some(state) = state else { return };
         self.deliveries.waiting_bytes.fetch_sub(state.bytes, Relaxed);
@@ -267,12 +277,13 @@ impl Queue {
         Some(backlog)
     }
 
-    /// Updates the memory accounting for waiting records. A queue may only grow while it uses less than the
-    /// memory that is still free, so the first queues always leave some for later ones.
+    /// Updates the memory accounting for waiting records. A share partition may only grow while it uses less
+    /// than the memory that is still free, so the first ones always leave some for later ones.
     fn count_memory(&self, state: &mut State) {
         let bytes = if state.core.settings().lets_records_wait() { state.core.memory() } else { 0 };
         let before = std::mem::replace(&mut state.bytes, bytes);
         if bytes > 0 || before > 0 || state.excess.is_some() {
+            // With wrapping arithmetic, the same `fetch_add` also handles a decrease.
             let growth = bytes.wrapping_sub(before);
             let all = self.deliveries.waiting_bytes.fetch_add(growth, Relaxed).wrapping_add(growth);
             let has_memory = bytes == 0 || all + bytes < self.deliveries.half_of_memory;

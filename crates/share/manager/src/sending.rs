@@ -1,4 +1,5 @@
-//! Chooses the bytes that a member gets for its acquired records: stored batches, or excerpts of them.
+//! Chooses the bytes that a member gets for its acquired records: stored batches, or
+//! [excerpts](crate::excerpts) of them, which contain only the acquired records.
 
 use std::{
     ops::Range,

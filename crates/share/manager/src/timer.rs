@@ -1,4 +1,4 @@
-//! One timer task for the deadlines of all queues. It runs only while there are deadlines.
+//! One timer task for the deadlines of all loaded share partitions. It runs only while there are deadlines.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ struct State {
 }
 
 impl Deliveries {
-    /// Calls `on_deadline` of a queue at the monotonic time `at`, unless an earlier call is already
+    /// Calls `on_deadline` of a share partition at the monotonic time `at`, unless an earlier call is already
     /// scheduled.
     pub(crate) fn wake_at(self: &Arc<Self>, key: &ShareKey, at: Millis) {
         let mut state = self.timer.state.lock();

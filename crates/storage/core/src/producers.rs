@@ -139,7 +139,8 @@ pub struct ProducerTable {
 }
 
 impl ProducerTable {
-    /// Returns the producers with open transactions, each with the epoch to use for a synthetic abort marker.
+    /// Returns the producers with open transactions, each with the epoch to use for a synthetic abort marker
+    /// (one that no transaction coordinator has sent).
     pub fn open_transaction_producers(&self) -> impl Iterator<Item = (ProducerId, ProducerEpoch)> {
         let open = self.iter().filter(|(_, one)| one.transaction_start().is_some());
         open.map(|(id, one)| (id, one.epoch().max(0)))

@@ -2,6 +2,10 @@
 //!
 //! A crash may lose records that were never synced. That is expected, and the log simply ends earlier.
 //! Missing records that had been synced are a [`LogLoss`]. The recovery point separates the two cases.
+//!
+//! A *gap* is a range of offsets between two segments that neither contains. Compaction leaves legitimate
+//! gaps, and [`GapPolicy`] tells them from lost files. In a *salvage*, an operator accepts a loss, and the
+//! gaps are filled with empty batches.
 
 mod loss;
 mod markers;
@@ -133,6 +137,7 @@ fn usable(expected: &ExpectedLog, segments: &[VerifiedSegment]) -> (usize, Vec<R
     (segments.len(), gaps)
 }
 
+/// True if the gap `from..to` is legitimate, and not a sign of lost records.
 fn is_normal(expected: &ExpectedLog, from: Offset, to: Offset) -> bool {
     let is_far = to.saturating_sub(from) >= FAR;
     match expected.gaps {

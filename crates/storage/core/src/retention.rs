@@ -66,6 +66,7 @@ impl RetentionLog<'_> {
             // All records are deleted. Kafka keeps the active segment, but a full disk needs its space.
             gone += 1;
         }
+        // Apply `retention.bytes` first, and then `retention.ms` to the remaining segments.
         let size: u64 = self.segments[gone..].iter().map(|segment| segment.size).sum();
         let mut excess = u64::try_from(limits.bytes).ok().and_then(|limit| size.checked_sub(limit));
         while let Some(left) = self.deletable(gone).and_then(|segment| excess?.checked_sub(segment.size)) {

@@ -42,9 +42,11 @@ impl Default for LogConfig {
 /// Options for opening a log directory.
 #[derive(Clone, Debug)]
 pub struct DirOptions {
-    /// Size of the tail cache in bytes, shared by all logs in the directory. 0 disables the cache.
+    /// Size in bytes of the tail cache, which holds the newest batches of all logs in the directory. 0
+    /// disables the cache.
     pub tail_bytes: usize,
-    /// The memory budget for backlog reads, shared by all log directories of the process.
+    /// The memory budget for backlog reads (reads of data that was not written or verified recently), shared
+    /// by all log directories of the process.
     pub read_ahead: Arc<ReadAheadBudget>,
     /// Maximum number of open segment files. Beyond it, the least recently used files are closed. The broker
     /// derives this number from the process's limit on open files.

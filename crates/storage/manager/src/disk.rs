@@ -12,7 +12,7 @@
 //! - `parallel` runs the disk work of many logs at the same time.
 //! - `shared_sync` lets many logs share one `fsync`.
 //! - `sync_failure` records for the next startup whether an `fsync` may have failed.
-//! - `background` throttles the scrub, compaction and backlog reads while they delay current traffic.
+//! - `background` throttles the scrub, compaction and reads of old data while they delay current traffic.
 //! - `power_failures` simulates power failures in unit tests.
 
 pub(crate) mod background;

@@ -48,12 +48,12 @@ pub enum StorageError {
     OtherFormat {
         /// The directory.
         path: PathBuf,
-        /// The store's format number.
+        /// The index store's format number.
         found: u32,
         /// The format that this version reads.
         known: u32,
     },
-    /// The store has a column family that only a newer version of Ottla can have created.
+    /// The index store has a column family that only a newer version of Ottla can have created.
     #[error("the index store of log dir {} has the column family {family:?}, which this version of Ottla does not know: {OTHER_VERSION}", path.display())]
     UnknownFamily {
         /// The directory.
@@ -98,7 +98,7 @@ pub enum StorageError {
     /// RocksDB failed.
     #[error("index store {} failed: {source}", path.display())]
     Store {
-        /// The store's directory.
+        /// The index store's directory.
         path: PathBuf,
         /// RocksDB's error.
         source: rocksdb::Error,

@@ -13,10 +13,10 @@
 //! - `log_start` stores the log start offset, and `move_log_start` changes it.
 //! - `epochs` maintains the leader epoch cache.
 //! - `aborted_transactions` stores the index of aborted transactions.
-//! - `checkpoint` writes the state of a log to the store.
+//! - `checkpoint` writes the state of a log to the index store (RocksDB).
 //! - `high_watermarks` keeps the checkpointed high watermarks from exceeding the ends of their logs.
 //! - `state` holds the segments and offsets of one log in memory.
-//! - `dir_state` holds the store, the caches and all else that the logs of a directory share.
+//! - `dir_state` holds the index store, the caches and all else that the logs of a directory share.
 //! - `registry` lists the logs of a directory for Kafka's checkpoint files.
 
 use std::sync::{Arc, atomic::Ordering};
@@ -90,7 +90,7 @@ impl Log {
     /// Does nothing if the topic id is known.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk or the store fails.
+    /// [`StorageError`] if the disk or the index store fails.
     pub fn adopt(&mut self, topic_id: TopicId) -> Result<(), StorageError> {
         if self.topic_id() != TopicId::ZERO {
             return Ok(());
@@ -213,7 +213,7 @@ impl Log {
     /// Syncs, checkpoints and closes the log.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk or the store fails.
+    /// [`StorageError`] if the disk or the index store fails.
     pub fn close(mut self) -> Result<(), StorageError> {
         let shared = Arc::clone(&self.reader.shared);
         if self.is_closed() {
@@ -226,6 +226,7 @@ impl Log {
             // If the disk is too full for the producer snapshots, keep the old checkpoint, which is better
             // than a new one without them.
             if shared.has_room_for_producers(self.reader.state.read().snapshots.unstored_bytes()) {
+                // Neither rewrite the log start offset nor sync the index store.
                 checkpoint::store_one(&self.reader, false, false)?;
             }
             // Write the leader epochs now, because this log will get no further checkpoint.

@@ -1,4 +1,4 @@
-//! One directory of `log.dirs`: its lock, its identity, its store and its logs.
+//! One directory of `log.dirs`: its lock, its identity, its RocksDB database ("the store") and its logs.
 //!
 //! [`LogDir`] does the work of Kafka's `LogManager` for a single directory. This file opens the directory,
 //! loads its logs through [`crate::recovery`], and closes it.

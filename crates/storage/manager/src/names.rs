@@ -118,6 +118,7 @@ pub(crate) fn aborted_key(partition: &TopicPartition, marker: Offset) -> Vec<u8>
     key(ABORTED[0], partition, &marker.to_be_bytes())
 }
 
+/// Builds a key from a byte for its kind, the partition's name with a two-byte length, and `rest`.
 fn key(family: u8, partition: &TopicPartition, rest: &[u8]) -> Vec<u8> {
     let name = partition.to_string();
     let mut key = Vec::with_capacity(3 + name.len() + rest.len());

@@ -1,9 +1,9 @@
 //! Loads logs at startup and recovers them after a crash, like Kafka's `LogLoader`.
 //!
-//! Recovery trusts a log's checkpoint up to its recovery point, and verifies the batches after it. If synced
-//! records are missing, the log stays "closed": its files are left unchanged, and an empty placeholder log
-//! stands in for them (ADR 0024 and 0081). For that reason, a torn write at the end of a log is only
-//! truncated once recovery has decided to open the log.
+//! Recovery trusts a log's checkpoint, which is its state as last written to the RocksDB store, up to its
+//! recovery point, and verifies the batches after it. If synced records are missing, the log stays "closed":
+//! its files are left unchanged, and an empty placeholder log stands in for them (ADR 0024 and 0081). For
+//! that reason, a torn write at the end of a log is only truncated once recovery has decided to open the log.
 //!
 //! - `load` runs the steps below for each log. Begin reading here.
 //! - `examine` compares a log's files with its checkpoint.

@@ -294,6 +294,8 @@ impl Store {
         StorageError::io("write to", &self.inner.path)(io::ErrorKind::StorageFull.into())
     }
 
+    /// Converts an error of RocksDB. Also records a full disk, so that a later commit reopens the store, and
+    /// corruption, so that the next startup replaces it.
     fn error(&self, source: rocksdb::Error) -> StorageError {
         match StoreFailure::of(&source) {
             StoreFailure::DiskFull => {
@@ -317,6 +319,7 @@ pub(crate) fn unknown_family(path: &Path) -> Option<String> {
     families.into_iter().find(|name| !FAMILIES.contains(&name.as_str()))
 }
 
+/// Opens RocksDB, even on a nearly full disk. `is_cramped` disables compactions.
 fn open_database(path: &Path, options: &Options, is_cramped: bool) -> Result<DB, rocksdb::Error> {
     let cache = Cache::new_lru_cache(BLOCK_CACHE);
     let open = |options: &Options| {

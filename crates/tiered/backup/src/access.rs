@@ -68,8 +68,8 @@ pub struct AccessBackup {
     config: Arc<BrokerConfig>,
     image: Arc<ImageCell>,
     controller: Option<ActiveController>,
-    /// The metadata offset just before the last change that waited here. It is kept because a retry of that
-    /// change needs it too.
+    /// The metadata offset just before the last change that waited here. It is kept because a client's retry
+    /// of that change needs the same offset.
     changed_after: AtomicI64,
     /// Lets only one change at a time read the bucket, so that the others can reuse its download.
     reader: Mutex<Option<Reader>>,

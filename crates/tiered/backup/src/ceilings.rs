@@ -99,6 +99,7 @@ impl IdCeilings {
         }
     }
 
+    /// Writes the ceilings in `needed` that this process has not stored yet.
     async fn store(&self, needed: BTreeSet<Ceiling>) -> Result<(), String> {
         let missing = &needed - &self.stored.lock();
         if missing.is_empty() {
@@ -109,6 +110,7 @@ impl IdCeilings {
             let has_used_bucket = self.image.get().topic(REMOTE_METADATA_TOPIC).is_some();
             return if has_used_bucket { Err(NO_STORE.to_owned()) } else { Ok(()) };
         };
+        // A cluster can only own the bucket once it has `__remote_log_metadata`.
         tiering.want_catalog();
         tiering.owner().confirm_claim().await?;
         put(tiering.bucket(), &missing).await?;

@@ -1,8 +1,8 @@
 //! Backups of compacted topics, which tiered storage does not support (ADR 0042).
 //!
-//! The leader of a partition stores its committed batches in *chunks*. A *series* of chunks begins with a
-//! copy of the whole log, and continues with the new batches of each round. The rules and formats are in
-//! [`ottla_tiered_core::backup`].
+//! The leader of a partition stores its committed batches in objects called *chunks*. A *series* of chunks
+//! begins with a copy of the whole log, and continues with the new batches of each *round*, which runs once
+//! per backup interval. The rules and formats are in [`ottla_tiered_core::backup`].
 //!
 //! | Part | Task |
 //! |---|---|

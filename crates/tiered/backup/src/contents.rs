@@ -21,6 +21,7 @@ pub(crate) type LogStarts = BTreeMap<TopicPartitionId, Range<Offset>>;
 pub(crate) struct Settings {
     /// The broker defaults that topics inherit, by topic config name.
     pub(crate) inherited: preserved_topic_configs::Values,
+    /// The settings that protect data, such as the authorizer.
     pub(crate) guards: preserved_topic_configs::Values,
 }
 

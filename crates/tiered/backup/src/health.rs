@@ -1,4 +1,5 @@
-//! Decides which backup rounds count as failures, and logs when backups start failing and when they recover.
+//! Decides which backup rounds (the periodic runs of [`crate::writer`]) count as failures, and logs when
+//! backups start failing and when they recover.
 
 use ottla_types::{Millis, WarnOnce};
 use tracing::{info, warn};

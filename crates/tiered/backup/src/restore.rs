@@ -45,7 +45,8 @@ pub type Progress<'a> = &'a dyn Fn(usize, usize);
 /// The operator's choices.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The incarnation to restore. `None` for the bucket's owner.
+    /// The incarnation (a cluster's lifetime from a format or a restore on) to restore. `None` for the one
+    /// that currently owns the bucket.
     pub from: Option<TopicId>,
     /// True to also restore deleted topics and records that are still in the bucket. Only for restore tests.
     pub with_deleted: bool,

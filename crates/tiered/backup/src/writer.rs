@@ -1,8 +1,9 @@
 //! The task that periodically writes this broker's parts of the backup.
 //!
-//! Every broker writes its settings, log start offsets and log end offsets, and the positions in the
-//! partitions of `__consumer_offsets` that it leads. The leader of `__remote_log_metadata-0` also writes the
-//! metadata. A round only uploads the parts that have changed.
+//! The task runs one *round* per backup interval. Every broker writes its settings, log start offsets and log
+//! end offsets, and the consumer positions in the partitions of `__consumer_offsets` that it leads. The
+//! leader of `__remote_log_metadata-0` also writes the metadata. Each of these *parts* is a
+//! [`BackupSection`], and a round only uploads those that have changed.
 
 mod early;
 mod generations;
@@ -85,6 +86,7 @@ async fn run(parts: BackupDependencies) {
             if memory.incarnation != incarnation {
                 memory = WriterState { incarnation, since: at, ..WriterState::default() };
             }
+            // Groups' first commits in a topic wait for the backup. Dropping `waiting` below releases them.
             let waiting = parts.groups.first_commits().take();
             let round = Box::pin(round(&parts, &mut memory, at));
             let outcome = match run_while(|| parts.replicas.has_session(), round).await {
@@ -154,6 +156,7 @@ fn led(parts: &BackupDependencies, image: &Image, topic: &str) -> Vec<(i32, Lead
     led.map(|(index, partition)| (index, partition.leader_epoch)).collect()
 }
 
+/// One run of the backup, with the listing of the bucket that it works from.
 struct Round<'a> {
     parts: &'a BackupDependencies,
     dir: String,
@@ -199,6 +202,7 @@ impl<'a> Round<'a> {
             self.store_metadata(&image, epoch, memory).await?;
         }
 
+        // Record which objects are still current, because unchanged ones keep their old timestamps.
         let names: Vec<Bytes> = memory.written.values().map(|(name, _)| name.to_string().into()).collect();
         memory
             .written
@@ -316,8 +320,8 @@ impl<'a> Round<'a> {
         }
         let settings = block_in_place(|| contents::Settings::of(&self.parts.replicas.config()));
         let entries = block_in_place(|| contents::encode_metadata(&self.parts.cluster_id, image, &settings))?;
-        // A change of ACLs or users waits for a newer object, so one must be written even if the contents are
-        // the same because the change only reverts one that was never backed up.
+        // A client that changes ACLs or users waits for a newer object. One must therefore be written even if
+        // the contents are unchanged, which happens if the change reverts one that was never backed up.
         let is_awaited = !Arc::ptr_eq(&memory.security, &image.security);
         for part in [BackupSection::MetadataCopy, BackupSection::Metadata] {
             let before = if is_awaited { None } else { self.before.get(&part).copied() };

@@ -101,6 +101,7 @@ impl Client {
         Ok(String::new())
     }
 
+    /// Begins a multipart upload to a store that is a directory.
     pub(crate) async fn begin_file(&self, name: &str) -> Result<Box<dyn MultipartUpload>, Cause> {
         Ok(self.objects.put_multipart(&path(name)?).await?)
     }

@@ -29,9 +29,11 @@ pub(crate) async fn check_root(root: Arc<Path>) -> Result<(), Cause> {
 /// are now empty, then syncs the closest remaining directory.
 pub(crate) fn clean_up_after_delete(root: &Path, name: &str) -> io::Result<()> {
     let is_gone = |result: io::Result<()>| result.is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    // Staging files are named `<name>#1`, `<name>#2` and so on. Remove them until a removal fails.
     let mut staged = (1..).map(|number| root.join(format!("{name}#{number}")));
     staged.find(|path| fs::remove_file(path).is_err());
     let file = root.join(name);
+    // Tries to remove a directory, which only succeeds if it is empty. True if the directory remains.
     let stays = |path: &&Path| *path == root || !is_gone(fs::remove_dir(path)) && path.exists();
     let synced =
         File::open(file.ancestors().skip(1).find(stays).unwrap_or(root)).and_then(|dir| dir.sync_all());

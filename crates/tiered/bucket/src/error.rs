@@ -90,6 +90,8 @@ impl Cause {
         if expected == found { Ok(()) } else { Err(Self::Size { expected, found }) }
     }
 
+    /// Returns advice for the operator. Symptoms are checked first, because they are more specific than the
+    /// kind of cause.
     fn remedy(&self, symptoms: &[Symptom]) -> &'static str {
         let has = |symptom| symptoms.contains(&symptom);
         match self {

@@ -4,6 +4,7 @@ use tokio::sync::{Mutex, watch};
 
 /// Grants permits to callers in the order of their arrival.
 pub(crate) struct Limiter {
+    /// Held by the caller that is next in line. Tokio's mutex is fair, which keeps the callers in order.
     turn: Mutex<()>,
     state: watch::Sender<State>,
 }

@@ -75,7 +75,8 @@ impl Cloud<'_> {
         Connector { timeout: self.timeout, azure: None }
     }
 
-    /// Returns the options with parsed names.
+    /// Returns the options with parsed names. Fails for unknown names, and for HTTP client options that our
+    /// transport does not support.
     fn keys<K: FromStr>(&self) -> Result<Vec<(K, String)>, Cause> {
         let mut keys = Vec::new();
         for (name, value) in self.options {

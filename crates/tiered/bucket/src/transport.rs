@@ -101,6 +101,7 @@ impl HttpService for Transport {
         *request.headers_mut() = head.headers;
         let response = progress::exchange(&self.client, request, bytes, self.connector.timeout).await?;
         *write.status.lock() = Some(response.status());
+        // The instance metadata service returns a token or a role name at these paths.
         let gives_word = ["/latest/api/token", "/latest/meta-data/iam/security-credentials/"];
         if response.status().is_success() && gives_word.iter().any(|end| head.uri.path().ends_with(end)) {
             return validate_metadata_response(response).await;

@@ -131,6 +131,7 @@ impl Upload {
             self.failure.take().map_or(Ok(()), Err)?;
             let store = Arc::clone(&self.store);
             let name = Arc::clone(&self.name);
+            // An object that has not filled a part is written with a single request.
             if self.begun.get_mut().is_none() {
                 let (part, _memory) = self.part.take().unzip();
                 let bytes = part.map(|part| self.buffers.lend(part)).unwrap_or_default();
@@ -147,6 +148,8 @@ impl Upload {
         })
     }
 
+    /// Checks the object's size. If the store does not verify parts itself, also reads them back and compares
+    /// their checksums.
     async fn verify(&self) -> Result<(), Cause> {
         let client = &self.store.client;
         Cause::check_size(self.size, client.head(&self.name).await?.size)?;
@@ -157,6 +160,7 @@ impl Upload {
         Ok(())
     }
 
+    /// Takes a buffer for the next part, once there is capacity for another request and enough upload memory.
     async fn open_part(&mut self) -> Result<(), BucketError> {
         self.wait_for_parts(MAX_IN_FLIGHT - 1).await?;
         let memory = self.store.memory.acquire(self.store.part_bytes()).await;

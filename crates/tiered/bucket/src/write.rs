@@ -1,4 +1,5 @@
-//! Writes an object or a part, and verifies that the store has received exactly those bytes.
+//! Writes an object or one part of a multipart upload, and verifies that the object store has received
+//! exactly those bytes.
 //!
 //! Sending a checksum is not enough, because some stores accept it and then ignore it. Before its first
 //! write, a process therefore sends deliberately corrupted bytes to find out which checksum the store

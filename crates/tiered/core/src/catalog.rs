@@ -33,6 +33,7 @@ const KEPT_STATES: [SegmentState; 3] = [CopyFinished, CopyStarted, DeleteStarted
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     partitions: BTreeMap<TopicPartitionId, PartitionSegments>,
+    /// What [`of`](Self::of) returns for a partition without segments.
     empty: PartitionSegments,
 }
 
@@ -132,10 +133,13 @@ impl PartitionSegments {
         debug_assert!(self.is_counted(), "each segment has one state");
     }
 
+    /// Moves a segment to a later state. Ignores an unknown segment, and a state that it has already reached.
     fn change(&mut self, SegmentStateChange { id, state, custom, broker, .. }: SegmentStateChange) {
         let Some((known, entry)) = self.locate(id).filter(|(known, _)| *known < state) else { return };
         let key = entry.key();
         let Some(mut entry) = self.lists[known as usize].remove(key) else { return };
+        // A retirement has no broker. It does not advance `deleted_end`, because the log start has not passed
+        // its segment.
         if known == CopyFinished && broker != NO_BROKER && entry.offsets.end >= self.deleted_end {
             self.deleted_end = entry.offsets.end;
             self.deleted_added_at = entry.added_at;
@@ -151,6 +155,7 @@ impl PartitionSegments {
         debug_assert!(self.is_counted(), "each segment has one state");
     }
 
+    /// True if the lists together have as many segments as `ends`.
     fn is_counted(&self) -> bool {
         self.lists.iter().map(|list| list.count).sum::<usize>() == self.ends.len()
     }

@@ -145,7 +145,9 @@ pub struct Claims(pub BTreeMap<Generation, Option<Claim>>);
 /// branches. The default admits all segments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
+    /// The incarnation and its ancestors, newest first.
     incarnations: Vec<TopicId>,
+    /// The generations of other branches.
     foreign: BTreeSet<Generation>,
 }
 

@@ -59,6 +59,7 @@ fn share_of(size: u64, whole: &Range<Offset>, part: Range<Offset>) -> u64 {
 }
 
 impl CopyLag {
+    /// True if `segment` has reached one of the limits. `later` are the local segments after it.
     fn is_over(self, segment: &RetentionSegment, later: &[RetentionSegment], now: Millis) -> bool {
         // A timestamp in the future must not hold back the upload.
         let age = now.0.saturating_sub(segment.newest.0);
@@ -106,6 +107,8 @@ impl PartitionSegments {
         }
         let limits = RetentionLimits { bytes: excess.map_or(-1, |_| limits.bytes), ..limits };
         let size = log.bytes_from(end);
+        // One last segment that never expires represents all later records, so that they count toward the
+        // size limit.
         segments.push(RetentionSegment { base: end, size, newest: Millis(i64::MAX) });
         let high_watermark = end.min(log.last_stable_offset);
         let whole = RetentionLog { segments: &segments, log_start, log_end, high_watermark };

@@ -2,9 +2,10 @@
 //! (docs/adr/0041).
 //!
 //! The bucket holds the only copy of old records. A replica that led with a shorter log would reuse their
-//! offsets, so an elected replica that may be behind remains a pending leader until it has been compared with
-//! the bucket; see [`plan`]. The catalog can also lose segments whose objects still exist. Leaders find these
-//! in a periodic scrub and add them again.
+//! offsets, so an elected replica that may be behind remains a pending leader, which serves no clients, until
+//! it has been compared with the bucket; see [`plan`]. The catalog can also lose segments whose objects still
+//! exist, which leaves a gap: offsets of the log that no segment holds. Leaders find such segments in a
+//! periodic scrub and add them again.
 
 mod pending_leader;
 mod schedule;
@@ -55,6 +56,7 @@ fn next_step<'a>(
 ) -> PendingLeaderStep<'a> {
     let last = whole.iter().max_by_key(|segment| position(segment));
     let used = last.map(position).max(log.epochs.latest()).map_or(-1, |(epoch, _)| epoch);
+    // An incomplete log can also be replaced if the remote segments end with the same record as the log.
     let repairs = |last: &RemoteSegment| {
         is_incomplete && last.offsets.end == log.log_end && last.shared_end(log) == log.log_end
     };
@@ -146,6 +148,8 @@ impl PartitionSegments {
         Some(start..next.min(log.local_start))
     }
 
+    /// True if the segment has records that are no longer on local disk, and the catalog has a gap among
+    /// them.
     fn is_needed(&self, log: &Lineage, segment: &RemoteSegment) -> bool {
         let offsets = remote_part(log, segment);
         !offsets.is_empty() && self.first_gap(log, offsets).is_some()
@@ -164,6 +168,8 @@ impl PartitionSegments {
         now: Millis,
     ) -> Vec<SegmentRecord> {
         let mut records = Vec::new();
+        // Adds the segment unless the catalog has it, and moves it through the `states` that it has not
+        // reached.
         let mut enter = |segment: &RemoteSegment, states: &[SegmentState]| {
             let known = self.state(segment.id);
             records.extend(known.is_none().then(|| SegmentRecord::Added(segment.clone())));

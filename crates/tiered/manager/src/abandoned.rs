@@ -1,4 +1,5 @@
-//! Keeps an abandoned upload until its records expire, if its objects are intact.
+//! Keeps an abandoned upload, one that was started but never marked as finished, until its records expire, if
+//! its objects are intact.
 //!
 //! A restore test sees only the bucket, where such an upload looks like a finished one, so it may depend on
 //! it. The upload is nevertheless left unfinished in the catalog, because Kafka would otherwise count its

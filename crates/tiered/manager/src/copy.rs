@@ -1,4 +1,7 @@
 //! Uploads one segment to the bucket.
+//!
+//! The segment is first added to `__remote_log_metadata`. Its batches, indexes and manifest are then written
+//! in this order, and a second record marks the upload as finished.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -63,6 +66,7 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     let counts = shared.counts.of(&segment.topic);
     counts.copy_requests.add(1);
     let resets = shared.metadata.resets();
+    // Never resend this record, because a late duplicate would bring the segment back after its deletion.
     leadership.run(shared.metadata.write(&[SegmentRecord::Added(segment.clone())], &|| false)).await?;
     let mut has_manifest = false;
     if let Err(reason) = upload(leadership, source, &segment, generation, &mut has_manifest).await {
@@ -85,6 +89,8 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     leadership.run(shared.metadata.write(&[finished], &|| leadership.is_current())).await?;
     let state = shared.metadata.with(segment.partition, |segments| segments.state(segment.id));
     if state != Some(Some(SegmentState::CopyFinished)) {
+        // After a reset of the catalog, a missing segment was not necessarily deleted, so its objects are
+        // kept.
         if state.is_some() && shared.metadata.resets() == resets {
             discard(shared, &segment).await;
         }
@@ -98,7 +104,7 @@ pub(crate) async fn copy(leadership: &Leadership, base: Offset, purpose: Purpose
     Ok(())
 }
 
-/// Tests the store if an earlier upload has failed.
+/// Tests the object store with a small write if an earlier upload has failed.
 async fn probe_store(leadership: &Leadership) -> Result<(), String> {
     let shared = &leadership.shared;
     let _turn = leadership.run(shared.probe.turn()).await?;

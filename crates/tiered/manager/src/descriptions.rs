@@ -178,6 +178,8 @@ pub(crate) async fn run(shared: &JobContext) {
     }
 }
 
+/// Calls [`ensure`] for the tiered or already checked topics whose first leader is this broker. First waits
+/// until this cluster owns the bucket and may overwrite the metadata there.
 async fn update_all(shared: &JobContext) -> Result<(), String> {
     while shared.owner.identity().is_some()
         && (shared.owner.generation().is_none() || shared.owner.hold().is_some())

@@ -1,8 +1,8 @@
 //! Schedules the upload, expiry and scrub jobs of the tiered partitions that this broker leads.
 //!
-//! One task does this for all partitions, so each pass reads only their published views. A partition is
-//! evaluated in full after a segment roll, an election or the end of a job, and otherwise every
-//! `remote.log.manager.task.interval.ms`.
+//! One task does this for all partitions, so each pass reads only the offsets and roles that the replicas
+//! have published (`Replica::view`). A partition is evaluated in full after a segment roll, an election or
+//! the end of a job, and otherwise every `remote.log.manager.task.interval.ms`.
 
 mod tracked;
 
@@ -60,6 +60,7 @@ struct Driver {
     image: Arc<Image>,
     /// The tiered replicas, and formerly tiered or removed ones that still have jobs.
     tracked: HashMap<TopicPartitionId, TrackedPartition>,
+    /// Indexed by [`JobKind`].
     lanes: [JobQueue; JobKind::ALL.len()],
     jobs: JoinSet<JobOutcome>,
     lagging: WarnEachMinute,
@@ -159,6 +160,7 @@ impl Driver {
         self.image = image;
     }
 
+    /// Starts queued jobs of one kind until `limit` of them are running.
     fn start_jobs(&mut self, kind: JobKind, limit: usize) {
         let lane = &mut self.lanes[kind as usize];
         while lane.running < limit.max(1)
@@ -176,6 +178,7 @@ impl Driver {
         }
     }
 
+    /// Records the end of a job, with a backoff if it has failed, and makes its partition due for evaluation.
     fn finish(&mut self, (id, kind, result): JobOutcome) {
         let lane = &mut self.lanes[kind as usize];
         let now = self.shared.clock.ticks();

@@ -1,4 +1,8 @@
 //! Moves the log start of a tiered partition, and deletes remote segments.
+//!
+//! A deletion begins with a `DeleteStarted` record and a marker, which is an empty object next to the
+//! segment. Once the marker is older than the grace period, the objects are deleted and a `DeleteFinished`
+//! record is written.
 
 use std::sync::Arc;
 
@@ -88,7 +92,7 @@ pub(crate) fn changes(
 }
 
 /// Starts the deletion of segments of one partition, and finishes it for those whose grace period is over.
-/// The caller has confirmed that this broker may delete. `why` is for the log.
+/// The caller has confirmed that this broker may delete. `why` is the reason in log messages.
 ///
 /// # Errors
 /// The reason with the remedy. Some segments may be deleted.
@@ -140,7 +144,7 @@ async fn mark(shared: &JobContext, segment: &RemoteSegment, why: &str) -> Result
 }
 
 /// Deletes the objects of segments whose deletion has started, and writes their `DeleteFinished` records.
-/// `why` is for the log.
+/// `why` is the reason in log messages.
 pub(crate) async fn finish(
     shared: &JobContext,
     segments: &[Arc<RemoteSegment>],
@@ -156,10 +160,11 @@ pub(crate) async fn finish(
         deleted += 1;
     }
     let finished = changes(shared, &segments[..deleted], SegmentState::DeleteFinished);
+    // The objects are gone, so the records are resent even if the leadership has ended.
     result.and(shared.metadata.write(&finished, &|| true).await)
 }
 
-/// Deletes the objects of a segment at once. `why` is for the log.
+/// Deletes the objects of a segment at once. `why` is the reason in log messages.
 pub(crate) async fn delete_objects(
     shared: &JobContext,
     segment: &RemoteSegment,

@@ -37,6 +37,8 @@ pub fn weakened(lost: &[Values], config: &BrokerConfig) -> Vec<String> {
     found.into_iter().collect()
 }
 
+/// Returns a line for each PLAIN user, and for the trust store of each listener that checks client
+/// certificates.
 fn lines(config: &BrokerConfig) -> BTreeSet<String> {
     let mechanisms = config.sasl.listeners.values().flat_map(|listener| &listener.mechanisms);
     let plain = mechanisms.filter(|rules| rules.mechanism == SaslMechanism::Plain);

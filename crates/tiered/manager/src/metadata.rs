@@ -106,7 +106,8 @@ impl TopicCatalogs {
 }
 
 impl PartitionCatalog {
-    /// Returns the position of the next read.
+    /// Returns the position of the next read. After a snapshot was loaded, its last batch is read again to
+    /// verify it.
     fn wanted(&self) -> ReadPosition {
         match self.last {
             Some(last) if self.is_unverified => ReadPosition { next: last.base, epoch: -1 },
@@ -165,6 +166,8 @@ impl RemoteMetadataLog {
         Arc::clone(&self.followed.read())
     }
 
+    /// Calls `f` with the catalog that holds the records about `partition`. `None` until that catalog has
+    /// been read to its end.
     fn with_part<T>(&self, partition: TopicPartitionId, f: impl FnOnce(&PartitionCatalog) -> T) -> Option<T> {
         let followed = self.followed();
         let part = followed.part(followed.index_of(partition)?).read();

@@ -1,5 +1,5 @@
-//! Verifies remote segments in the store that this broker is configured with, before a replica deletes its
-//! local segments.
+//! Verifies remote segments in the object store that this broker is configured with, before a replica
+//! offloads them, which means that it deletes its local copies.
 //!
 //! The catalog alone is not enough, because it only says that the leader has written the objects somewhere.
 //! This broker may be using a different store, or a restored cluster may have taken over the bucket.

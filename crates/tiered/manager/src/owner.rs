@@ -1,8 +1,9 @@
 //! Confirms that this cluster owns the bucket (docs/adr/0039).
 //!
 //! A broker confirms this before it changes the bucket, because a restored cluster may have taken it over.
-//! One task works in rounds, in each of which it writes a heartbeat if one is due and reads the claims.
-//! Callers wait for the next round, so that concurrent confirmations share the same requests.
+//! One task works in rounds, in each of which it writes this broker's heartbeat object if one is due, and
+//! reads the claims, the objects that name the bucket's owner. Callers wait for the next round, so that
+//! concurrent confirmations share the same requests.
 
 mod directory;
 mod rounds;
@@ -82,6 +83,7 @@ enum OwnershipStatus {
 struct Ownership {
     generation: Generation,
     clones: CloneStatus,
+    /// True if the bucket has a hold object, which suspends deletions because the metadata was rolled back.
     has_hold: bool,
 }
 
@@ -214,6 +216,7 @@ impl Owner {
                 let _ = rounds.changed().await;
                 let round = rounds.borrow_and_update().clone();
                 match round.verdict {
+                    // This round began before the call, so it may have read outdated claims.
                     _ if round.number <= begun => {}
                     OwnershipStatus::Failed(reason) | OwnershipStatus::Refused(reason) => return Err(reason),
                     OwnershipStatus::Owns(ownership) if is_enough(ownership) => return Ok(ownership),

@@ -1,4 +1,4 @@
-//! Holds back uploads while the store is failing.
+//! Holds back uploads while the object store is failing.
 //!
 //! Each upload attempt adds a segment to every broker's catalog, even if it fails. After a failure, the
 //! broker therefore writes a small probe object, which adds nothing, and resumes uploads only once that

@@ -90,7 +90,7 @@ pub(crate) struct Reader {
     problems: Mutex<Problems>,
 }
 
-/// Returns the uploads' share of the memory in bytes. It is fixed, so readers can never hold up a copy.
+/// Returns the uploads' share of the memory in bytes. It is fixed, so readers can never hold up an upload.
 fn upload_bytes(config: &RemoteConfig) -> u64 {
     config.cache_bytes / 4
 }
@@ -305,6 +305,8 @@ impl RemoteLogs for Reader {
     ) -> Poll<Result<RemotePrefix, ErrorCode>> {
         let last = end.saturating_sub(1);
         let find = |segments: &PartitionSegments| segments.find_in_epoch(epoch, last);
+        // Wait until the catalog has been read, and then until it has the segment, because it may lag behind
+        // the leader's.
         let Some(found) = self.metadata.with(replica.id(), find) else { return Poll::Pending };
         let Some(segment) = found else {
             self.report_no_head(replica, last, epoch);

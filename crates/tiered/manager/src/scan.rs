@@ -151,6 +151,7 @@ pub(crate) async fn indexes(
     let json = get(bucket, &names.manifest, MAX_MANIFEST_BYTES).await?;
     Manifest::check_format(&names.manifest, &json).map_err(BucketError::Unusable)?;
     let object = get(bucket, &names.indexes, MAX_INDEXES_BYTES).await?;
+    // No batches are read here, so the segment need not be split into chunks.
     let whole = u64::from(u32::MAX);
     let decoded =
         Manifest::decode(&json).and_then(|manifest| Indexes::decode(segment, &manifest, &object, whole));
@@ -161,6 +162,7 @@ async fn get(bucket: &Bucket, name: &str, max_bytes: u64) -> Result<Bytes, Bucke
     with_retries(&|| bucket.get(name, max_bytes)).await
 }
 
+/// Makes up to [`ATTEMPTS`] attempts at a request. A missing object is not retried.
 async fn with_retries<'a, T>(request: &(dyn Fn() -> BucketFuture<'a, T> + Sync)) -> Result<T, BucketError> {
     for _ in 1..ATTEMPTS {
         match request().await {

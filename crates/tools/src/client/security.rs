@@ -37,6 +37,7 @@ impl Settings {
             SecurityProtocol::Ssl | SecurityProtocol::SaslSsl => {
                 let unusable = |error: ottla_net::TlsError| Exception::kafka(error.problem());
                 Some(
+                    // `false`: a tool only opens connections, and accepts none.
                     Tls::new("client", java.apply(client_tls_config(&|key| self.get(key))), false)
                         .map_err(unusable)?,
                 )
@@ -53,6 +54,7 @@ impl Settings {
         Ok(PeerSecurity::new(tls, auth))
     }
 
+    /// Returns the SASL credentials. Java's properties also apply to the TLS connection to a token provider.
     fn auth(&self, java: &JvmProperties) -> Result<SaslCredentials> {
         let mut auth = SaslCredentials::of_client(&|key| self.text(key)).map_err(config)?;
         if let SaslCredentials::Bearer(bearer) = &mut auth

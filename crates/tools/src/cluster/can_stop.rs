@@ -1,4 +1,5 @@
-//! `ottla cluster can-stop`: checks whether it is safe to restart a node now.
+//! `ottla cluster can-stop`: checks whether it is safe to restart a node now. It is not safe if a partition
+//! would go offline or fall below `min.insync.replicas`, or if the controller quorum would lose its majority.
 
 use anyhow::Result;
 use ottla_balancer_core::Quorum;
@@ -13,6 +14,7 @@ use super::{
 
 pub(super) async fn run(client: &Client, id: NodeId, output: &mut Output) -> Result<u8> {
     let (snapshot, quorum) = snapshot_with_quorum(client).await?;
+    // A dedicated controller is not among the brokers. Without a quorum, any id may be that of a voter.
     let may_vote = quorum.as_ref().is_none_or(|quorum| quorum.voters.iter().any(|voter| voter.id == id));
     if snapshot.cluster.broker(id).is_none() && !may_vote {
         return Err(unknown_broker_error(&snapshot, id));

@@ -17,6 +17,7 @@ pub(super) fn problems(diagnosis: &Diagnosis, program: &str) -> Vec<String> {
     of_cluster.chain(diagnosis.troubled().map(of_group)).collect()
 }
 
+/// Prints whether the cluster is healthy, its problems, and then the findings that are not problems.
 pub(super) fn print(cluster: &str, diagnosis: &Diagnosis, output: &mut Output) {
     let problems = problems(diagnosis, &output.command_prefix);
     match diagnosis.is_healthy() {
@@ -70,6 +71,7 @@ fn line(subject: &str, finding: &Finding, program: &str) -> String {
     text.replace(char::is_control, "?")
 }
 
+/// Returns the remedy of a finding, followed by the `ottla cluster` command for it, if there is one.
 fn remedy(finding: &Finding, program: &str) -> String {
     let command = match &finding.step {
         Some(SuggestedAction::Drain(id)) => format!("drain {id}"),

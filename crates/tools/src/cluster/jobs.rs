@@ -1,4 +1,5 @@
-//! `ottla cluster balance`, `drain` and `set-replication-factor`.
+//! `ottla cluster balance`, `drain` and `set-replication-factor`. Each computes a plan from a snapshot of the
+//! cluster, shows it, asks for confirmation, and then carries out its moves.
 
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ const MAX_FENCING_SNAPSHOTS: usize = 30;
 /// Interval at which a broker is polled while waiting for it to stop.
 const POLL: Duration = Duration::from_millis(250);
 
+/// Spreads replicas and leaders evenly. Returns the exit code.
 pub(super) async fn balance(client: &Client, options: &Options, output: &mut Output) -> Result<u8> {
     let mut goals = Goals { disk_limit_percent: options.disk_limit, ..Goals::default() };
     let clock = SystemClock::new();
@@ -60,6 +62,8 @@ pub(super) async fn balance(client: &Client, options: &Options, output: &mut Out
     finish("done", &plan, output)
 }
 
+/// Cordons the brokers `ids` and moves their replicas away. With `unregister`, it then waits until each has
+/// stopped, and unregisters it. Returns the exit code.
 pub(super) async fn drain(
     client: &Client,
     ids: &[NodeId],
@@ -113,6 +117,7 @@ pub(super) async fn drain(
     finish("done", &plan, output)
 }
 
+/// Changes the replication factor of `topic` to `replicas`. Returns the exit code.
 pub(super) async fn set_factor(
     client: &Client,
     topic: &str,

@@ -92,6 +92,7 @@ pub(super) fn print(plan: &Plan, options: &Options, output: &mut Output) {
     output.console.flush();
 }
 
+/// Returns what the plan moves and copies, and the minimum time that this takes with the throttle.
 fn summary(plan: &Plan, options: &Options) -> String {
     if plan.moves.is_empty() {
         return "The plan has no moves.".to_owned();

@@ -43,7 +43,7 @@ pub(super) struct Args {
     yes: bool,
 }
 
-/// Returns the exit code.
+/// Counts the dead letters, asks for confirmation, and then resends or discards them. Returns the exit code.
 pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Result<u8> {
     client.cluster_without_retries().await?;
     // Before the first change, Ctrl-C simply ends the process.
@@ -61,6 +61,7 @@ pub(super) async fn run(client: &Client, args: &Args, output: &mut Output) -> Re
         ends: None,
     };
     let mut letters = DeadLetters::open(access, choice).await?;
+    // Only the counts are needed, so the read has no byte limit and the callback does nothing.
     let found = letters.count(usize::MAX, &mut |_, _, _| {}).await?;
     let total = found.total();
     describe(&found, args, letters.topic(), output);

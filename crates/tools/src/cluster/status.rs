@@ -20,6 +20,7 @@ pub(super) const NO_CONTROLLER: &str = "No active controller answers. Start a ma
 /// Maximum number of moves in the text output.
 const SHOWN_MOVES: usize = 10;
 
+/// The data that the command has collected from the cluster, and the diagnosis derived from it.
 struct Status {
     balancer_snapshot: BalancerSnapshot,
     quorum: Option<Quorum>,
@@ -28,6 +29,8 @@ struct Status {
     diagnosis: Diagnosis,
 }
 
+/// Prints the status, and returns the exit code. With `brokers_only`, groups are neither queried nor
+/// diagnosed.
 pub(super) async fn run(client: &Client, brokers_only: bool, output: &mut Output) -> Result<u8> {
     // The snapshot provides the sizes for the tables, and everything that Apache Kafka brokers can report.
     let (balancer_snapshot, quorum) = snapshot_with_quorum(client).await?;
@@ -132,6 +135,7 @@ impl Status {
         self.print_network(output);
     }
 
+    /// Prints the largest clock skew, and the evidence for nodes that may be down.
     fn print_network(&self, output: &mut Output) {
         if self.snapshot.network.len() > 1 {
             let skew_ms =
@@ -164,6 +168,7 @@ impl Status {
         }
     }
 
+    /// Returns the JSON output. `program` is the prefix of the commands that the findings suggest.
     fn object(&self, program: &str) -> Value {
         let brokers = self.brokers().map(|(broker, load)| {
             let dirs = broker.dirs.iter().map(|dir| {

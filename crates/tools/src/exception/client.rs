@@ -65,6 +65,7 @@ impl From<Error> for Exception {
     }
 }
 
+/// Returns the exception for an operation that failed with `code`, with a message that names the operation.
 fn failed(action: Action, code: ErrorCode) -> Exception {
     let text = match action {
         Action::FindGroup(id) => format!("Group {id} not found."),

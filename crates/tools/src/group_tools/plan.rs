@@ -52,6 +52,7 @@ pub(super) fn read(file: &str, groups: &[&str]) -> Result<BTreeMap<String, Offse
     })
 }
 
+/// Parses the CSV text. The error is the first malformed line.
 fn parse<'a>(text: &'a str, groups: &[&str]) -> Result<BTreeMap<String, Offsets>, &'a str> {
     let mut plans: BTreeMap<String, Offsets> = BTreeMap::new();
     for line in text.lines().filter(|line| !line.is_empty()) {

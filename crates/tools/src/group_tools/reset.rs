@@ -206,6 +206,7 @@ impl Reset<'_> {
         Ok(committed.into_iter().filter_map(|(at, committed)| Some((at, committed?.offset))).collect_tree())
     }
 
+    /// Returns the committed offsets moved by `--shift-by`. Fails if a partition has no committed offset.
     async fn shifted(&self) -> Result<Offsets> {
         let by: i64 = self.given.number("shift-by")?.unwrap_or(0);
         let committed = self.committed().await?;
@@ -229,6 +230,8 @@ impl Reset<'_> {
         Ok(committed)
     }
 
+    /// Returns the group's offsets from `--from-file`. If the file has none for this group, prints an error
+    /// and returns no offsets.
     async fn planned(&mut self) -> Result<Offsets> {
         let file = self.given.values("from-file").first().copied().unwrap_or_default();
         let groups = self.given.values("group");

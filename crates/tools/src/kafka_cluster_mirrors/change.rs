@@ -58,6 +58,7 @@ impl MirrorCommand<'_> {
         self.query(Action::CopyTopics).await
     }
 
+    /// Pauses or resumes the selected topics. `verb` begins the line that reports the result.
     pub(super) async fn set_state(
         &mut self,
         verb: &str,
@@ -76,6 +77,8 @@ impl MirrorCommand<'_> {
         Ok(true)
     }
 
+    /// Turns existing writable topics into read-only mirror topics (`--start`), and waits until their leaders
+    /// have compared them with the source.
     pub(super) async fn start(&mut self) -> Result<bool> {
         let found = self.query(Action::CopyTopics).await?;
         let names = Vec::from_iter(found.writable);
@@ -99,9 +102,12 @@ impl MirrorCommand<'_> {
             count(names.len(), "topic")
         ));
         self.copy_topics().await?;
+        // Unlike `--recover`, this command has not repaired any failure.
         self.say_outcome(&|_| false).await
     }
 
+    /// Repairs the failed partitions to which `--truncate` or `--skip` applies. Both can lose records, so the
+    /// tool sends a [`Consent`] for each partition, which names the offsets that the operator agrees to lose.
     pub(super) async fn recover(&mut self, truncates: bool, skips: bool) -> Result<bool> {
         let status = self.chosen().await?;
         let given = |problem: &MirrorProblem| match problem.consent_to_truncate() {
@@ -168,6 +174,7 @@ impl MirrorCommand<'_> {
             if status
                 .topics
                 .values()
+                // A partition of a starting topic is sealed once all its markers are committed.
                 .any(|it| it.state() == MirrorState::Starting && it.all(|it| it.is_sealed))
             {
                 self.query(Action::CopyTopics).await?;

@@ -1,4 +1,5 @@
-//! `--list` and `--describe`.
+//! `--list` and `--describe`: prints the mirrors, and the state, lag and problems of their partitions and
+//! groups, as tables or as JSON.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -34,6 +35,8 @@ impl MirrorCommand<'_> {
         Ok(true)
     }
 
+    /// Prints the named mirror, or all mirrors. With `watches`, it first shows the progress until no
+    /// partition that can catch up is behind. Returns true if the mirrors are healthy.
     pub(super) async fn describe(&mut self, only_failed: bool, watches: bool) -> Result<bool> {
         let mut mirrors =
             if self.name.is_empty() { self.describe_all().await? } else { vec![self.chosen().await?] };

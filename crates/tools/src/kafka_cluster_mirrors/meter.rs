@@ -45,6 +45,8 @@ impl ProgressMeter {
         let lag = copies.filter_map(|(.., partition)| partition?.lag).fold(0, i64::saturating_add);
         self.peak = self.peak.max((lag, now));
         let (peak, since) = self.peak;
+        // Extrapolate from the rate at which the lag has fallen since its peak. At the peak itself, the
+        // result is not finite, so the conversion below fails.
         let seconds = now.since(since) as f64 / 1000.0 * lag as f64 / (peak - lag) as f64;
         let text = match Duration::try_from_secs_f64(seconds) {
             _ if lag == 0 => format!("Waiting: {reason}"),

@@ -86,6 +86,8 @@ impl MirrorCommand<'_> {
         }
     }
 
+    /// Runs one round of polling: makes the brokers copy topics and group offsets, and then compare their end
+    /// offsets with the source. [`Drain`] decides from successive rounds whether the source is idle.
     async fn round(&self) -> Result<DrainRound> {
         let topics = self.query(Action::CopyTopics).await?;
         // Fail early, because each further query would also wait for the unreachable source.
@@ -168,6 +170,7 @@ impl MirrorCommand<'_> {
     }
 }
 
+/// Describes each known difference between a partition and its source after the cutover.
 fn known_losses(partition: &PartitionStatus) -> Vec<String> {
     let mut losses = Vec::new();
     if let Some(fork) = partition.fork {

@@ -33,6 +33,8 @@ pub(super) fn mechanism(name: &str) -> Option<Hash> {
     MECHANISMS.iter().find(|(known, _)| *known == name).map(|(_, hash)| *hash)
 }
 
+/// Prints the SCRAM mechanisms and iteration counts of users. Prints nothing for client ids and default
+/// entities, which have no credentials.
 pub(super) async fn describe(client: &Client, entities: &Entities, console: &mut Console) -> Result<()> {
     if entities.kinds.contains(&"clients") || entities.names.iter().any(String::is_empty) {
         return Ok(());

@@ -88,6 +88,8 @@ async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<EntryData>> 
     }))
 }
 
+/// Changes either the quotas of a user or client, or the SCRAM credentials of a user, depending on the keys.
+/// One command cannot change both.
 pub(super) async fn alter_user_or_client(
     client: &Client,
     entities: &Entities,
@@ -98,6 +100,7 @@ pub(super) async fn alter_user_or_client(
     let removed: Vec<&str> = changes.deleted.iter().map(String::as_str).collect();
     let allowed = |key: &str| is_quota(key) || !is_client && is_mechanism(key);
     let (what, kind) = if is_client { ("quota", "clients") } else { ("quota and SCRAM credential", "users") };
+    // The error message names the type of a Scala collection, as that of Kafka's tool does.
     for (keys, verb, shape) in [(&keys, "added", "Set"), (&removed, "deleted", "ArrayBuffer")] {
         let unknown: Vec<&str> = keys.iter().copied().filter(|key| !allowed(key)).collect();
         if !unknown.is_empty() {
@@ -138,6 +141,7 @@ pub(super) async fn alter_ip(client: &Client, entities: &Entities, changes: &Cha
     alter(client, entities, changes).await
 }
 
+/// Sets and removes quotas of one entity. Fails if a quota to remove is not set.
 async fn alter(client: &Client, entities: &Entities, changes: &Changes) -> Result<()> {
     let old = quotas(client, entities).await?;
     let is_set = |key: &&String| {

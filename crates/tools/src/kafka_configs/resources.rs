@@ -27,6 +27,8 @@ fn kind_of(kind: &str, name: &str) -> (ConfigScope, Option<i8>) {
     }
 }
 
+/// Prints the configs of the named resource, or of all resources of the type. Without `all`, only the dynamic
+/// configs of the resource itself are printed.
 pub(super) async fn describe(
     client: &Client,
     kind: &str,
@@ -52,6 +54,7 @@ pub(super) async fn describe(
             "" => console.line(format_args!("Default configs for {kind} in the cluster are:")),
             name => console.line(format_args!("{which} configs for {} {name} are:", singular(kind))),
         }
+        // The request includes synonyms (`true`), because they are part of the output.
         let (found, source) = kind_of(kind, &name);
         let configs =
             client.configs(&[Resource::new(found, name)], true).await.map_err(Exception::from_future)?;
@@ -95,6 +98,8 @@ async fn names(client: &Client, kind: &str) -> Result<Vec<String>> {
         "groups" => {
             let groups = client.groups(&[], &[]).await.map_err(Exception::from_future)?;
             let mut names: BTreeSet<String> = groups.into_iter().map(|group| group.id).collect();
+            // A group can have configs without existing. If such groups cannot be listed, use only the
+            // existing ones.
             match client.config_resources(ConfigScope::Group).await {
                 Ok(configured) => names.extend(configured),
                 Err(error)
@@ -112,6 +117,8 @@ async fn names(client: &Client, kind: &str) -> Result<Vec<String>> {
     Ok(names)
 }
 
+/// Sets and removes configs of one resource. Unknown loggers are rejected here, whereas unknown broker and
+/// topic configs only get a hint and are still sent.
 pub(super) async fn alter(client: &Client, kind: &str, name: &str, changes: &Changes) -> Result<()> {
     let Changes { added, deleted } = changes;
     let resource = Resource::new(kind_of(kind, name).0, name);

@@ -64,6 +64,8 @@ impl<'a> Member<'a> {
         }
     }
 
+    /// Sends one JoinGroup and one SyncGroup request, and returns this member's partitions. If this member is
+    /// the group's leader, it computes the assignment in between.
     async fn attempt(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>> {
         let subscription = ConsumerProtocolSubscription::default();
         let subscription =

@@ -110,6 +110,7 @@ impl ConsoleConsumer<'_> {
         match &mut self.member {
             Some(Membership::Classic(member)) => {
                 if !self.must_join {
+                    // Without a response, assume that the member is still in the group.
                     if try_with_timeout(member.heartbeat()).await?.unwrap_or(true) {
                         return Ok(());
                     }

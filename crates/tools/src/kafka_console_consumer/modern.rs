@@ -96,6 +96,7 @@ impl<'a> Member<'a> {
         Ok(HeartbeatOutcome::Assigned { partitions: self.assigned().await?, interval })
     }
 
+    /// Converts the owned partitions into the form of a heartbeat, which names topics by id.
     fn with_ids(&self, owned: &BTreeMap<TopicPartition, i64>) -> Vec<TopicPartitions> {
         let mut owned = by_topic(owned.keys());
         let topics = self.names.iter().filter_map(|(id, name)| {

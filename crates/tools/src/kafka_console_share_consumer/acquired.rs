@@ -50,6 +50,7 @@ impl Acknowledgements {
         mut each: impl FnMut(&ConsumedRecord<'_>) -> Result<AcknowledgeType, Exception>,
     ) -> Result<(), Exception> {
         for (at, partition) in partitions {
+            // The acquired ranges whose offsets have no outcome yet, with the lowest range last.
             let mut open = partition.acquired_records.clone();
             open.shared_sort_by_key(|range| std::cmp::Reverse(range.first_offset));
             let mut decided = Ok(());
@@ -66,6 +67,7 @@ impl Acknowledgements {
                 decided.is_ok()
             };
             let limit = ottla_records::DEFAULT_RECORD_LIMIT;
+            // Read all offsets, and do not filter out aborted transactions (`&[]`, `false`).
             read_records(partition.records.clone(), &[], false, limit, &mut (0..i64::MAX), &mut decide)
                 .map_err(|reason| Error::Corrupt { at: at.clone(), reason })?;
             decided?;

@@ -1,4 +1,8 @@
-//! The share session with one leader.
+//! The share session with one leader (KIP-932).
+//!
+//! The session alternates between ShareFetch, which acquires records, and ShareAcknowledge, which sends their
+//! outcomes (accept, release or reject). When the assigned partitions change, the session is closed and a new
+//! one is opened.
 
 use std::time::Duration;
 
@@ -123,6 +127,7 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Sends one ShareFetch request. Only the request that opens the session lists the partitions.
     async fn fetch(&self, amount: AcquireLimit) -> Result<Vec<PartitionData>> {
         let mut request = ShareFetchRequest::default()
             .with_group_id(Some(text(self.member.group).into()))

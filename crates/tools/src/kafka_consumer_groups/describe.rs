@@ -148,6 +148,7 @@ fn short(partitions: &[TopicPartition]) -> String {
 fn show_members(group: &Group, verbose: bool, console: &mut Console) -> Result<()> {
     has_rows(group, group.members.len(), console)?;
     let with_instance = group.members.iter().any(|member| member.instance.is_some());
+    // True if the group has members of both the classic protocol and the consumer protocol.
     let is_upgrading =
         [true, false].iter().all(|kind| group.members.iter().any(|one| one.upgraded == Some(*kind)));
     let mut table = Table::new(&group.members);

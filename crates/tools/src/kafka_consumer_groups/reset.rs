@@ -1,4 +1,5 @@
-//! `--reset-offsets`.
+//! `--reset-offsets`: resets the offsets of each selected group that has no members. The new offsets are
+//! computed by [`Reset`].
 
 use ottla_types::TopicPartition;
 

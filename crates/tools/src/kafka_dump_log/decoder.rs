@@ -146,6 +146,8 @@ enum PrintError {
     Other(String),
 }
 
+/// Formats a record of a coordinator's internal topic as JSON. The key begins with the record type, and the
+/// value with its version. `names` maps a record type to the schema names of its key and value.
 fn coordinator(
     key: &[u8],
     value: Option<&[u8]>,

@@ -50,6 +50,7 @@ impl<const N: usize> Entries<N> {
     }
 }
 
+/// Reads a big-endian integer of 4 or 8 bytes.
 fn number(bytes: &[u8]) -> i64 {
     match *bytes {
         [a, b, c, d] => i32::from_be_bytes([a, b, c, d]).into(),

@@ -196,6 +196,8 @@ impl RecordPrinter<'_> {
         self.last_offset = offset;
     }
 
+    /// Prints a record's offset, timestamp, sizes, sequence number and header keys, and the contents of a
+    /// control record.
     fn metadata(&mut self, header: &BatchHeader, record: &RecordView<'_>) -> Result<()> {
         let RecordView { offset, timestamp, key, value, headers, .. } = *record;
         let kind = timestamp_name(Some(header.timestamp_type()));
@@ -241,6 +243,7 @@ impl RecordPrinter<'_> {
         Ok(())
     }
 
+    /// Prints the key and the value, if the options select a decoder.
     fn contents(&mut self, record: RecordContents<'_>) -> Result<()> {
         let Some(decoder) = self.settings.decoder else { return Ok(()) };
         let mut prefix = if self.settings.skip_metadata { "| " } else { " " };

@@ -1,4 +1,5 @@
-//! Prints the state of the quorum.
+//! Prints the state of the metadata quorum, as a summary (`--status`) or with the progress of each node
+//! (`--replication`).
 
 use std::fmt::Write as _;
 

@@ -146,6 +146,7 @@ pub(super) async fn cancel(client: &Client, given: &ParsedOptions, console: &mut
     if running.is_empty() {
         console.line("None of the specified partition reassignments are active.");
     } else {
+        // An empty replica list cancels a reassignment. The replication factor is not checked (`false`).
         let cancelled: Assignment = running.into_keys().map(|at| (at, Vec::new())).collect_tree();
         let errors = requests::reassign(client, &cancelled, false).await;
         if !errors.is_empty() {

@@ -39,6 +39,7 @@ pub(super) async fn delete(client: &Client, given: &ParsedOptions, console: &mut
     Ok(())
 }
 
+/// Deletes a group's offsets for whole topics, and prints the outcome for each topic.
 pub(super) async fn delete_offsets(
     client: &Client,
     given: &ParsedOptions,
@@ -59,6 +60,7 @@ pub(super) async fn delete_offsets(
             | ErrorCode::GROUP_ID_NOT_FOUND
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::NON_EMPTY_GROUP => print_error(console, first),
+            // Errors of a single topic appear only in the table.
             ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {}
             _ => print_error(
                 console,
@@ -75,6 +77,7 @@ pub(super) async fn delete_offsets(
     Ok(())
 }
 
+/// Prints the new start offsets of a group that is empty or does not exist, and sets them with `--execute`.
 pub(super) async fn reset_offsets(
     client: &Client,
     given: &ParsedOptions,

@@ -117,6 +117,7 @@ fn active_partitions(group: &StreamsGroup) -> Vec<TopicPartition> {
     java::partition_order(partitions, |at| at)
 }
 
+/// Returns a table with the lag of each partition that an active task reads.
 async fn offsets(client: &Client, group: &StreamsGroup, verbose: bool) -> Result<Table<TopicPartition>> {
     let partitions = active_partitions(group);
     let starts = client.offsets(&partitions, OffsetSpec::EARLIEST).await?;

@@ -27,6 +27,8 @@ pub(super) async fn delete(client: &Client, given: &ParsedOptions, console: &mut
     delete_offsets(client, id, &values, console).await
 }
 
+/// Resets the offsets of each selected group that has no members. With `--execute`, it then deletes the
+/// internal topics that the options select.
 pub(super) async fn reset(client: &Client, given: &ParsedOptions, console: &mut Console) -> Result<(), Exit> {
     let mut resets = Vec::new();
     for id in java::map_order(STREAMS.ids(client, given).await?, |id| id) {

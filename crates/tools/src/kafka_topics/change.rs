@@ -41,6 +41,8 @@ pub(super) async fn create(client: &Client, given: &ParsedOptions, console: &mut
     Ok(())
 }
 
+/// Builds the topic for CreateTopics. A missing partition count or replication factor is sent as -1, which
+/// selects the brokers' default.
 fn new_topic(given: &ParsedOptions, name: &str) -> Result<CreatableTopic> {
     let partitions: Option<i32> = given.number("partitions")?;
     let factor: Option<i32> = given.number("replication-factor")?;
@@ -122,6 +124,7 @@ fn assignments(given: &ParsedOptions) -> Result<Vec<Vec<NodeId>>> {
     Ok(all)
 }
 
+/// Increases the partition count of the selected topics.
 pub(super) async fn alter(client: &Client, given: &ParsedOptions) -> Result<()> {
     let count: i32 = given.number("partitions")?.unwrap_or_default();
     let assignments = assignments(given)?;

@@ -1,4 +1,5 @@
-//! `--describe`.
+//! `--describe`: prints a summary line for each topic and a line for each partition. Options such as
+//! `--under-replicated-partitions` restrict the output to the matching partitions.
 
 use std::collections::BTreeMap;
 
@@ -172,6 +173,7 @@ impl TopicView<'_> {
         }
     }
 
+    /// True if the partition matches one of the given [`REPORTS`] options.
     fn is_reported(&self, partition: &Partition) -> bool {
         let min = self.config.value("min.insync.replicas").and_then(|min| min.parse().ok()).unwrap_or(1);
         let in_sync = partition.isr.len();

@@ -22,6 +22,8 @@ const MINUTE: i64 = 60_000;
 /// Maximum number of partitions in one request.
 const BATCH: usize = 500;
 
+/// Prints the hanging transactions. It first asks the partitions for overdue open transactions, and then
+/// checks these against their coordinators.
 pub(super) async fn find(client: &Client, call: &ParsedCommand, console: &mut Console) -> Result<(), Exit> {
     let broker = number(call, "broker-id")?;
     let topic = call.value("topic");

@@ -117,6 +117,8 @@ impl RunningMove {
         Self { is_new: true, was_seen: false, ..Self::adopted(planned, now) }
     }
 
+    /// Returns the bytes that remain to be copied, which are all planned bytes until a snapshot shows the
+    /// move.
     pub(super) fn bytes_left(&self, cluster: &Cluster) -> u64 {
         match self.planned.find(cluster) {
             Some(partition) if self.was_seen => partition.bytes_left(),
@@ -149,6 +151,8 @@ impl RunningMove {
         // The directories of a broker that is down are unknown, so its replica is assumed to have arrived.
         let has_dir = |(broker, path)| dir_of(cluster, partition, broker).is_none_or(|now| now.path == path);
         if has_target && self.planned.changing_dirs().all(has_dir) {
+            // The replicas are in place. The election of the preferred leader is requested until it succeeds,
+            // but for at most `GRACE_MS`.
             let preferred = partition.replicas.first().filter(|first| first.in_sync);
             if preferred.is_some_and(|first| first.broker != partition.leader)
                 && now < self.elected.get_or_insert(now).plus(GRACE_MS)
@@ -163,6 +167,8 @@ impl RunningMove {
         // order.
         let is_undone =
             partition.replicas.len() == from.len() && partition.brokers().all(|it| from.contains(&it));
+        // The snapshot shows neither the move nor its result. During the grace period it may be stale. After
+        // that, the old replicas mean that another tool has cancelled the move.
         match (self.is_cancelled, is_early) {
             (false, true) => MoveStatus::NotVisible,
             (false, false) if is_undone && self.planned.copies_data() => {
@@ -201,6 +207,8 @@ impl RunningMove {
             .any(|it| partition.removing.contains(&it.broker) && !cluster.is_healthy(it));
         let is_useless =
             if is_stuck { partition.is_reassigning() && !has_copy && !restores } else { must_leave };
+        // Even a mover that stops does not cancel a move whose new replica has caught up while an old one is
+        // unhealthy, because the partition would lose a healthy replica.
         let lacks_old = partition.replicas.iter().any(|it| !is_new(&it.broker) && !cluster.is_healthy(it));
         let must_end = is_useless || (stops && !(lacks_old && has_copy));
         if must_end && self.may_cancel(cluster, goals, topic, partition) {
@@ -245,6 +253,7 @@ impl RunningMove {
         stay >= topic.min_in_sync.min(partition.target().count()).min(stay + lost).max(1)
     }
 
+    /// Adds the requests that cancel the reassignment and the moves between log directories.
     fn cancel(&mut self, cluster: &Cluster, goals: &Goals, partition: &Partition, actions: &mut Actions) {
         self.is_cancelled = true;
         if partition.is_reassigning() {

@@ -1,4 +1,8 @@
 //! Decides which moves may run at the same time.
+//!
+//! Each broker has `moves_per_broker` *slots*, and a move takes one on every broker that sends or receives
+//! its data. Slots are counted in units of *weight*, so that moves of empty partitions can share one. A move
+//! also needs enough free space in its destination log directories.
 
 use std::collections::BTreeMap;
 
@@ -130,6 +134,7 @@ impl<'a> Slots<'a> {
     }
 }
 
+/// Returns the weight of a move. A full slot has the weight [`EMPTY_PER_MOVE`].
 fn weight(planned: &Move) -> usize {
     if planned.bytes == 0 { 1 } else { EMPTY_PER_MOVE }
 }

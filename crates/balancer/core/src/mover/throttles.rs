@@ -54,6 +54,7 @@ impl Mover {
                 None if copying.contains(&broker.id) => {}
                 None => {
                     self.rates.remove(&broker.id);
+                    // The broker takes part in no move, so the balancer's rates are deleted.
                     set_rates(broker, None, true, &mut settings);
                 }
             }
@@ -64,6 +65,8 @@ impl Mover {
     /// Sets a broker's throttle rate. A mover overwrites an existing rate only once for each new value, so
     /// that two movers with different limits do not keep overwriting each other.
     fn limit(&mut self, broker: &Broker, wanted: Option<u64>, settings: &mut Vec<ConfigChange>) {
+        // The rate is kept while it is within 20% of the new value, because the traffic estimate changes in
+        // every step.
         let is_near = |set: &&Option<u64>| match (**set, wanted) {
             (Some(set), Some(wanted)) => set.abs_diff(wanted) <= wanted / 5,
             (set, wanted) => set == wanted,

@@ -1,4 +1,6 @@
 //! Balances replica counts: across brokers, across the log directories of a broker, and for each topic.
+//!
+//! A *slot* is a replica, and a *bin* is a broker or a log directory (see [`super::model`]).
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -21,6 +23,7 @@ const MIN_COMPARED: usize = 6;
 /// produces differences of up to 3.
 const TOPIC_SLACK: usize = 4;
 
+/// Presents replicas as the units that [`level`] shifts between bins.
 struct Replicas<'m, 'a> {
     model: &'m mut Model<'a>,
     /// Pairs of bins for which no candidate was found. They are tried again in the next round.
@@ -85,6 +88,8 @@ fn choose(model: &Model<'_>, from: usize, to: usize, slots: impl Iterator<Item =
     // Partitions with one replica must be spread evenly, or else the leaders cannot be balanced.
     let singles = giving.singles.cmp(&(taking.singles + 1));
     slots.take((COMPARISONS / model.slots.len().max(1)).max(MIN_COMPARED)).min_by_key(|&slot| {
+        // In order of priority: fewest added copies, spread of single-replica partitions, fullest log
+        // directory, largest surplus of the topic, and size closest to `ideal`.
         let part = model.part(slot);
         (
             model.cost(slot, to),

@@ -1,4 +1,5 @@
-//! Removes unnecessary copies that the earlier greedy steps have added to the plan.
+//! Removes *detours*: unnecessary copies that the earlier greedy steps have added to the plan. A *slot* is a
+//! replica (see [`super::model`]).
 //!
 //! Moving one replica along each edge of a cycle of brokers leaves all replica counts unchanged. The cost of
 //! an edge is the number of copies that it adds to the plan, so a cycle with a negative total cost makes the
@@ -19,6 +20,7 @@ const MAX_GRAPHS: usize = 4;
 /// The cost of an edge, and the slot that moves. Without a slot, two brokers only exchange their counts.
 type Edge = (i8, Option<usize>);
 
+/// Indexes of the slots that can move cheaply, from which the edges between brokers are computed.
 struct Graph {
     /// For each pair of brokers, the slots on the first whose partition the plan moves off the second. Slots
     /// that are copies come last.
@@ -27,6 +29,7 @@ struct Graph {
     copies: Vec<Vec<usize>>,
 }
 
+/// Finds negative cycles and moves replicas along them, until none is left or the work limit is reached.
 pub(super) fn remove(model: &mut Model<'_>) {
     let open = model.open.clone();
     let mut work = 0;

@@ -1,4 +1,6 @@
 //! Models file systems and their free space.
+//!
+//! A *slot* is a replica, and a *bin* is a broker or a log directory (see [`super::model`]).
 
 use std::collections::BTreeMap;
 
@@ -44,7 +46,9 @@ pub(super) enum FillLimit {
     /// contain an old log of the partition, only replicas that must leave their broker are placed on such a
     /// broker.
     LastResort,
+    /// Up to the disk limit.
     ToLimit,
+    /// Up to one [`Disk::margin`] below the limit, or two margins while the plan has no copy yet.
     ToMargin,
 }
 
@@ -68,6 +72,7 @@ impl Model<'_> {
         };
         let bytes = i128::from(self.part(slot).bytes);
         let has_room = move |disk: usize| self.disks[disk].room - margins * self.disks[disk].margin >= bytes;
+        // `to` is a broker if it is an index of `nodes`, and otherwise a single log directory.
         let dirs = self.nodes.get(to).map_or(to..to + 1, |node| node.dirs.clone());
         let node = self.bins[to].node;
         let takes =

@@ -108,6 +108,7 @@ fn resize(cluster: &Cluster, partition: &mut Partition, factor: usize, counts: &
     if partition.replica(partition.leader).is_none() {
         partition.leader = partition.replicas.iter().find(|it| it.in_sync).map_or(-1, |it| it.broker);
     }
+    // The fictitious dead brokers have negative ids, which no real broker has.
     let missing = (NodeId::MIN..).take(factor - partition.replicas.len());
     partition.replicas.extend(missing.map(|broker| Replica { broker, ..Replica::default() }));
 }

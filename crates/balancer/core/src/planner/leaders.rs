@@ -1,5 +1,7 @@
 //! Balances leader counts. Reordering the replicas of a partition costs nothing, so replicas are only copied
-//! as a last resort.
+//! as a last resort, by swapping a leader replica with a follower replica of another broker.
+//!
+//! A *slot* is a replica (see [`super::model`]).
 
 use std::{
     cmp::Reverse,
@@ -16,6 +18,7 @@ use crate::Reason;
 /// Maximum number of partitions that are compared for one change of leader. Further ones are ignored.
 const COMPARED: usize = 32;
 
+/// Presents leaderships as the units that [`level`] shifts between brokers.
 struct Leaders<'m, 'a> {
     model: &'m mut Model<'a>,
     /// For each pair of a leading broker and another broker, the slots on the latter that could take over a
@@ -39,6 +42,7 @@ pub(super) fn even(model: &mut Model<'_>) {
     let scale = Scale::of(model, &open);
     let mut leaders = Leaders { model, successors, budget: None, blocked: BTreeSet::new(), scale };
     (0..leaders.model.partitions.len()).for_each(|part| leaders.list_heirs(part));
+    // Elections alone are tried first, and then swaps that add more and more copies.
     for budget in [None, Some(0), Some(1), Some(2)] {
         leaders.budget = budget;
         leaders.blocked.clear();
@@ -53,6 +57,7 @@ fn is_heir(model: &Model<'_>, slot: usize, from: usize, to: usize) -> bool {
 }
 
 impl Leaders<'_, '_> {
+    /// Adds a partition's followers to `successors`, if the partition may be changed.
     fn list_heirs(&mut self, part: usize) {
         let model = &*self.model;
         let Some(lead) = model.partitions[part].lead else { return };

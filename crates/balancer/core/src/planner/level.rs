@@ -1,5 +1,5 @@
-//! Balances counts across bins with augmenting paths: if no unit can move directly from a full bin to an
-//! emptier one, units are shifted along a path through other bins.
+//! Balances counts across bins (brokers or log directories) with augmenting paths: if no unit can move
+//! directly from a full bin to an emptier one, units are shifted along a path through other bins.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

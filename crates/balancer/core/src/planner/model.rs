@@ -3,7 +3,8 @@
 //! Everything is identified by its index in one of the lists of [`Model`]. A *slot* is a replica, which keeps
 //! its index when a step moves it, and remembers its original location as its *home*. A *bin* is a place that
 //! holds replicas, either a broker or a log directory, so that the same algorithms can balance both. A bin is
-//! *open* if it accepts replicas.
+//! *open* if it accepts replicas. A *node* is a broker, and a *copy* is a slot at a new location, whose data
+//! must be copied there.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -117,7 +118,9 @@ pub(super) struct PartitionState<'a> {
     pub(super) keeps_racks: bool,
     /// Number of in-sync replicas on running brokers before the first step.
     pub(super) healthy_replicas: usize,
+    /// True if it is in [`Goals::pinned`].
     pub(super) pinned: bool,
+    /// The most urgent goal for which one of its slots has moved.
     pub(super) reason: Reason,
 }
 
@@ -128,6 +131,7 @@ pub(super) struct Slot {
     pub(super) node: usize,
     /// Bin of its log directory, if known.
     pub(super) dir: Option<usize>,
+    /// True if steps may move it.
     pub(super) movable: bool,
     pub(super) home: OriginalReplica,
 }
@@ -143,6 +147,7 @@ pub(super) struct OriginalReplica {
 }
 
 impl<'a> Model<'a> {
+    /// Builds the model of a snapshot, in which running moves count as complete.
     pub(super) fn new(cluster: &'a Cluster, goals: &Goals, scope: Scope<'_>, withheld: &Withheld) -> Self {
         let mut brokers: BTreeMap<_, _> = cluster.brokers.iter().map(|one| (one.id, Some(one))).collect();
         for id in cluster.partitions().flat_map(|(_, partition)| partition.brokers()) {
@@ -164,6 +169,7 @@ impl<'a> Model<'a> {
         model
     }
 
+    /// Adds the nodes and all bins. A broker is `None` if it has replicas but is missing from the snapshot.
     fn add_brokers(&mut self, brokers: &BTreeMap<NodeId, Option<&'a Broker>>, goals: &Goals) {
         let mut racks = BTreeMap::new();
         let mut dirs = Vec::new();
@@ -192,6 +198,7 @@ impl<'a> Model<'a> {
         self.nodes.iter_mut().filter(|node| node.running).for_each(|node| node.barred = vec![0; racks.len()]);
     }
 
+    /// Adds a partition, with one slot for each replica that remains after a running reassignment.
     fn add_partition(&mut self, topic: &'a Topic, partition: &'a Partition, inputs: &Inputs<'_>) {
         let Inputs { cluster, goals, scope, positions, .. } = *inputs;
         let part = self.partitions.len();
@@ -233,6 +240,7 @@ impl<'a> Model<'a> {
             pinned: goals.pinned.contains(&(topic.id, partition.index)),
             reason: Reason::Leaders,
         });
+        // The first replica counts as the leader if a preferred leader election is to be expected.
         let will_lead = partition.is_reassigning() || (self.is_free(part) && self.can_lead(start));
         if will_lead && !slots.is_empty() {
             lead = Some(start);

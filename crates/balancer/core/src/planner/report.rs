@@ -1,4 +1,5 @@
-//! Turns the final model into a plan.
+//! Turns the final model into a plan. A *slot* is a replica, and its *home* is its original location (see
+//! [`super::model`]).
 
 use std::collections::BTreeSet;
 
@@ -10,6 +11,7 @@ use super::{
 };
 use crate::{Cluster, Load, Move, Plan, Problem, Reason};
 
+/// Returns the moves that lead from `cluster` to the model, and the goals that the model has not reached.
 pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
     let mut moves: Vec<_> = model
         .partitions
@@ -34,6 +36,7 @@ pub(super) fn report(model: &Model<'_>, cluster: &Cluster) -> Plan {
     }
 }
 
+/// Returns the running brokers whose lost replicas the plan replaces.
 fn failed_dirs(model: &Model<'_>) -> BTreeSet<NodeId> {
     let replaced = model.slots.iter().filter(|slot| slot.home.lost && slot.node != slot.home.node);
     replaced
@@ -43,6 +46,7 @@ fn failed_dirs(model: &Model<'_>) -> BTreeSet<NodeId> {
         .collect()
 }
 
+/// Returns the brokers that have at least two replicas fewer than another broker, and only nearly full disks.
 fn nearly_full(model: &Model<'_>, loads: &[Load]) -> Vec<NodeId> {
     let most = loads.iter().map(|load| load.replicas).max().unwrap_or(0);
     let is_full = |dir| model.disk(Some(dir)).is_none_or(|disk| model.disks[disk].is_near_limit());
@@ -89,6 +93,7 @@ fn change(model: &Model<'_>, part: &PartitionState<'_>) -> Option<Move> {
     })
 }
 
+/// Returns the load of each broker after the moves.
 fn loads(model: &Model<'_>) -> Vec<Load> {
     let load = |node: &Node| Load { broker: node.id, leaders: node.leaders, ..Load::default() };
     let mut loads: Vec<_> = model.nodes.iter().map(load).collect();
@@ -102,6 +107,7 @@ fn loads(model: &Model<'_>) -> Vec<Load> {
     loads
 }
 
+/// Returns the reasons why replicas that must leave have stayed, and the disks that remain above their limit.
 fn problems(model: &Model<'_>) -> Vec<Problem> {
     let mut too_few = Vec::new();
     let mut no_room = Vec::new();

@@ -1,4 +1,6 @@
 //! Moves that safety requires: away from leaving brokers, to other racks, and off full disks.
+//!
+//! A *slot* is a replica (see [`super::model`]). A broker is *closed* if it is leaving or cordoned.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -27,6 +29,8 @@ pub(super) fn evict(model: &mut Model<'_>) {
     });
     for slot in slots {
         leave_closed_brokers(model, slot);
+        // A slot in a cordoned log directory moves to another directory of its broker if possible, and
+        // otherwise to another broker.
         if must_leave(model, slot)
             && !model.is_closed(slot)
             && !model.relocate(slot, model.slots[slot].node, FillLimit::ToLimit, Reason::Leaving)
@@ -127,6 +131,8 @@ fn best_broker(model: &Model<'_>, slot: usize, fill: FillLimit, most: usize) -> 
             let is_tight = model.dirs_with_room(slot, to, FillLimit::ToMargin).next().is_none();
             let bin = &model.bins[to];
             let [of_topic, _] = model.of_topic(topic, to);
+            // Safety ranks first. Ties are broken by the spread of the topic, the replica count and the
+            // bytes.
             let safety = (others, model.nodes[to].degraded, is_tight);
             (safety, of_topic > mean + 2, bin.count, of_topic, bin.weight[0] as u64, to)
         })

@@ -1,4 +1,7 @@
 //! Queries about single steps, and the steps themselves. Only this module changes the model.
+//!
+//! A *step* moves one replica or one leadership. A *slot* is a replica, and a *bin* is a broker or a log
+//! directory (see [`super::model`]).
 
 use std::collections::BTreeSet;
 
@@ -14,6 +17,7 @@ fn scatter(number: usize) -> u32 {
 }
 
 impl<'a> Model<'a> {
+    /// Returns the partition of a slot.
     pub(super) fn part(&self, slot: usize) -> &PartitionState<'a> {
         &self.partitions[self.slots[slot].part]
     }
@@ -239,6 +243,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Adds a slot to the counts of its bins and its topic (`sign` is 1), or removes it from them (-1).
     fn count(&mut self, slot: usize, sign: isize) {
         let Slot { part, node, dir, .. } = self.slots[slot];
         let PartitionState { topic, weight, ref slots, .. } = self.partitions[part];
@@ -258,6 +263,7 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Like [`Self::count`], but only for the leader counts.
     fn count_leader(&mut self, slot: usize, sign: isize) {
         let node = self.slots[slot].node;
         let topic = self.part(slot).topic;

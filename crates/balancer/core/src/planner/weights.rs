@@ -2,6 +2,10 @@
 //!
 //! Every step lowers a single objective: the sum of the squares of all bins' bytes and traffic, each relative
 //! to its mean. The two goals therefore cannot undo each other's work.
+//!
+//! A *slot* is a replica, and a *bin* is a broker or a log directory (see [`super::model`]). A *weight* is
+//! the pair `[bytes, traffic]`, and a *gap* is the difference between the weights of two bins, relative to
+//! the mean.
 
 use super::model::Model;
 use crate::Reason;
@@ -43,13 +47,15 @@ impl SwapCandidate {
     pub(super) const NOTHING: Self =
         Self { slot: None, cost: 0, weight: [0.0; 2], topic: None, keeps_topic: true };
 
-    /// True if swapping the two offers does not unbalance any topic.
+    /// True if swapping the two candidates does not unbalance any topic.
     pub(super) fn suits(&self, other: &Self) -> bool {
         self.topic == other.topic || (self.keeps_topic && other.keeps_topic)
     }
 }
 
 impl Scale {
+    /// Computes the means of these bins. Small means are raised, so that a difference below [`FLOOR`] starts
+    /// no move.
     pub(super) fn of(model: &Model<'_>, bins: &[usize]) -> Self {
         Self([0, 1].map(|kind| {
             let sum: f64 = bins.iter().map(|&bin| model.bins[bin].weight[kind]).sum();
@@ -62,6 +68,7 @@ impl Scale {
         [0, 1].map(|kind| (model.bins[from].weight[kind] - model.bins[to].weight[kind]) / self.0[kind])
     }
 
+    /// Describes the move of a slot to the bin `to`.
     pub(super) fn offer(&self, model: &Model<'_>, slot: usize, to: usize) -> SwapCandidate {
         let part = model.part(slot);
         let from = model.slots[slot].node;
@@ -159,7 +166,7 @@ fn trade(model: &mut Model<'_>, scale: &Scale, from: usize, to: usize) -> bool {
             (gain > min_gain * moved).then_some((gain, at))
         });
         let Some((_, at)) = worthy.max_by(|a, b| a.0.total_cmp(&b.0)) else { continue };
-        // The offers are checked again, because earlier swaps have changed the free space and the topics'
+        // The candidates are checked again, because earlier swaps have changed the free space and the topics'
         // counts.
         let renew = |offer: SwapCandidate, to| match offer.slot {
             Some(slot) => model.allows(slot, to).then(|| scale.offer(model, slot, to)),

@@ -24,6 +24,7 @@ pub(super) struct StateLogger {
 }
 
 impl StateLogger {
+    /// Logs what has changed since the previous step's report.
     pub(super) fn report(&mut self, report: &StepReport) {
         for id in report.lost_brokers.difference(&self.given_up) {
             warn!(

@@ -29,6 +29,7 @@ pub(super) async fn query_broker(
     }
 }
 
+/// Returns a broker's throttle rates, and its log directories with all their replicas, sorted by path.
 async fn describe(client: &Client, id: NodeId) -> Result<(ThrottleRates, Vec<DescribeLogDirsResult>), Error> {
     // Probe the broker with a single attempt first, because the other calls would keep retrying a dead
     // broker.
@@ -42,6 +43,7 @@ async fn describe(client: &Client, id: NodeId) -> Result<(ThrottleRates, Vec<Des
     let mut logs = client.log_dirs(id, None).await?;
     logs.shared_sort_by(|a, b| a.log_dir.cmp(&b.log_dir));
     let broker = [Resource::new(ConfigScope::Broker, id.to_string())];
+    // `false`: without synonyms.
     let config = client.describe_configs(&broker, Some(&ThrottleRates::KEYS), false).await?.pop();
     let config = config.transpose()?.unwrap_or_default();
     Ok((ThrottleRates(ThrottleRates::KEYS.map(|key| rate(&config, key))), logs))

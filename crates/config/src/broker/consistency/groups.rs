@@ -67,6 +67,7 @@ fn out_of_order(layers: &Layers, key: &'static str, than: &str, limit: &str) -> 
     RuleViolation::new(key, format!("{key} must be {than} than or equal to {limit}"), remedy)
 }
 
+/// Returns the broker key `group.<kind>.<name>`, which must exist.
 fn key(kind: &str, name: &str) -> &'static Key {
     table::find(Scope::Broker, &format!("group.{kind}.{name}")).expect("a broker key")
 }

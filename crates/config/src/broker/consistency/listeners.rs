@@ -28,6 +28,7 @@ pub(super) fn check(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<Rule
     }
 }
 
+/// Checks that the node has controller listeners, and other listeners, only as its roles allow.
 fn controller_listeners(config: &BrokerConfig, rules: &mut Vec<RuleViolation>) {
     let listeners = &config.listeners;
     if listeners.controllers.is_empty() || listeners.listeners.is_empty() {
@@ -97,6 +98,7 @@ fn inter_broker_differs_from_controllers(
     }
 }
 
+/// Checks that listeners have different names and ports. Port 0 may repeat.
 fn distinct_listeners(config: &BrokerConfig, layers: &Layers, rules: &mut Vec<RuleViolation>) {
     let endpoints: Vec<&Endpoint> =
         config.listeners.listeners.iter().map(|listener| &listener.endpoint).collect();

@@ -43,6 +43,8 @@ fn effect(harm: Harm) -> String {
     }
 }
 
+/// Describes which topics and how much data a harmful effect concerns. The text is empty for a risk, which
+/// concerns future records.
 async fn measure(request: &Request, resource: &Resource, key: &str, harm: Harm) -> Result<String> {
     if matches!(harm, Harm::Risk(_)) {
         return Ok(String::new());

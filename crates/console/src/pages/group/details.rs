@@ -46,6 +46,7 @@ pub(crate) struct GroupDetails {
 
 impl GroupDetails {
     pub(crate) async fn gather(client: &Client, id: &str) -> Result<Self> {
+        // No additional report sections are needed.
         Self::gather_with(client, id, 0).await
     }
 
@@ -102,6 +103,9 @@ impl GroupDetails {
     }
 }
 
+/// Describes the group with the API of its type, and returns its members with their partitions. The members
+/// of a streams group are assigned tasks, so their partitions are derived from the input topics of each
+/// task's subtopology.
 async fn members(client: &Client, group: &GroupLag) -> Result<Vec<Member>> {
     let member = |id: &str, client_id: &str, host: &str, partitions| Member {
         id: id.to_owned(),

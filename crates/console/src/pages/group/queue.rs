@@ -34,8 +34,9 @@ pub(super) async fn show(request: &Request, details: &GroupDetails) -> Markup {
     }
 }
 
-/// Describes the key that holds back the most records, preferring keys whose record has failed. Returns
-/// `None` if there is none, or if the user may not read it.
+/// Describes the key that holds back the most records, preferring keys whose record has failed. With
+/// `ottla.share.key.order.enable`, a record waits until the earlier records with its key are finished.
+/// Returns `None` if there is no such key, or if the user may not read it.
 async fn blocking_key(
     request: &Request,
     details: &GroupDetails,

@@ -142,6 +142,7 @@ pub(crate) async fn try_out(request: &Request) -> Result<Reply> {
     Ok(Reply::Page { status, title: "Try a schema".into(), body })
 }
 
+/// Runs the compatibility check, and renders its result with the diff against the latest version.
 async fn result(request: &Request, registry: &Registry<'_>, form: &Form) -> Result<Markup> {
     let subject = registry.authorize_subject(&form.subject).await?;
     let draft = form.draft()?;

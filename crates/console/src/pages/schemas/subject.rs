@@ -83,6 +83,7 @@ pub(crate) async fn show(request: &Request) -> Result<Reply> {
     Reply::page(format!("Subject {name}"), body)
 }
 
+/// Returns the form that selects the version to show and the version to compare it with.
 fn choices(request: &Request, numbers: &[i32], shown: i32) -> Markup {
     let select = |label: &str, name: &str, first: Option<&str>, chosen: Option<i32>| {
         let offered = &numbers[numbers.len().saturating_sub(MAX_OFFERED)..];

@@ -103,6 +103,7 @@ fn dir_moves(old: &Partition, new: &Partition) -> impl Iterator<Item = (NodeId, 
     old.replicas.iter().filter_map(dirs).filter(is_move)
 }
 
+/// Returns the event for a change of the leader, or `None` if the leader is the same.
 fn election(cause: &AuditCause, old: &Partition, new: &Partition) -> Option<Event> {
     if old.leader == new.leader {
         return None;
@@ -131,6 +132,7 @@ fn isr_event(old: &Partition, new: &Partition) -> Option<Event> {
     }
 }
 
+/// Returns the event if the change starts, cancels or completes a reassignment.
 fn reassignment(old: &Partition, new: &Partition) -> Option<Event> {
     let is_same = old.replicas == new.replicas
         && old.adding_replicas == new.adding_replicas

@@ -87,6 +87,7 @@ pub(super) fn describe(image: &Image, record: &MetadataRecord, changes: &mut Cha
     }
 }
 
+/// Describes a change of a broker's registration: fencing, shutdown, and failed or cordoned log directories.
 fn registration(image: &Image, change: &BrokerRegistrationChangeRecord, changes: &mut ChangesByEvent) {
     let id = change.broker_id;
     match change.fenced {
@@ -125,6 +126,7 @@ fn without_padding(value: &str) -> String {
     number.or_else(|_| text.parse::<f64>().map(|it| it.to_string())).unwrap_or(text)
 }
 
+/// Describes a config change, and hides values that may be secret.
 fn config(record: &ConfigRecord, changes: &mut ChangesByEvent) {
     let name = record.name.as_str();
     let resource = record.resource_name.as_str();

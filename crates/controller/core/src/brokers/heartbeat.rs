@@ -40,6 +40,7 @@ impl DecisionBuilder<'_, '_> {
         );
         let seemed_dead = broker.is_active() && self.soft.recovery.may_be_dead(id);
         self.store_log_reports(&broker, request);
+        // The broker epoch is the offset of the broker's registration record.
         response.is_caught_up = request.current_metadata_offset >= broker.epoch;
         let next = self.next_state(&broker, request, response.is_caught_up);
         match next {

@@ -43,6 +43,8 @@ impl ReplacedDirs {
         }
     }
 
+    /// Applies an entry that may change registrations. Remembers the old directories of each broker that has
+    /// kept none of them, and forgets those that are registered again or whose broker is gone.
     fn change_brokers(&mut self, image: &mut Image, entry: &MetadataEntry) {
         let before = image.brokers.clone();
         image.apply(entry);

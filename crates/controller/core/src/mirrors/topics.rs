@@ -39,11 +39,14 @@ fn highest_epoch(topic: &Topic) -> LeaderEpoch {
     topic.partitions.iter().map(|it| it.leader_epoch).fold(0, i32::max)
 }
 
+/// Returns a leader epoch that is [`EPOCH_GAP`] above all of the topic's current ones.
 fn next_epoch(topic: &Topic) -> LeaderEpoch {
     highest_epoch(topic).saturating_add(EPOCH_GAP)
 }
 
 impl DecisionBuilder<'_, '_> {
+    /// Brings a mirror topic to the state in `wanted`: creates it, begins mirroring into it, or updates it.
+    /// New partitions get a leader epoch far above the source's.
     pub(super) fn copy_topic(&mut self, mirror: &str, wanted: &MirrorTopicSpec) -> MirrorResult {
         let epoch = epoch_above_source(wanted.source_epoch)?;
         let id: TopicId =
@@ -122,6 +125,7 @@ impl DecisionBuilder<'_, '_> {
         self.store_copy(&wanted.name, &copy)
     }
 
+    /// Applies the source's config changes and partition count, and stores the progress of mirroring.
     fn update_mirror_topic(&mut self, topic: &Topic, wanted: &MirrorTopicSpec) -> MirrorResult {
         self.records.extend(configs::alter_topic(self.state, &topic.name, &wanted.configs)?);
         let reached = wanted.complete_at.as_deref().filter(|it| it.len() <= topic.partitions.len());
@@ -139,6 +143,7 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
+    /// Makes existing writable topics read-only, in the state `Starting`, as in a failback.
     pub(super) fn start_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
         self.check_all_know_mirrors()?;
         for name in BTreeSet::from_iter(names) {
@@ -168,6 +173,7 @@ impl DecisionBuilder<'_, '_> {
         self.set_stopped(mirror, false)
     }
 
+    /// Pauses or resumes the mirroring of these topics.
     pub(super) fn set_copy_states(
         &mut self,
         mirror: &str,
@@ -181,6 +187,7 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
+    /// Begins the cutover of these topics. If they were its last ones, the mirror stops too.
     pub(super) fn stop_mirror_topics(&mut self, mirror: &str, names: &[String]) -> MirrorResult {
         let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
         let mut copies = MirroredTopic::all(self.image(), mirror);
@@ -205,6 +212,8 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
+    /// Begins a planned cutover, and stores for each partition the offset up to which it must keep all
+    /// records.
     pub(super) fn stop_drained_copies(
         &mut self,
         mirror: &str,
@@ -229,6 +238,7 @@ impl DecisionBuilder<'_, '_> {
         self.stop_mirror_topics(mirror, &Vec::from_iter(topics.into_keys()))
     }
 
+    /// Completes the cutover of topics, each given with its first leader epoch for local writes.
     pub(super) fn finish_cutover(&mut self, mirror: &str, topics: &[(String, LeaderEpoch)]) -> MirrorResult {
         let old_ids = stored::old_producer_ids(self.image());
         for (name, own_epoch) in topics {
@@ -241,6 +251,7 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
+    /// Returns a topic whose cutover has not finished to `Mirroring`.
     pub(super) fn cancel_cutover(
         &mut self,
         mirror: &str,
@@ -257,11 +268,13 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
+    /// Returns the topic if the cutover that `own_epoch` identifies is still in progress.
     fn find_stopping(&self, mirror: &str, name: &str, own_epoch: LeaderEpoch) -> Option<MirroredTopic> {
         let copy = MirroredTopic::find(self.image(), mirror, name);
         copy.filter(|copy| copy.state == MirrorState::Stopping && copy.own_epoch == Some(own_epoch))
     }
 
+    /// Stores an operator's [`Consent`] for each partition, which lets failed partitions resume mirroring.
     pub(super) fn store_consents(
         &mut self,
         mirror: &str,
@@ -276,6 +289,8 @@ impl DecisionBuilder<'_, '_> {
         Ok(())
     }
 
+    /// Raises each partition's leader epoch far above the given epoch of the source, unless it is higher
+    /// already.
     pub(super) fn raise_copy_epochs(
         &mut self,
         mirror: &str,

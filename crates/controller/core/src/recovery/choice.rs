@@ -58,8 +58,9 @@ impl<'a> Candidates<'a> {
     }
 
     /// Returns the leader of an unclean election, or `None` if no replica has reported. A replica that cannot
-    /// report is preferred to one that is known to have lost records. A closed log ([`LogLoss::Closed`]) wins
-    /// only if salvaging it keeps more records than the best open log has.
+    /// report is preferred to one that is known to have lost records. A log that was closed because its files
+    /// contradict its checkpoint ([`LogLoss::Closed`]) wins only if salvaging it keeps more records than the
+    /// best open log has.
     pub(super) fn unclean_winner(&self) -> Option<NodeId> {
         let open = most_complete(self.reports())?;
         let kept = |log: &LogReport| match log.loss {

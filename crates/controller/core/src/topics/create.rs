@@ -1,4 +1,5 @@
-//! CreateTopics (KIP-4, KIP-464, KIP-525).
+//! CreateTopics (KIP-4, KIP-464, KIP-525): validates each topic, places its replicas, and returns its full
+//! configuration. The same request also restores a deleted topic with its old id ([`Undelete`]).
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, hash_map::Entry},

@@ -1,4 +1,5 @@
-//! DeleteTopics (KIP-4, KIP-516).
+//! DeleteTopics (KIP-4, KIP-516): deletes topics by name or by id, and refuses topics that the request lists
+//! more than once.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! CreatePartitions (KIP-195).
+//! CreatePartitions (KIP-195): adds partitions to a topic, unless it is a protected internal topic or a
+//! read-only mirror topic.
 
 use ottla_codec::{
     messages::{

@@ -140,6 +140,8 @@ impl Inner {
         self.connections.to(channel, PeerId::Controller(at.id), &at.host, at.port)
     }
 
+    /// Sends the request to whichever controller is active, and retries on `NOT_CONTROLLER` until the
+    /// channel's timeout expires.
     async fn search<Q: ActiveControllerCall>(&self, question: &Q) -> Result<Q::Response, ErrorCode> {
         let mut search = RetryState::new(self, question.channel());
         loop {

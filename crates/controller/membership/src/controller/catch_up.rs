@@ -107,6 +107,7 @@ fn request() -> DescribeQuorumRequest {
     DescribeQuorumRequest::default().with_topics(vec![topic])
 }
 
+/// Extracts the high watermark of the metadata log from a response.
 fn high_watermark_in(answer: &DescribeQuorumResponse) -> Result<Offset, ErrorCode> {
     let partition = answer.topics.first().and_then(|topic| topic.partitions.first());
     match (ErrorCode(answer.error_code), partition) {

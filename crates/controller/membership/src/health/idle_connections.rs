@@ -75,6 +75,7 @@ impl IdleConnections {
         self.health.watch_brokers(own, start).await;
     }
 
+    /// Keeps an idle connection to one broker's process, and replaces it when it is lost or gets too old.
     async fn keep_current(self: Arc<Self>, broker: Arc<BrokerRegistration>) {
         let process = (broker.id, broker.epoch);
         let _forget = ForgetOnDrop(&self, process);

@@ -20,6 +20,7 @@ pub fn check_position(
 ) -> Result<PartitionView, ErrorCode> {
     let position =
         FetchPosition { from: next, current_leader_epoch: -1, last_fetched_epoch: epoch, leader_only: true };
+    // Read zero bytes, so that the replica only validates the position.
     let request = ReadRequest {
         position,
         max_bytes: 0,
@@ -39,6 +40,7 @@ pub async fn wait_for_records(positions: &[(Arc<Replica>, ReadPosition)], limit:
     let poll = LongPoll::new(1);
     let is_idle = |(replica, from): &(Arc<Replica>, ReadPosition)| {
         check_position(replica, *from)
+            // `false`: wait as a consumer, not as a follower.
             .is_ok_and(|view| view.high_watermark <= from.next && poll.watch(replica, &view, false))
     };
     if positions.iter().all(is_idle) {
@@ -72,6 +74,7 @@ impl LeaderRead {
         if is_leader { Ok(read) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
 
+    /// Reads batches until `limit` bytes are collected or the high watermark in `view` is reached. Blocks.
     fn from_disk(
         replica: &Arc<Replica>,
         view: PartitionView,

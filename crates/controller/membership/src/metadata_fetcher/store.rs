@@ -189,6 +189,8 @@ impl ObserverStore {
             Err(RaftError::ReadStopped) => {}
             read => read?,
         }
+        // If a deleted topic was recreated with its old id, a snapshot is due immediately, because Kafka
+        // loses the topic if it replays the deletion and the recreation together.
         let has_returned_topic = self.applied.image.removed_topics.recreations() != returns;
         let is_due = has_returned_topic || self.since_snapshot > self.snapshot_bytes;
         if is_due && self.applied.image.open_transaction.is_none() {
@@ -325,6 +327,8 @@ impl AppliedState {
         Ok(applied)
     }
 
+    /// Applies a batch to the image and to the quorum's state. Records that only a newer release knows are
+    /// skipped.
     fn replay(&mut self, batch: &Batch, epoch: LeaderEpoch) -> Result<(), String> {
         let mut skipped = |error: &DecodeError| {
             warn!("Skipping a record of the metadata log that a newer release wrote: {error}");

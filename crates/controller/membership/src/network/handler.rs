@@ -1,4 +1,8 @@
 //! Handles OttlaNetwork requests from other nodes and from operators.
+//!
+//! The response contains a *view* ([`NodeView`]): the state of this node's clock, and the peers that it
+//! cannot reach. An operator, whose request has a negative node id, also gets the views of the other
+//! controllers.
 
 use std::{sync::Arc, time::Duration};
 

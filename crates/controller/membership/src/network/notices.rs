@@ -44,6 +44,7 @@ impl ClockReporter {
         Self { metrics, started }
     }
 
+    /// Updates the metrics, and logs a line if the clock's skew or the pause of expiry has begun or ended.
     pub(super) fn update(&self, keeper: ClockCorrector, now: Millis) {
         let is_paused = keeper.is_expiry_paused() && now.since(self.started) > QUIET_MS;
         let new = ClockStatus { skew_ms: keeper.skew_ms(), is_skewed: keeper.is_skewed(), is_paused };

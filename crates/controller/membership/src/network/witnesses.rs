@@ -94,8 +94,8 @@ impl NetworkWatch {
         all
     }
 
-    /// Returns a node's view and the monotonic time at which the request was sent, or `None` if the node
-    /// refused the request.
+    /// Returns a node's view (the state of its clock and its unreachable peers) and the monotonic time at
+    /// which the request was sent, or `None` if the node refused the request.
     pub(super) async fn ask_view(&self, witness: &Witness) -> Result<Option<(NodeView, Millis)>, PeerError> {
         let mut sent = Millis(0);
         let request = |_| {

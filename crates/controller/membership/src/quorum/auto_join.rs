@@ -77,6 +77,7 @@ async fn join(identity: Identity, quorum: Handle<Controller>, pace: JoinTiming) 
     }
 }
 
+/// Sends AddRaftVoter for this node, and returns the response's error code and message.
 async fn ask(peer: &Peer, identity: &Identity, timeout_ms: i32) -> Result<(ErrorCode, String), PeerError> {
     let listener = |at: &ottla_raft::VoterEndpoint| {
         Listener::default().with_name(wire(&at.name)).with_host(wire(&at.host)).with_port(at.port)

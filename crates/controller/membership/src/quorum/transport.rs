@@ -111,6 +111,7 @@ impl Identity {
 #[derive(Clone)]
 pub struct Sender(Arc<Inner>);
 
+/// The state that a [`Sender`] shares with its tasks.
 struct Inner {
     identity: Identity,
     runtime: Runtime,
@@ -118,6 +119,7 @@ struct Inner {
     routes: Mutex<HashMap<u64, Route>>,
     /// Endpoints by the member's id in raft.
     endpoints: Mutex<HashMap<u64, Vec<VoterEndpoint>>>,
+    /// Connections by the member's raft id and [`Lane`].
     connections: Connections<(u64, Lane)>,
     /// `controller.quorum.bootstrap.servers`.
     bootstrap: Vec<(String, u16)>,
@@ -157,6 +159,7 @@ impl Sender {
     }
 }
 
+/// The [`Transport`] for the quorum's driver. It only queues messages, so it never blocks.
 struct QueuedTransport(Arc<Inner>);
 
 impl Transport for QueuedTransport {

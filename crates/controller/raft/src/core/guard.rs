@@ -38,6 +38,9 @@ impl<M: StateMachine> Core<M> {
         let kind = MessageType::from_i32(message.msg_type).ok_or("unknown message type")?;
         ensure(message.to == self.raft_id, MISADDRESSED)?;
         ensure(message.from != self.raft_id && crate::node_of(message.from).is_some(), "invalid sender id")?;
+        // Ottla reuses three message types for its own purposes: `MsgReadIndex` and `MsgReadIndexResp` for
+        // the requests and reports of a rejoining member (`rejoin.rs`), and `MsgUnreachable` for reports
+        // about observers (`handover.rs`).
         let is_rejoin = matches!(kind, MessageType::MsgReadIndex | MessageType::MsgReadIndexResp);
         ensure(
             (message.term > 0 || is_rejoin) && message.term < i32::MAX.unsigned_abs().into(),
@@ -107,7 +110,10 @@ impl<M: StateMachine> Core<M> {
         ensure(!rival, "another member is the leader of this term")
     }
 
+    /// Checks that an entry could be applied: its membership change and its batch, if it has them, must
+    /// decode.
     fn check_entry(&self, entry: &Entry) -> ValidationResult {
+        // Type 0 is a normal entry. Types 1 and 2 are raft-rs's two encodings of a membership change.
         ensure((0..=2).contains(&entry.entry_type), "unknown entry type")?;
         if entry.entry_type != 0 && !entry.data.is_empty() {
             let change = conf_change(entry).map_err(|error| error.to_string())?;

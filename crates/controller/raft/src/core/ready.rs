@@ -99,12 +99,14 @@ impl<M: StateMachine> Core<M> {
             out(Output::Audited(line));
         }
         appended?;
+        // This leader's leader change record is applied, and thus all records of earlier leaders are.
         if opened && !self.machine.is_active() && self.raw.raft.state == StateRole::Leader {
             self.activate(now);
         }
         Ok(())
     }
 
+    /// Appends batches to the metadata log, and schedules a sync unless one is pending.
     fn append_committed(&mut self, batches: &[StampedBatch], now: Millis) -> Result<(), RaftError> {
         self.log.append(batches)?;
         self.sync_due.get_or_insert(now.plus(SYNC_MS));
@@ -176,6 +178,8 @@ impl<M: StateMachine> Core<M> {
         Ok(())
     }
 
+    /// Emits messages for other members. While this member is rejoining, its acknowledgements are marked so
+    /// that the leader does not count them.
     pub(super) fn transmit(&self, mut messages: Vec<Message>, out: &mut Sink<'_, M>) {
         if self.is_rejoining() {
             mark_uncounted(&mut messages);

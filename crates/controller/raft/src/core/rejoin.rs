@@ -3,8 +3,8 @@
 //! Raft assumes that a voter never forgets its vote or the entries that it has acknowledged. A member that
 //! has lost them could vote twice in one term, or help elect a leader that lacks a committed entry. Such a
 //! member therefore follows a leader, but does not campaign, and its acknowledgements do not count toward
-//! commits. It asks the other voters for the ends of their logs ([`VoterReports`]), and has rejoined once its
-//! own log is as up to date as all of theirs.
+//! commits. It asks the other voters for the ends of their logs ([`VoterReports`]). The most advanced of
+//! these positions is its *goal*, and it has rejoined once its own log has reached the goal.
 //!
 //! The requests and the reports reuse the message types `MsgReadIndex` and `MsgReadIndexResp`, and are never
 //! passed to raft-rs.
@@ -82,6 +82,7 @@ impl<M: StateMachine> Core<M> {
                 return self.follow_uncounted(message);
             }
             _ if self.rejoining.is_none() => return Some(message),
+            // A rejoining member must not campaign, even if the leader asks it to.
             MessageType::MsgTimeoutNow => {}
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                 // Consider only a candidate whose log reaches the goal, because it has every entry that this
@@ -150,6 +151,7 @@ impl<M: StateMachine> Core<M> {
             term: self.raw.raft.term,
             log_term,
             index,
+            // `reject` means that the list of voters may be outdated. See `Report::is_final`.
             reject: !self.leads() || self.raw.raft.has_pending_conf(),
             context: question.context,
             ..Message::default()
@@ -158,6 +160,8 @@ impl<M: StateMachine> Core<M> {
         self.own_messages.push(report);
     }
 
+    /// Records another member's report if it echoes this member's nonce, and adopts the term of that member's
+    /// first report.
     fn record_report(&mut self, message: &Message) {
         let Some(rejoining) = self.rejoining.as_mut().filter(|own| message.context == own.nonce) else {
             return;

@@ -180,6 +180,7 @@ fn frame_snapshot(id: SnapshotId, batches: &[Bytes]) -> Vec<u8> {
     data.into()
 }
 
+/// Decodes the result of [`frame_snapshot`] into the snapshot's id and the checkpoint file.
 pub(super) fn parse_snapshot(data: &[u8]) -> Result<(SnapshotId, Bytes), RaftError> {
     let bad = || RaftError::InvalidRecords { offset: -1, why: "snapshot is shorter than its header".into() };
     let (end_offset, rest) = data.split_first_chunk::<8>().ok_or_else(bad)?;

@@ -1,4 +1,7 @@
 //! Timers: raft's ticks, early elections, and the next deadline.
+//!
+//! An *early campaign* is an election that a voter starts without waiting for the election timeout, because
+//! it has learned that the leader is gone, for example from a closed connection.
 
 use ottla_state_machine::{Ctx, StateMachine};
 use ottla_types::{Millis, NodeId};
@@ -32,9 +35,11 @@ pub(super) struct Timers {
     pub(super) fetch_timeout_ms: i64,
     /// Number of ticks for which a follower waits for a silent leader, not including its random delay.
     pub(super) leader_ticks: usize,
+    /// `leader_ticks` plus the random delay, in ticks.
     election_timeout: usize,
     /// Term and role for which `election_timeout` was drawn.
     drawn_for: Option<(u64, StateRole)>,
+    /// Time of the next early campaign, and the number of attempts that are left.
     early_campaign: Option<(Millis, u8)>,
 }
 
@@ -114,6 +119,7 @@ impl<M: StateMachine> Core<M> {
         self.reseed_jitter(ctx);
     }
 
+    /// Passes one tick to raft-rs, after checking whether this member should remain the leader.
     fn tick_raft(&mut self, ctx: &mut Ctx<'_>) {
         self.check_reach();
         self.reseed_jitter(ctx);

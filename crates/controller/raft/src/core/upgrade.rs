@@ -68,6 +68,8 @@ impl<M: StateMachine> Core<M> {
         Ok(voters)
     }
 
+    /// Returns a static voter with the directory id and endpoints that it reported, or `None` if it has
+    /// reported nothing.
     fn voter_with_directory(&self, voter: &Voter) -> Option<Voter> {
         let (directory_id, endpoints) = if voter.id == self.options.node_id {
             (self.options.directory_id, &self.options.endpoints)

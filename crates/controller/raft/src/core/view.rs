@@ -12,7 +12,9 @@ use crate::{VoterEndpoint, ids::node_of};
 pub(super) struct Contact {
     /// Time of the last message, on the clock [`Timers::awake`](super::time::Timers::awake).
     pub(super) at: Millis,
+    /// Wall-clock time of the last message. `None` if the member has sent none to this leader.
     wall: Option<Millis>,
+    /// Wall-clock time at which the member last had the leader's whole log.
     caught_up: Option<Millis>,
 }
 

@@ -85,11 +85,13 @@ struct PendingVoterChange {
     stage: Stage,
 }
 
+/// The pending change of the voters, and what other nodes have reported about themselves.
 #[derive(Default)]
 pub(super) struct VoterChanges {
     pending: Option<PendingVoterChange>,
     pub(super) answers: VecDeque<(RequestToken, Result<(), ApiError>)>,
     pub(super) addresses_changed: bool,
+    /// Identities and addresses that nodes reported, by raft id.
     peers: HashMap<u64, PeerInfo>,
     /// Raft ids that nodes reported for themselves, by node id and directory.
     raft_ids: HashMap<(NodeId, Uuid), u64>,
@@ -284,6 +286,8 @@ impl<M: StateMachine> Core<M> {
         self.proposed(batch)
     }
 
+    /// Applies the control batch of the entry that was just proposed to the speculative state, and returns
+    /// the stage that waits for this entry.
     pub(super) fn proposed(&mut self, batch: Option<Bytes>) -> Result<Stage, ApiError> {
         if let Some(batch) = batch
             && let Err(error) = self.accept_batch(&batch)
@@ -325,6 +329,7 @@ impl<M: StateMachine> Core<M> {
         Ok(())
     }
 
+    /// Returns the voter that is being added, and whether the response waits for the commit.
     fn adding(&self) -> Option<(Voter, bool)> {
         match self.changes.pending.as_ref().map(|pending| &pending.change) {
             Some(VoterChange::Add { voter, wait, .. }) => Some((voter.clone(), *wait)),
@@ -333,7 +338,8 @@ impl<M: StateMachine> Core<M> {
     }
 
     /// Returns the raft id of a voter to add, preferring the one that it reported. A static voter that was
-    /// removed keeps its plain raft id on disk, even while it is not a member.
+    /// removed keeps its plain raft id (the one without a directory id) on disk, even while it is not a
+    /// member.
     fn raft_id_to_add(&self, voter: &Voter) -> u64 {
         let reported = self.changes.raft_ids.get(&(voter.id, voter.directory_id)).copied();
         reported.unwrap_or_else(|| self.raft_id_of(voter.id, voter.directory_id))

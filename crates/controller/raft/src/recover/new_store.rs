@@ -69,6 +69,8 @@ pub(super) fn for_rejoining<S>(
     options: &Options,
 ) -> Result<RaftStore, RaftError> {
     let before = old.as_ref().ok();
+    // Find the last term of the lost state. It is at least 1 if there are records or corruption, and 0 only
+    // on a disk that shows no sign of earlier use.
     let terms = [
         u64::from(replayed.end > 0 || corruption.is_some()),
         u64::try_from(replayed.epoch).unwrap_or(0),
@@ -92,7 +94,8 @@ pub(super) fn for_rejoining<S>(
         "This controller has lost a part of its state: {why}. It gets the metadata from the active controller, \
          and does not vote until it is up to date"
     );
-    // The metadata log has no raft ids. The leader's snapshot brings those of the voters.
+    // The metadata log has no raft ids, so the voters are left empty until the leader's snapshot brings them.
+    // This member keeps its previous raft id, or derives one from the configuration.
     let is_static = matches!(options.initial_voters, InitialVoters::Static(_));
     let guess = raft_id(options.node_id, if is_static { Uuid::nil() } else { options.directory_id });
     beginning.raft_id = before.map_or(guess, RaftStore::raft_id);

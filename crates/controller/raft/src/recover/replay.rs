@@ -25,6 +25,7 @@ pub(crate) struct ReplayedState<S> {
     pub(crate) timestamp: Millis,
     /// First offset that is not in the state.
     pub(super) end: Offset,
+    /// The batches that were replayed from the metadata log, for the comparison with raft's log.
     pub(super) headers: Vec<Header>,
 }
 
@@ -71,6 +72,8 @@ impl<S> ReplayedState<S> {
                 Err(error) => return Err(error),
             }
         };
+        // Raft's log cannot supply the records from `self.end` on, so return the most specific error, if
+        // there is one.
         if raft_start.is_none_or(|start| start > self.end) {
             let gap = raft_start.map(|to| RaftError::Gap { from: self.end, to });
             return Ok(chosen.corruption_after(self.end, files).or(corruption).or(gap));

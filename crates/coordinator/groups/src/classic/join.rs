@@ -54,6 +54,8 @@ impl ClassicGroup {
         self.complete_join_if_all_joined(turn);
     }
 
+    /// Handles a JoinGroup without a member id. A static member is added, or replaces its predecessor. A
+    /// dynamic member is first only given an id, if its client supports that.
     fn join_without_id(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, join: JoinGroup) {
         let Some(instance_id) = join.group_instance_id.clone() else {
             let member_id = turn.new_member_id(&join.client_id);
@@ -147,6 +149,7 @@ impl ClassicGroup {
             Some(older) => turn.refuse_join(older, id, ErrorCode::REBALANCE_IN_PROGRESS),
             None => self.joining += 1,
         }
+        // Subtract the old protocols from the counts, and add the new ones.
         self.count_offers(&before, false);
         self.count_offers(&now, true);
     }
@@ -161,6 +164,8 @@ impl ClassicGroup {
         turn.answer(to, GroupResponse::Join(self.generation_for(member_id)));
     }
 
+    /// Returns the JoinGroup response for the current generation. Only the leader gets the list of members,
+    /// and only while the group waits for its assignment.
     pub(super) fn generation_for(&self, member_id: &Arc<str>) -> JoinResult {
         let leads = self.is_leader(member_id) && self.state == ClassicGroupState::CompletingRebalance;
         JoinResult {

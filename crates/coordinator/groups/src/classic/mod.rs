@@ -281,6 +281,8 @@ impl ClassicGroup {
         Some(member)
     }
 
+    /// Updates `protocol_support` for a member with these protocols: adds the member if `more` is true, and
+    /// subtracts it otherwise. A protocol that is listed twice counts once.
     fn count_offers(&mut self, protocols: &[Protocol], more: bool) {
         let distinct: BTreeSet<&Arc<str>> = protocols.iter().map(|protocol| &protocol.name).collect_tree();
         for name in distinct {

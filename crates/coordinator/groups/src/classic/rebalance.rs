@@ -125,6 +125,7 @@ impl ClassicGroup {
         turn.timers.set(self.timer(ClassicTimer::Sync), turn.after(self.rebalance_timeout_ms()));
     }
 
+    /// Removes the dynamic members that have not rejoined.
     fn drop_absent(&mut self, turn: &mut DecisionContext<'_, '_>) {
         let absent = |member: &&super::Member| member.join.is_none() && !member.is_static();
         let absent: Vec<Arc<str>> =
@@ -134,6 +135,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Keeps the leader if it has rejoined, and otherwise picks a member that has. Returns false if none has.
     fn elect_joined_leader(&mut self) -> bool {
         let is_here = |id: &Arc<str>| self.members.get(id).is_some_and(|member| member.join.is_some());
         if !self.leader.as_ref().is_some_and(is_here) {
@@ -143,6 +145,8 @@ impl ClassicGroup {
         true
     }
 
+    /// Responds to all pending JoinGroup requests, restarts the sessions, and expects a SyncGroup from each
+    /// member.
     fn answer_joins(&mut self, turn: &mut DecisionContext<'_, '_>) {
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
         for id in ids {

@@ -73,6 +73,7 @@ impl ClassicGroup {
         left
     }
 
+    /// Removes one member or pending member id, without starting a rebalance.
     fn leave_one(&mut self, turn: &mut DecisionContext<'_, '_>, leaving: &LeavingMember) -> ErrorCode {
         let member_id = if leaving.member_id.is_empty() {
             let known =

@@ -83,6 +83,7 @@ impl ClassicGroup {
         turn.answer(from, GroupResponse::Join(answer));
     }
 
+    /// Captures the state of the member `old_id`, for a rollback.
     fn replaced(&self, old_id: &Arc<str>, new_id: &Arc<str>) -> Option<ReplacedStaticMember> {
         Some(ReplacedStaticMember {
             member: self.members.get(old_id)?.clone(),
@@ -107,6 +108,7 @@ impl ClassicGroup {
         }
     }
 
+    /// Removes the member with the new id, and puts the replaced member back.
     fn restore_replaced(&mut self, turn: &mut DecisionContext<'_, '_>, former: ReplacedStaticMember) {
         let id = former.member.id.clone();
         // The error response must not contain the new member id, which no longer exists.

@@ -44,6 +44,9 @@ impl ConsumerGroup {
         protocols.iter().map(|it| &it.name).find(|name| counts[&***name] == members).cloned()
     }
 
+    /// Handles the JoinGroup of a classic member like a full ConsumerGroupHeartbeat: stores its subscription,
+    /// updates the target assignment and reconciles the member. Unlike in a classic group, the response does
+    /// not wait for other members.
     pub(crate) fn classic_join(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,
@@ -138,7 +141,9 @@ impl ConsumerGroup {
             return error;
         }
         self.restart_session(turn, id);
-        // Classic clients do not expect `COORDINATOR_LOAD_IN_PROGRESS` in a heartbeat response.
+        // While the removal of inconsistent members (an expulsion) is pending, the group must not change.
+        // Report success, because classic clients do not expect `COORDINATOR_LOAD_IN_PROGRESS` in a heartbeat
+        // response.
         if self.check_no_expulsion(turn).is_err() {
             return ErrorCode::NONE;
         }
@@ -147,6 +152,8 @@ impl ConsumerGroup {
         self.bump_epoch_if_needed(turn, false);
         self.assign(turn);
         let current = self.current(id);
+        // The member must rejoin if it is behind the target epoch, has partitions to revoke, or can now get
+        // the partitions that it was waiting for.
         let can_go_on = match current.state {
             _ if current.epoch < self.target_epoch() => true,
             MemberState::Unrevoked => true,

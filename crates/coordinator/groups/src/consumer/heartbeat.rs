@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat.
+//! ConsumerGroupHeartbeat (KIP-848): validates the request, stores the member's subscription, bumps the group
+//! epoch if a new target assignment is needed, and moves the member toward its target.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -61,6 +62,7 @@ impl ConsumerHeartbeat {
 }
 
 impl ConsumerGroup {
+    /// Handles the heartbeat of a member that joins or stays. A member without an id is given a random one.
     pub(crate) fn heartbeat(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,

@@ -144,6 +144,8 @@ struct UpgradedMember {
     claimed: BTreeSet<TopicPartitionId>,
 }
 
+/// Converts a classic member by decoding its subscription and assignment. Fails if either is malformed, or if
+/// the assignment has user data, which indicates a custom assignor.
 fn upgraded_member(
     classic: &ClassicGroup,
     member: &Member,

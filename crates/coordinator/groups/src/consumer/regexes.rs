@@ -26,6 +26,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// again.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RegexRefresh {
+    /// Random id of the running job. A result with another id is ignored.
     job: Option<u64>,
     /// Start time of the last refresh of all expressions, and the `regex_inputs_version` that it used.
     last: Option<(Millis, u64)>,
@@ -39,6 +40,7 @@ impl RegexRefresh {
 }
 
 impl ConsumerGroup {
+    /// Writes tombstones for the resolved expressions that no member subscribes to any more.
     pub(super) fn drop_unused_regexes(&mut self, turn: &mut DecisionContext<'_, '_>) {
         let unused =
             self.type_state.resolved.keys().filter(|regex| !self.type_state.regexes.contains_key(*regex));

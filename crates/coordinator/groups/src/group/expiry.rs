@@ -20,6 +20,7 @@ enum RetentionStart<'a> {
     CommitIfUnsubscribed(&'a GroupMembership),
 }
 
+/// Returns the point from which the retention of this group's offsets is measured.
 fn base(members: &GroupMembership) -> RetentionStart<'_> {
     let GroupMembership::Classic(group) = members else {
         return RetentionStart::CommitIfUnsubscribed(members);
@@ -103,6 +104,7 @@ impl Group {
         let mut stays = false;
         for (topic, partition, offset) in self.offsets.iter() {
             let expired = expires_at(&base, topic, offset, retention_ms).is_some_and(|at| at <= now);
+            // An offset is kept while an open transaction may replace it.
             if expired && !self.offsets.is_unstable(topic, partition) {
                 let group = self.id.clone();
                 let topic = topic.clone();

@@ -32,6 +32,7 @@ impl Group {
         Ok(())
     }
 
+    /// Removes the members that are overdue after a timer has expired, which may downgrade the group.
     pub(crate) fn on_consumer_timer(&mut self, turn: &mut DecisionContext<'_, '_>, timer: &ModernTimer) {
         if let GroupMembership::Consumer(group) = &self.members
             && let Some((ids, reason)) = group.overdue(turn, timer)
@@ -86,6 +87,8 @@ impl Group {
         }
     }
 
+    /// Replaces the consumer group by a stable classic group with the same members, and returns that group.
+    /// The group epoch becomes its generation.
     fn downgrade(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,

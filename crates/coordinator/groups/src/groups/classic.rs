@@ -31,6 +31,7 @@ impl Groups {
         }
     }
 
+    /// Handles a JoinGroup. A new member creates the group if it does not exist.
     fn join(&mut self, ctx: &mut Ctx<'_>, from: RequestToken, join: JoinGroup) -> GroupDecision {
         let id = join.group_id.clone();
         let member_id = join.member_id.clone();
@@ -46,6 +47,8 @@ impl Groups {
                 return refuse(ErrorCode::INVALID_SESSION_TIMEOUT);
             }
             Some(GroupMembership::Classic(_)) => {}
+            // A consumer group with members may admit classic members. An empty consumer or Streams group is
+            // treated like a missing one, and becomes a classic group.
             Some(GroupMembership::Consumer(group)) if !group.is_empty() => {}
             Some(other) if other.group_type() == GroupType::Share || !other.is_empty() => {
                 return refuse_without_id(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
@@ -99,6 +102,7 @@ impl Groups {
             Ok(()) => self.on_group(ctx, &id, |group, turn| {
                 let members = match &mut group.members {
                     GroupMembership::Classic(group) => group.leave(turn, leave.members),
+                    // Members cannot leave while the removal of inconsistent members is pending.
                     GroupMembership::Consumer(modern) => match modern.check_no_expulsion(turn) {
                         Ok(()) => group.leave_consumer_group(turn, leave.members),
                         Err(error) => return turn.answer(from, refused(error.code)),

@@ -62,6 +62,8 @@ impl Groups {
 }
 
 impl Group {
+    /// Handles a ConsumerGroupHeartbeat. A member that joins a classic group with members upgrades it to a
+    /// consumer group. `is_new` is true if the group did not exist before this request.
     fn consumer_heartbeat(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,

@@ -53,6 +53,8 @@ impl Groups {
         })
     }
 
+    /// `subscription` estimates the bytes of the member's topics or topology. It is only called for a new
+    /// group.
     fn growth_of_beat(&self, member: &MemberHeartbeat, subscription: &dyn Fn() -> usize) -> usize {
         if !member.joins() {
             return 0;

@@ -1,4 +1,7 @@
 //! Committed offsets that a mirror replicates from its source cluster (ADR 0079).
+//!
+//! A mirrored offset would expire like any other if the source group stopped committing, so it is *renewed*:
+//! written again with a new commit timestamp.
 
 use ottla_state_machine::{Ctx, Decision, RequestToken};
 use ottla_types::{ErrorCode, TopicPartition};
@@ -24,6 +27,7 @@ fn needs_renewal(turn: &DecisionContext<'_, '_>, old: &CommittedOffset) -> bool 
 }
 
 impl Groups {
+    /// Handles [`CommitMirroredOffsets`].
     pub(super) fn copy_offsets(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -53,6 +57,7 @@ impl Groups {
         turn.finish()
     }
 
+    /// Handles [`CapMirroredOffsets`].
     pub(super) fn lower_offsets(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -83,7 +88,8 @@ impl Groups {
     }
 }
 
-/// Adds the record for one partition, if it needs one.
+/// Adds the record of one mirrored offset, unless the stored offset is the same and needs no renewal. Refuses
+/// the offset if the group consumes the topic in this cluster, or has committed here since mirroring began.
 fn copy_one(
     turn: &mut DecisionContext<'_, '_>,
     group: Option<&Group>,

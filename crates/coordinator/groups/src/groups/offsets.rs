@@ -87,6 +87,7 @@ impl Groups {
         turn.finish()
     }
 
+    /// Writes a transaction's marker, which commits or discards the offsets in that transaction.
     fn end_transaction(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -16,8 +16,8 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenTransactions {
     by_producer: HashMap<ProducerId, HashMap<OffsetKey, PendingOffset>>,
-    /// Number of offset commits seen in the log so far. It orders the commits: [`TransactionalOffset::at`] is
-    /// its value when that offset was written.
+    /// Number of offset commits seen in the log so far. It orders the commits: [`PendingOffset::at`] is its
+    /// value when that offset was written.
     written: u64,
 }
 
@@ -48,6 +48,7 @@ impl OpenTransactions {
         self.by_producer.values().flatten().map(bytes).sum()
     }
 
+    /// Adds an offset to the producer's transaction. Returns the one that it replaces in that transaction.
     fn write(
         &mut self,
         producer: ProducerId,
@@ -150,6 +151,7 @@ impl Groups {
         }
     }
 
+    /// Stores a committed offset whose position in log order is `at`.
     fn replay_commit(&mut self, key: OffsetKey, at: u64, value: CommittedOffset) {
         let offsets = &mut self.group_or_new(&key.0).offsets;
         offsets.set(&key.1, key.2, value);

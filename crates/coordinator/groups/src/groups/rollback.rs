@@ -17,7 +17,7 @@ use crate::{
     turn::{DecisionContext, Undo},
 };
 
-/// Delay in milliseconds before a repair is retried.
+/// Delay in milliseconds before writing the missing tombstones is retried.
 const REPAIR_PAUSE_MS: i64 = 5_000;
 
 /// The undo log of the latest decision, which is used if the log refuses the decision's records.
@@ -26,6 +26,7 @@ pub(super) struct UndoJournal {
     pub(super) group: Arc<str>,
     /// Number of the decision's records.
     pub(super) records: usize,
+    /// The undo steps, each with the index of the first record of its change.
     pub(super) undo: Vec<(usize, Undo)>,
     /// The members for each [`Undo::Restore`], in the same order.
     pub(super) replaced: Vec<GroupMembership>,
@@ -43,7 +44,7 @@ impl UndoJournal {
     ) {
         let Some(group) = groups.get_mut(&self.group) else { return };
         let undone = self.undo.split_off(self.undo.partition_point(|(index, _)| *index < first));
-        // A failed request has changed at most a member's profile. Undoing only that must not restart the
+        // A failed request has changed at most a member's metadata. Undoing only that must not restart the
         // group's timers and background work.
         let is_slight = undone.iter().all(|(_, undo)| {
             matches!(
@@ -154,6 +155,7 @@ impl Groups {
                 _ => {}
             }
         }
+        // Tell each classic group whose record was refused, unless its change of type was just undone.
         if !changed_type {
             for record in &decision.records {
                 if let Record::Group { group, .. } = record

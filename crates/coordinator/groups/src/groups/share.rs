@@ -81,6 +81,7 @@ impl Groups {
         self.ask_share(ctx, id, PendingAdminRequest { from, request: AdminRequest::DeleteGroup })
     }
 
+    /// Handles AlterShareGroupOffsets. A missing group is created, unless the request has no partitions.
     fn alter_share_offsets(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -113,6 +114,8 @@ impl Groups {
         self.on_group(ctx, id, |group, turn| group.on_share(turn, |group, turn| group.enqueue(turn, asked)))
     }
 
+    /// Handles a ShareGroupHeartbeat. Only errors are returned here, because the group itself sends or delays
+    /// a successful response.
     fn share_heartbeat(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -138,8 +141,9 @@ impl Groups {
 }
 
 impl Group {
-    /// Runs `rule` on a share group. Then starts the next job, and completes the delayed joins that no longer
-    /// need to wait.
+    /// Runs `rule` on a share group. Then starts the next job for the share coordinators, and completes the
+    /// delayed joins that no longer need to wait. Deletes the group if a DeleteGroups request has no state
+    /// left to delete.
     fn on_share(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,

@@ -73,7 +73,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         self.statics.get(instance_id?)
     }
 
-    /// Returns a member's profile. With an instance id, `member_id` must be the member of that instance.
+    /// Returns a member's metadata. With an instance id, `member_id` must be the member of that instance.
     pub(crate) fn check_member(
         &self,
         member_id: &str,
@@ -102,7 +102,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         Err(ApiError::new(code, message))
     }
 
-    /// Validates the member id and epoch of a heartbeat, or prepares the join of a member.
+    /// Validates the member id and epoch of a heartbeat, or prepares the join of a member. `owned` has the
+    /// partitions that the member reports as its own, if it sent any report.
     pub(crate) fn admit(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,
@@ -198,8 +199,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         Ok(())
     }
 
-    /// Updates the member's profile from a heartbeat. If the profile has changed, returns the previous one,
-    /// which is empty for a new member.
+    /// Updates the member's metadata from a heartbeat; `change` updates the type-specific part. If the
+    /// metadata has changed, returns the previous value, which is empty for a new member.
     pub(crate) fn update(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,
@@ -290,6 +291,7 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         turn.check_expiry_within(&self.id, 0);
     }
 
+    /// Writes a member's tombstones and cancels its timers, without bumping the group epoch.
     fn erase(&mut self, turn: &mut DecisionContext<'_, '_>, id: &Arc<str>) {
         Self::member_tombstones(id).into_iter().for_each(|tombstone| self.put(turn, tombstone));
         self.cancel_timers(turn, id);

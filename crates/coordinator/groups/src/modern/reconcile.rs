@@ -45,6 +45,8 @@ impl<K: GroupTypeRules> ModernGroup<K> {
         let step =
             ReconcileStep { group: self, image: &turn.cluster.image, id, profile, current: &current, owned };
 
+        // A group is paused after the log has refused an assignment as too large. Members that are joining or
+        // revoking partitions still advance.
         let is_paused = self.paused_until.is_some_and(|until| turn.ctx.now < until)
             && current.epoch > JOIN_EPOCH
             && current.revoking.is_empty();
@@ -135,6 +137,8 @@ impl<K: GroupTypeRules> ReconcileStep<'_, K> {
         Some(next)
     }
 
+    /// Returns the member's next assignment. It keeps its epoch while it has partitions to revoke, and
+    /// otherwise moves to the target epoch with those partitions of its target that are free.
     fn next(&self) -> CurrentAssignment<K> {
         let target = self.group.targets.get(self.id).into_iter().flat_map(|target| target.iter());
         let target: Vec<&K::Assignable> = target.filter(|item| self.wants(item)).collect();

@@ -1,4 +1,5 @@
-//! Epochs of a group, and its target assignments.
+//! Bumps the group epoch, and computes the target assignment for it, either immediately or as a background
+//! job.
 
 use std::{collections::BTreeSet, sync::Arc};
 

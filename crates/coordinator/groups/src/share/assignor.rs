@@ -47,7 +47,8 @@ pub(super) fn assign_members(
     assign(&readers, &partitions)
 }
 
-/// Returns the partitions of each reader. `partitions` has the sorted partitions of the readers' topics.
+/// Returns the partitions of each subscriber. `partitions` has the sorted partitions of the subscribers'
+/// topics.
 fn assign(
     readers: &[Subscriber<'_>],
     partitions: &BTreeMap<TopicId, Vec<TopicPartitionId>>,
@@ -78,19 +79,23 @@ fn assign(
     targets
 }
 
-/// Spreads a pool of sorted `tps` over members with these `previous` targets. Returns indexes of partitions.
+/// Spreads a pool of sorted `tps` over members with these `previous` targets. Returns each member's
+/// partitions as indexes into `tps`.
 fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>> {
     debug_assert!(tps.is_sorted(), "the partitions are sorted for the binary search");
     let mut taken: Vec<Vec<usize>> = vec![Vec::new(); previous.len()];
     let (Some(first), Some(last), false) = (tps.first(), tps.last(), previous.is_empty()) else {
         return taken;
     };
+    // Each partition has `sharing` slots. Every member fills `quota` slots, and `extras` members fill one
+    // more.
     let sharing = previous.len().div_ceil(tps.len());
     let seats = sharing * tps.len();
     let quota = seats / previous.len();
     let mut extras = seats % previous.len();
     let mut room = vec![sharing; tps.len()];
 
+    // Members first keep previous partitions up to the quota, and then one more while extra slots are left.
     let known = |tp: &TopicPartitionId| tps.binary_search(tp).ok();
     let mut former: Vec<_> = previous.iter().map(|it| it.range(*first..=*last).filter_map(known)).collect();
     for (own, former) in taken.iter_mut().zip(&mut former) {
@@ -114,6 +119,7 @@ fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>>
     // Assign round-robin, so that each member gets partitions of all topics. If partitions are shared, the
     // quota is one, so no member can get the same partition twice here.
     let mut free = room.into_iter().enumerate().flat_map(|(index, seats)| iter::repeat_n(index, seats));
+    // Members that are below the quota take turns.
     let mut turns: VecDeque<usize> = (0..taken.len()).filter(|member| taken[*member].len() < quota).collect();
     while let Some(member) = turns.pop_front()
         && let Some(index) = free.next()
@@ -125,6 +131,7 @@ fn spread(tps: &[TopicPartitionId], previous: &[&Partitions]) -> Vec<Vec<usize>>
     }
     let mut turns: VecDeque<usize> =
         (0..taken.len()).filter(|member| taken[*member].len() == quota).collect();
+    // Each remaining slot goes to a member at the quota that does not have the partition yet.
     for index in free {
         let position = turns.iter().position(|member| sharing == 1 || !taken[*member].contains(&index));
         if let Some(member) = position.and_then(|position| turns.remove(position)) {

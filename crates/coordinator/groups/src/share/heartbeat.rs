@@ -1,4 +1,8 @@
-//! ShareGroupHeartbeat.
+//! Handles ShareGroupHeartbeat.
+//!
+//! A partition can only be assigned once its share coordinator has initialized its state. The response to a
+//! join is therefore delayed briefly while that happens, so that the member gets its partitions without
+//! waiting for its next heartbeat.
 
 use std::{collections::BTreeSet, mem, sync::Arc};
 
@@ -134,6 +138,8 @@ impl ShareGroup {
         self.is_assigning()
     }
 
+    /// Delays the response to a join. If an earlier join of the member is still delayed, that one gets its
+    /// response now.
     fn hold(&mut self, turn: &mut DecisionContext<'_, '_>, from: RequestToken, id: &Arc<str>) {
         self.restart_session(turn, id);
         let timer = self.timer(ModernTimer::DelayedJoins);

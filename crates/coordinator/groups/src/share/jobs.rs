@@ -107,6 +107,8 @@ fn not_empty() -> ApiError {
 }
 
 impl ShareGroup {
+    /// Queues an admin request for [`advance`](Self::advance). Refuses it if the group has members or the
+    /// queue is full.
     pub(crate) fn enqueue(&mut self, turn: &mut DecisionContext<'_, '_>, asked: PendingAdminRequest) {
         if !self.is_empty() {
             asked.refuse(turn, not_empty());
@@ -143,6 +145,7 @@ impl ShareGroup {
         None
     }
 
+    /// Starts the job for an admin request, or responds immediately if there is nothing to change.
     fn start_request(&mut self, turn: &mut DecisionContext<'_, '_>, asked: PendingAdminRequest) {
         let mut job = StateJob::default();
         let mut state = StatePartitions::clone(&self.type_state.state_partitions());
@@ -262,6 +265,7 @@ impl ShareGroup {
         self.report(turn, job, errors);
     }
 
+    /// Backs off after a failed job, before the group starts another one by itself.
     fn pause_jobs(&mut self, turn: &mut DecisionContext<'_, '_>, error: &ApiError) {
         let longest_ms = i64::from(turn.config.share.initialize_retry_interval_ms);
         let pause_ms = Backoff::from_millis(FIRST_PAUSE_MS, longest_ms).wait_ms(self.type_state.failures);
@@ -302,6 +306,7 @@ impl ShareGroup {
         }
     }
 
+    /// Fails all queued admin requests and delayed joins.
     fn fail_waiting(&mut self, turn: &mut DecisionContext<'_, '_>, error: ErrorCode) {
         for asked in mem::take(&mut self.type_state.queue) {
             asked.refuse(turn, error.into());

@@ -103,7 +103,7 @@ fn list_tasks(topology: &ConfiguredTopology) -> Vec<Placement<'_>> {
     tasks
 }
 
-/// Adds to each task a hint for every member that held it before. `tasks` must be sorted.
+/// Records for each task the members that held it before. `tasks` must be sorted.
 fn add_hints(
     tasks: &mut [Placement<'_>],
     members: &[MemberView<Streams>],

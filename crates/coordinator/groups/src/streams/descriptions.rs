@@ -24,7 +24,8 @@ pub(super) enum Description {
 }
 
 impl StreamsGroup {
-    /// True if the response to this heartbeat should request the description from the member.
+    /// Returns true if the response to this heartbeat should request the description from the member, and
+    /// records that request so that other members are not asked at the same time.
     pub(super) fn ask_for_description(&mut self, turn: &DecisionContext<'_, '_>) -> bool {
         let asks = match self.type_state.description {
             _ if !turn.config.streams.keeps_descriptions => false,
@@ -49,6 +50,7 @@ impl StreamsGroup {
         }
     }
 
+    /// Stores the description that a member has sent, if it is for the current topology and not too large.
     pub(crate) fn store_description(&mut self, update: UpdateDescription) -> Result<(), ApiError> {
         let UpdateDescription { group_id, member_id, topology_epoch, description } = update;
         let epoch = self.type_state.topology.as_ref().map_or(-1, |topology| topology.epoch);

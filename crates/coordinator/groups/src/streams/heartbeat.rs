@@ -1,4 +1,6 @@
-//! StreamsGroupHeartbeat.
+//! Handles StreamsGroupHeartbeat: updates the member, checks the topology against the cluster's topics,
+//! reconciles the member's tasks, and builds the response with its statuses and the endpoints for interactive
+//! queries.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -57,6 +59,8 @@ impl StreamsHeartbeat {
         }
     }
 
+    /// Applies the fields that this heartbeat sets to the member's process. A join always replaces the
+    /// endpoint.
     fn update(&self, process: &mut Process) {
         process.topology_epoch =
             self.topology.as_ref().map_or(process.topology_epoch, |topology| topology.epoch);
@@ -113,6 +117,7 @@ impl StreamsGroup {
         Ok(answer_with(member.leave_response()))
     }
 
+    /// Handles the heartbeat of a member that joins or stays in the group.
     fn heartbeat(
         &mut self,
         turn: &mut DecisionContext<'_, '_>,
@@ -139,7 +144,9 @@ impl StreamsGroup {
         let topology = self.refresh_topology(turn, beat, needs_epoch)?;
         self.record_task_offsets(beat);
         let delay = self.assign_after_delay(turn, was_empty);
+        // `false`, because Streams members have no topic subscription of their own that could shrink.
         let changed = self.reconcile(turn, id, beat.owned.as_ref(), false);
+        // A new endpoints epoch makes every member receive the endpoints again.
         let endpoint = profile.details.endpoint.as_ref();
         if before.and_then(|before| before.details.endpoint.clone()).as_ref() != endpoint
             || (changed && endpoint.is_some())

@@ -99,7 +99,7 @@ pub type ShareHeartbeatResult = MemberHeartbeatResult<Share>;
 pub struct DescribeShareGroup(pub Arc<str>);
 
 /// A described share group. Its state is `Empty` or `Stable`, and its assignor is [`ASSIGNOR`]. The topics of
-/// a member are its `profile.details`.
+/// a member are the `details` of its metadata.
 pub type DescribedShareGroup = DescribedModernGroup<Share>;
 
 impl DescribedShareGroup {

@@ -36,6 +36,7 @@ pub struct FirstCommits {
     /// `None` until the backup task runs.
     waiting: Mutex<Option<WaitingCommits>>,
     added: Notify,
+    /// See [`set_backup_healthy`](Self::set_backup_healthy).
     is_prompt: AtomicBool,
     /// The partitions of each [`NewPartitionsGuard`], by group.
     starting: Mutex<HashMap<Arc<str>, Arc<[TopicPartitionId]>>>,
@@ -64,6 +65,7 @@ impl Drop for NewPartitionsGuard<'_> {
 pub struct WaitingCommits {
     /// Their partitions of `__consumer_offsets`.
     pub shards: BTreeSet<i32>,
+    /// Dropping this sender releases the responses.
     release: watch::Sender<()>,
 }
 
@@ -91,6 +93,7 @@ impl FirstCommits {
         self.starting.lock().get(group).map(|shown| shown.to_vec()).unwrap_or_default()
     }
 
+    /// Makes [`starting`](Self::starting) return these partitions until the guard is dropped.
     pub(super) fn start(
         &self,
         group: Arc<str>,

@@ -51,6 +51,7 @@ pub(super) async fn change_state(shard: Arc<Driver<Groups>>, work: StateWork) {
     }
     block_in_place_if(work.changes.len() > IN_FLIGHT, || shard.notify(work.done(errors)));
     drop(starting);
+    // Deletions and failed requests also trigger a backup, but nothing waits for it.
     if has_other_changes {
         backup.add(shard.partition);
     }

@@ -116,6 +116,7 @@ impl<Q: RemoteRequest> Outbox<Q> {
         Arc::new(Self { transport, queues: Mutex::default() })
     }
 
+    /// Returns an outbox that sends its requests to the brokers' `listener`.
     fn to_brokers(
         shards: &Arc<Coordinators<ShareStates>>,
         listener: &str,
@@ -123,6 +124,7 @@ impl<Q: RemoteRequest> Outbox<Q> {
     ) -> Arc<Self> {
         let world = shards.world.clone();
         let listener = listener.to_owned();
+        // 0: keep no buffers for large responses.
         let connections = Connections::<Lane>::new(options.clone(), 0);
         Self::new(Box::new(move |lane: Lane, request: Q::Request| {
             let image = world.image.get();

@@ -1,4 +1,5 @@
-//! Keeps the log short: snapshots of idle share partitions, pruning, and tombstones for deleted topics.
+//! Keeps the log short: snapshots of idle share partitions (Kafka's *cold* snapshots), pruning, and
+//! tombstones for deleted topics.
 //!
 //! The timers are only started when records are written, so a shard without writes has no timers once its log
 //! has been pruned.

@@ -17,6 +17,7 @@ pub(super) struct SharePartitionState {
     /// The highest leader epoch seen, including in states that were since replaced. Lower epochs are fenced.
     pub(super) fence: LeaderEpoch,
     pub(super) start: Offset,
+    /// See [`StateWrite::finished`](crate::StateWrite::finished).
     pub(super) finished: i32,
     pub(super) batches: Batches,
     pub(super) history: LeaderEpochHistory,
@@ -56,6 +57,7 @@ impl SharePartitionState {
         };
     }
 
+    /// Applies an update record.
     pub(super) fn update(&mut self, update: &Update) {
         if update.leader_epoch != -1 {
             self.leader_epoch = update.leader_epoch;

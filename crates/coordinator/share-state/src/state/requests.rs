@@ -12,6 +12,7 @@ use super::{
 use crate::{LeaderEpochHistory, ShareKey, StateSummary, StoredState, UNKNOWN_START};
 
 impl ShareStates {
+    /// Returns the snapshot that creates or replaces the state, or `None` if the request changes nothing.
     pub(super) fn initialize(&self, request: Initialize, wall: Millis) -> Result<Option<Record>, ApiError> {
         let Initialize { key, state_epoch, start } = request;
         check_sign("partition id", key.partition.partition)?;
@@ -72,6 +73,7 @@ impl ShareStates {
         })
     }
 
+    /// Returns the record that merges a leader's changes into the state.
     pub(super) fn write(&self, request: Write, wall: Millis) -> Result<Record, ApiError> {
         let Write { key, write } = request;
         check_sign("partition id", key.partition.partition)?;

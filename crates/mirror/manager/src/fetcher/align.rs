@@ -55,6 +55,7 @@ impl Fetcher {
         true
     }
 
+    /// Creates the cursor of a partition if the source's log continues the local one, and starts to fetch it.
     fn align(
         &mut self,
         job: &PartitionToMirror,

@@ -195,6 +195,7 @@ fn altered((resource, changes): &ConfigChange) -> AlterConfigsResource {
     let changes = changes.iter().map(|(key, value)| {
         let change = AlterableConfig::default().with_name(text(key));
         match value {
+            // Operation 0 is SET, and 1 is DELETE.
             Some(value) => change.with_config_operation(0).with_value(Some(text(value))),
             None => change.with_config_operation(1).with_value(Some(text(""))),
         }

@@ -4,8 +4,8 @@ use std::{fmt, ops::Range, str::FromStr};
 
 use ottla_types::SharedSort as _;
 
-/// Maximum size in bytes of the ranges in an offset commit's metadata (the note). Together with the leader
-/// epoch, this fits the default `offset.metadata.max.bytes`. A set with more gaps is refused.
+/// Maximum size in bytes of the ranges in an offset commit's metadata. Together with the leader epoch, this
+/// fits the default `offset.metadata.max.bytes`. A set with more gaps is refused.
 const MAX_METADATA_BYTES: usize = 4080;
 
 /// Offsets of a topic, written as `0:5,0:10-19,2:100-,3`. An empty selection means all offsets.

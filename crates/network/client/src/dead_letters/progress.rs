@@ -43,6 +43,8 @@ pub(super) struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
+    /// Reads the offsets of the dead letter topic, and which of them were handled for the share group.
+    /// Offsets that were truncated since then do not count as handled.
     pub(super) async fn read(client: &'a Client, queue: &str, topic: &str) -> Result<Self, ResendError> {
         let unreadable = |error| cannot(format!("read the topic {topic}"))(error);
         let leaders = read::leaders(client, topic).await.map_err(unreadable)?;

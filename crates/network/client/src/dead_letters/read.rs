@@ -114,6 +114,8 @@ impl<'a> Reader<'a> {
         Ok(!stops())
     }
 
+    /// Fetches once from the leader. An empty response is a retriable error if the partition should have
+    /// records at `offset`.
     async fn fetch(
         &mut self,
         at: &TopicPartition,
@@ -131,6 +133,7 @@ impl<'a> Reader<'a> {
         };
         let from = vec![Position::new(at.clone(), offset)];
         let found = self.access.fetcher.fetch(leader, from, options).await?.pop();
+        // A throttled response has no partitions.
         let (_, data) = found.ok_or_else(|| temporary(ErrorCode::THROTTLING_QUOTA_EXCEEDED))?;
         Error::check(data.error_code, None).map_err(Error::retriable_if_temporary)?;
         // A new leader's high watermark can be below the end offset that the previous leader reported

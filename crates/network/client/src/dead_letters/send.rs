@@ -115,6 +115,7 @@ impl DeadLetters<'_> {
 }
 
 impl Run<'_, '_> {
+    /// Returns the selected offsets that the run has not reached, or `None` if it has finished.
     fn rest(&self) -> Option<Selection> {
         let open = self.letters.chosen.iter().filter(|(at, offsets)| (at.partition, offsets.end) > self.next);
         let open = open.map(|(at, offsets)| {
@@ -274,6 +275,7 @@ impl Run<'_, '_> {
                     } else if letters.len() == 1 {
                         self.skip(at, &letters[0], SkipReason::Refused);
                     } else {
+                        // Retry each half of a rejected batch, to find the records that the topic refuses.
                         batches.extend(letters.chunks(letters.len().div_ceil(2)).rev());
                         continue;
                     }

@@ -52,6 +52,8 @@ impl Peer {
 }
 
 impl Inner {
+    /// Makes one attempt to connect, whose timeout doubles with each previous failure. On success, the new
+    /// connection replaces the current one.
     async fn connect(&self, attempts: &mut Attempts) -> Result<Arc<PeerConnection>, PeerError> {
         let Self { target, options, pool, .. } = self;
         let most = options.setup_timeout_max.unwrap_or(SETUP_TIMEOUT_MAX.max(options.setup_timeout));
@@ -61,7 +63,7 @@ impl Inner {
         *attempts = Attempts::default();
         options.security.succeeded();
         target.succeeded();
-        // A shortcut bypasses DNS.
+        // An overridden address was reached without DNS, so there is no lookup to watch.
         if options.address_override.is_none() {
             dns_warning::check(&options.network, target);
         }
@@ -71,6 +73,7 @@ impl Inner {
         Ok(link)
     }
 
+    /// Records a failed attempt, and sets the earliest time of the next one.
     fn back_off(&self, attempts: &mut Attempts, error: &PeerError) {
         let Self { target, options, .. } = self;
         if let PeerError::AuthenticationFailed(why) = error {

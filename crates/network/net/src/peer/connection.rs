@@ -85,11 +85,13 @@ pub(super) struct PeerConnection {
     pub(super) epoch: Option<i64>,
     /// True if the peer is known to have verified that it is the intended node.
     pub(super) is_verified: bool,
+    /// Tracks refusals, which are errors such as `NOT_CONTROLLER` that a wrong node would respond with.
     refusals: Mutex<WrongNodeDetector>,
     /// True if new requests need another connection, because this one may have reached the wrong node.
     is_suspect: AtomicBool,
     outgoing: mpsc::Sender<Outgoing>,
     correlation_ids: AtomicI32,
+    /// The lowest and highest version that the peer supports, by API key.
     versions: HashMap<i16, (i16, i16)>,
     /// The peer's name for the warning about an incompatible private API. The warning takes the value, so it
     /// is logged only once.
@@ -162,7 +164,8 @@ impl PeerConnection {
         Ok(())
     }
 
-    /// Authenticates this node if the peer needs that.
+    /// Authenticates this node if the peer's listener uses SASL. If `options` names a user, it then asks the
+    /// peer to treat the connection as that user's (ADR 0034).
     pub(super) async fn authenticate(
         &mut self,
         target: &Target,
@@ -307,7 +310,7 @@ async fn run(
     let why = tokio::select! {
         why = reader.read_all(&in_flight, &room) => why,
         why = write_all(write, queue, &in_flight, &room) => why,
-        // An error here means that the link itself was dropped.
+        // An error here means that the `PeerConnection` itself was dropped.
         _ = closing.wait_for(|closed| *closed) => return,
     };
     match why {
@@ -316,6 +319,8 @@ async fn run(
     }
 }
 
+/// Writes the queued requests. While [`IN_FLIGHT`] of them are unanswered, it waits for the reader to notify
+/// `room`.
 async fn write_all(
     mut write: WriteHalf<Stream>,
     mut queue: mpsc::Receiver<Outgoing>,
@@ -349,6 +354,7 @@ impl AsRef<[u8]> for BudgetedFrame {
     }
 }
 
+/// The reading half of a connection.
 struct Reader {
     read: BufReader<ReadHalf<Stream>>,
     max: usize,
@@ -359,6 +365,8 @@ struct Reader {
 }
 
 impl Reader {
+    /// Hands each response to the oldest pending request, until the connection ends or the peer violates the
+    /// protocol.
     async fn read_all(mut self, in_flight: &InFlight, room: &tokio::sync::Notify) -> std::io::Result<()> {
         loop {
             let announced = self.read.read_i32().await.inspect_err(|error| self.meter.record_end(error))?;
@@ -385,7 +393,8 @@ impl Reader {
         }
     }
 
-    /// Reads or skips a response. Returns its correlation id, too.
+    /// Reads a response and returns it with its correlation id. A response that is too long or not admitted
+    /// is skipped, and becomes a [`PeerError::TooLong`] that contains its first bytes.
     async fn answer(&mut self, length: usize, is_admitted: bool) -> std::io::Result<(i32, ResponseResult)> {
         if length > self.max || !is_admitted {
             let mut frame = (&mut self.read).take(length as u64);
@@ -419,6 +428,7 @@ impl Reader {
     }
 }
 
+/// Fails the pending request because of a malformed response, and returns the error that ends the connection.
 fn reject(waiting: Option<PendingRequest>, why: &'static str) -> std::io::Result<()> {
     if let Some(waiting) = waiting {
         let _ = waiting.reply.send(Err(DecodeError::Head(why).into()));

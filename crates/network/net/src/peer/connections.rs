@@ -1,4 +1,5 @@
-//! Connections to other nodes.
+//! A set of connections to other nodes, which are created on demand and replaced when a node's address
+//! changes.
 
 use std::{collections::HashMap, hash::Hash, sync::Arc};
 

@@ -25,6 +25,7 @@ pub(super) fn check(network: &Arc<Network>, target: &Arc<Target>) {
     }
 }
 
+/// Repeats the lookup for as long as it fails and the peer is in use, and logs the failure and the recovery.
 async fn watch(network: Arc<Network>, target: Arc<Target>) {
     let host = &target.address.0;
     // An unreachable peer has a warning of its own.

@@ -132,6 +132,8 @@ impl Network {
         is_broker && self.epoch_of(id).is_none_or(|now| epoch.is_some_and(|epoch| epoch != now))
     }
 
+    /// Returns what the metadata says about a peer, which decides whether its failures deserve a warning. A
+    /// controller announces its clean shutdown by registering with the nil incarnation id (ADR 0046).
     pub(super) fn listing(&self, target: &Target) -> MetadataStatus {
         let image = self.image.get();
         let (host, port) = &target.address;

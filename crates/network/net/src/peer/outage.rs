@@ -49,8 +49,10 @@ pub(super) enum ProbeStopReason {
 /// The responses and failures of all connections to one peer.
 #[derive(Default)]
 pub(super) struct PeerHistory {
+    /// Time of the last response.
     pub(super) answered: Option<Instant>,
     failure: Option<FailureStreak>,
+    /// True while a task is probing the peer.
     is_watched: bool,
 }
 

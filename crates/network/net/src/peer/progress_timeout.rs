@@ -61,6 +61,7 @@ impl ProgressTimeout {
 pub(super) async fn run_for(time: Duration) {
     let mut timeout = ProgressTimeout::new(time);
     while !timeout.is_over() {
+        // No bytes are transferred, so no time is earned back.
         timeout.wait(|| 0).await;
     }
 }

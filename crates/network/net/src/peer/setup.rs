@@ -63,6 +63,8 @@ impl<'a> Setup<'a> {
         Box::pin(async move { self.any_address().await })
     }
 
+    /// Connects to the overriding address if there is one, or else to the host's IP address or one of the
+    /// addresses of its name.
     async fn any_address(&self) -> Result<PeerConnection, PeerError> {
         let (host, port) = &self.target.address;
         match (self.options.address_override.as_deref(), host.parse()) {
@@ -102,7 +104,8 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Returns the addresses in the order in which they are tried.
+    /// Returns the addresses in the order in which they are tried. An address that seemed to belong to a
+    /// different node comes last.
     fn candidates(&self, found: &DnsEntry) -> Vec<SocketAddr> {
         let mut sockets = found.addresses.clone();
         sockets.iter_mut().for_each(|socket| socket.set_port(self.target.address.1));
@@ -119,6 +122,8 @@ impl<'a> Setup<'a> {
         within(self.limit, self.shake_hands(socket)).map(ended).boxed()
     }
 
+    /// Opens the TCP connection, performs the TLS handshake if needed, and negotiates versions unless the
+    /// connection is bare.
     async fn shake_hands(&self, address: SocketAddr) -> Result<PeerConnection, PeerError> {
         let Self { target, options, .. } = self;
         // This timeout does not grow, because TCP retransmits at increasing intervals, and would be slow to

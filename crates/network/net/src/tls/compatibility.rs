@@ -24,6 +24,7 @@ pub(super) fn check(old: &Settings, new: &Settings) -> Result<(), SettingsError>
     })
 }
 
+/// Runs an in-memory handshake between a client and a server with these settings.
 fn connect(client: &Settings, server: &Settings) -> io::Result<()> {
     let client = Arc::new(client.trial_client().map_err(io::Error::other)?);
     let server = Arc::new(server.server(&Arc::default()).map_err(io::Error::other)?);

@@ -98,6 +98,7 @@ impl Transport {
         for part in parts {
             while !part.is_empty() {
                 slice.yield_if_over().await;
+                // A full block that is already contiguous in memory is encrypted without a copy.
                 if let FramePart::Bytes(bytes) = part
                     && filled == 0
                     && bytes.len() >= size

@@ -53,6 +53,7 @@ impl Transport {
             hold(&mut held, session.incomplete(), memory)?;
             match held {
                 None => stream.readable().await?,
+                // Wake up regularly, so that a slow client loses its reservation when memory is low.
                 Some(_) => match timeout(SLOW_AFTER, stream.readable()).await {
                     Ok(readable) => readable?,
                     Err(_) => continue,

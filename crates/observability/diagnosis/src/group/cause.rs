@@ -8,7 +8,7 @@ use ottla_report::{
 use super::Position;
 
 /// The reason for a finding. Among findings of equal severity, the earlier variant becomes the group's
-/// verdict. `messages.rs` has the message for each.
+/// verdict, which is the finding that summarizes the group. `messages.rs` has the message for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Cause {
     NoLeader,
@@ -52,6 +52,7 @@ impl Cause {
     }
 }
 
+/// Returns the cause that lies in the log: it is not replicated, or the group's offset is outside it.
 fn of_log(position: &Position<'_>, log: &ProbeResult) -> Option<Cause> {
     match position.place.offset {
         _ if log.stalled > 0 => Some(Cause::NotReplicated),
@@ -63,6 +64,7 @@ fn of_log(position: &Position<'_>, log: &ProbeResult) -> Option<Cause> {
     }
 }
 
+/// Returns the cause if a share partition fails to load or write its state, or to write dead letters.
 fn cause_of_queue(queue: &SharePartitionReport) -> Option<Cause> {
     if queue.load_error.is_some() || queue.write_error.is_some() {
         return Some(Cause::StateFails);
@@ -70,6 +72,8 @@ fn cause_of_queue(queue: &SharePartitionReport) -> Option<Cause> {
     queue.dead_letter_error.is_some().then_some(Cause::DeadLetterFails)
 }
 
+/// Explains the group's lag in a partition. Returns `None` if there is no lag, or if the waiting record is
+/// recent and nothing blocks it.
 fn of_lag(group: &GroupLag, position: &Position<'_>, log: &ProbeResult) -> Option<Cause> {
     match position.lag() {
         Some(0) => return None,
@@ -98,8 +102,8 @@ fn of_lag(group: &GroupLag, position: &Position<'_>, log: &ProbeResult) -> Optio
     })
 }
 
-/// A busy share partition often reaches its limits and has keys that wait, so these normally count as causes
-/// only if its start offset is stalled (`stands`).
+/// Returns the cause that is specific to a share partition. A busy one often reaches its limits and has keys
+/// that wait, so these normally count as causes only if its start offset is stalled (`stands`).
 fn of_queue(queue: &SharePartitionReport, stands: bool) -> Option<Cause> {
     let is_jammed = matches!(queue.full, Some(QueueLimit::Waiting | QueueLimit::Memory)) && queue.held == 0;
     if is_jammed || (stands && queue.full.is_some()) {

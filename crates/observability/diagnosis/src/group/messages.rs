@@ -24,6 +24,7 @@ struct Evidence<'a> {
     queue: &'a SharePartitionReport,
 }
 
+/// Returns the finding for a cause, with the partition of `position` as its evidence.
 pub(super) fn finding(
     cause: Cause,
     position: &Position<'_>,
@@ -59,6 +60,7 @@ pub(super) fn finding(
 }
 
 impl Evidence<'_> {
+    /// Makes inspecting the waiting record the finding's suggested action.
     fn with_record(&self, finding: Finding) -> Finding {
         Finding {
             step: self.position.waiting().map(|offset| SuggestedAction::Record(self.at.clone(), offset)),

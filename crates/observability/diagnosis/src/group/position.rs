@@ -10,7 +10,8 @@ use ottla_types::TopicPartition;
 
 use crate::{LAG_THRESHOLD_MS, text::duration};
 
-/// The age of a waiting record. Its text is `3 min`, `≥ 3 min` or `unknown`.
+/// The age of a waiting record, which is the first record that a group has not finished in a partition. Its
+/// text is `3 min`, `≥ 3 min` or `unknown`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Age {
     /// Milliseconds; 0 if no record waits.
@@ -56,7 +57,8 @@ pub struct Position<'a> {
     pub queue: Option<&'a SharePartitionReport>,
     /// True if a member has any partition of the topic.
     pub(super) is_topic_read: bool,
-    /// True if `queue` has only the stored start and lag.
+    /// True if no leader has reported the share partition, so that `queue` has only the start offset and lag
+    /// that the share coordinator has stored.
     pub(super) is_stored: bool,
 }
 

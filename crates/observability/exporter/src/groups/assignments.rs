@@ -50,6 +50,7 @@ impl Assignment {
         }
     }
 
+    /// Adds the input partitions of a Streams group's active tasks.
     fn assign_tasks(&mut self, image: &Image, described: &DescribedStreamsGroup) {
         let tasks = described.group.members.iter().flat_map(|member| member.current.assigned.keys());
         for task in tasks.filter(|task| task.role == Role::Active) {

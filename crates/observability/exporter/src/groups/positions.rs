@@ -22,7 +22,9 @@ use crate::{Broker, report::is_below_minimum};
 const MAX_PLACES: usize = 100_000;
 
 impl Groups {
-    /// Completes the groups of a report, which must come from [`lags`](Self::lags).
+    /// Adds the per-partition offsets and assignments to the groups of a report, which must come from
+    /// [`lags`](Self::lags). If they exceed this broker's share of [`MAX_PLACES`], groups with members have
+    /// priority.
     pub(crate) async fn add_positions(&self, report: &mut Report, broker: &Broker) {
         let image = broker.replicas.image();
         let mut asked = Vec::with_capacity(self.groups.len());
@@ -94,6 +96,7 @@ impl Groups {
     }
 }
 
+/// Returns an upper bound on the number of positions that [`positions`] returns for a group.
 fn place_count(group: &Group, assignment: &Assignment, image: &Image) -> usize {
     let read =
         assignment.topics.keys().filter_map(|name| image.topic(name)).map(|topic| topic.partitions.len());

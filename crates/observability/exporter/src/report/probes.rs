@@ -62,10 +62,12 @@ fn next_record(replica: &Replica, view: &PartitionView, from: Offset, now_ms: i6
     let is_tiered = from < view.local_start;
     match replica.next_record(from.max(view.local_start)..view.high_watermark) {
         Some(UnreadRecord::Record { timestamp, .. }) if is_tiered => {
+            // The first local record is newer than the remote one, so its age is a lower bound.
             NextRecord::Tiered(age(timestamp).unwrap_or(0))
         }
         _ if is_tiered => NextRecord::Tiered(0),
         Some(UnreadRecord::Record { offset, timestamp, producer }) => {
+            // The producer matters only if the record begins the oldest open transaction.
             let producer = (offset == view.last_stable_offset).then_some(producer);
             NextRecord::Record { offset, age_ms: age(timestamp), producer }
         }

@@ -10,6 +10,8 @@ use ottla_report::{Report, TopicState};
 
 use crate::liveness::BrokerLiveness;
 
+/// Adds the abnormal partitions of each topic, and each broker's numbers of replicas and leaders, to a
+/// report.
 pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &BrokerLiveness) {
     let image = replicas.image();
     let config = replicas.config();
@@ -52,6 +54,7 @@ pub(super) fn add(report: &mut Report, replicas: &ReplicaManager, running: &Brok
     report.has_throttle = has_throttle(&image);
 }
 
+/// True if a replication throttle that the balancer has set is still configured.
 fn has_throttle(image: &Image) -> bool {
     let mut lists =
         image.configs.iter().flat_map(|(_, values)| ThrottledReplicas::KEYS.map(|key| values.get(key)));

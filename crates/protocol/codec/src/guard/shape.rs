@@ -1,5 +1,5 @@
-//! The formats of messages, as static tables. The generator writes the tables, and the guard compares bodies
-//! with them.
+//! The formats of messages, as static tables. The code generator writes the tables, and the guard, which
+//! checks bodies before they are decoded, compares bodies with them.
 //!
 //! The fields of persisted records also have a label `L`, their name and meaning in JSON.
 

@@ -74,7 +74,8 @@ impl<'a> Walk<'a> {
         Err(self.error(BodyError::Varint))
     }
 
-    /// Reads a length or count. Returns `None` for null. As in Kafka, every negative number is null.
+    /// Reads a length or count. Returns `None` for null. As in Kafka, every negative number is null. In
+    /// versions that are not flexible, the length has four bytes if `wide` is true, and two otherwise.
     fn length(&mut self, wide: bool) -> Result<Option<u32>, GuardError> {
         let at = self.at;
         let (length, null) = match (self.flexible, wide) {
@@ -147,6 +148,7 @@ impl<'a> Walk<'a> {
         Ok(present)
     }
 
+    /// Skips a string of `len` bytes, and records a correction if it is not UTF-8.
     fn text(&mut self, len: usize) -> Result<(), GuardError> {
         let at = self.at;
         self.skip(len)?;
@@ -159,6 +161,7 @@ impl<'a> Walk<'a> {
         if len > self.limits.max_string { Err(self.error(BodyError::StringTooLong(len))) } else { Ok(()) }
     }
 
+    /// Checks the element count against the limits and the remaining bytes, and then checks the elements.
     fn array(&mut self, element: FieldType, count: u32) -> Result<(), GuardError> {
         if count > self.limits.max_array_elements {
             return Err(self.error(BodyError::TooManyElements(count)));

@@ -50,7 +50,8 @@ pub(crate) fn get_uvarint<B: ByteBuf>(buf: &mut B) -> Result<u32> {
     Ok(value)
 }
 
-/// Reads a length or count. Returns `None` for null. As in Kafka, every negative number is null.
+/// Reads a length or count. Returns `None` for null. As in Kafka, every negative number is null. In versions
+/// that are not flexible, the length has four bytes if `wide` is true, and two otherwise.
 fn get_len<B: ByteBuf>(buf: &mut B, flexible: bool, wide: bool) -> Result<Option<usize>> {
     let len = match (flexible, wide) {
         (true, _) => get_uvarint(buf)?.wrapping_sub(1).cast_signed(),

@@ -66,7 +66,8 @@ impl Sink for Vec<u8> {
     }
 }
 
-/// Writes a length or count. `None` is null.
+/// Writes a length or count. `None` is null. In versions that are not flexible, the length has four bytes if
+/// `wide` is true, and two otherwise.
 fn put_len<S: Sink>(
     out: &mut S,
     len: Option<usize>,

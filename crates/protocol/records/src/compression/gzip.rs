@@ -16,6 +16,7 @@ const COMMENT: u8 = 0x10;
 const TRAILER: usize = 8;
 
 thread_local! {
+    /// A decompressor that the thread's next decoder reuses, which saves allocating its state.
     static INFLATE: RefCell<Option<Decompress>> = const { RefCell::new(None) };
 }
 
@@ -46,10 +47,12 @@ impl fmt::Debug for Decoder<'_> {
 impl<'a> Decoder<'a> {
     pub(super) fn new(input: &'a [u8]) -> Self {
         let kept = INFLATE.try_with(|slot| slot.borrow_mut().take()).ok().flatten();
+        // `false` selects raw deflate, without a zlib header.
         let inflate = Some(kept.unwrap_or_else(|| Decompress::new(false)));
         Self { input, inflate, crc: Crc::new(), state: State::FirstHeader }
     }
 
+    /// Decompresses more bytes into `out`. Returns false at the end of the payload.
     pub(super) fn fill(&mut self, out: &mut Buffer) -> Result<bool, DecompressError> {
         loop {
             match self.state {
@@ -96,6 +99,7 @@ impl<'a> Decoder<'a> {
         Ok(written)
     }
 
+    /// Verifies the member's trailer, and begins the next member if a valid header follows.
     fn end_member(&mut self) -> Result<(), DecompressError> {
         let (trailer, rest) = self.input.split_first_chunk::<TRAILER>().ok_or(DecompressError::Truncated)?;
         let [a, b, c, d, e, f, g, h] = *trailer;
@@ -163,6 +167,7 @@ impl Encoder {
             Some(level) => Compression::new(level.min(9)),
             None => Compression::default(),
         };
+        // The header has no flags and no modification time, and 0xff means an unknown operating system.
         out.extend_from_slice(&[MAGIC[0], MAGIC[1], DEFLATE, 0, 0, 0, 0, 0, 0, 0xff]);
         Self { out, deflate: Compress::new(level, false), crc: Crc::new() }
     }

@@ -75,6 +75,7 @@ impl<'a> Decoder<'a> {
         Ok(false)
     }
 
+    /// Parses and consumes the frame header: magic, flags, block size code, optional content size, checksum.
     fn header(&mut self) -> Result<Frame, DecompressError> {
         let input = self.input;
         let flags = *input.get(4).ok_or(DecompressError::Truncated)?;
@@ -158,6 +159,7 @@ impl Encoder {
         }
     }
 
+    /// Appends the pending bytes as one block, which is stored uncompressed unless compression shrinks it.
     fn block(&mut self) {
         let block = self.pending.bytes();
         let at = self.out.len();

@@ -89,6 +89,7 @@ impl<'a> Decoder<'a> {
             let produced = target.pos();
             out.produced(produced);
             self.input = &self.input[read..];
+            // libzstd returns 0 once a frame is completely decoded and flushed.
             self.at_boundary = hint == 0;
             if produced > 0 {
                 return Ok(true);
@@ -99,6 +100,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
+    /// Replaces a small context by one from `LARGE_DECODERS`, if there is one, to reuse its window.
     fn take_large_context(&mut self) {
         if self.context.as_ref().is_some_and(|own| own.sizeof() <= KEEP)
             && let Some(kept) = LARGE_DECODERS.lock().ok().and_then(|mut shared| shared.pop())

@@ -104,6 +104,7 @@ pub(super) fn check(
     inspector: Option<&mut (dyn Inspector + '_)>,
 ) -> Result<MaxTimestamp, BatchRejection> {
     let mut checker = Checker::new(batch, rules);
+    // Index and offset delta of the first record for which these two differ.
     let mut misplaced = None;
     let mut largest = 0_usize;
     let limit = rules.record_limit(source);

@@ -22,6 +22,7 @@ use crate::{
 /// more. Larger records are refused, because each one must fit into memory.
 const RECORD_LIMIT: usize = 16 << 20;
 
+/// Checks the records of `batch`, and returns a new batch with these records in the codec `target`.
 pub(super) fn rewrite(
     batch: &Batch,
     target: Codec,

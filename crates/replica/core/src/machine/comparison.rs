@@ -21,6 +21,8 @@ impl Partition {
         self.log_end <= self.matched_end && !self.must_resync()
     }
 
+    /// Resets `matched_end` for a new leader. Only committed records are known to match, unless the last
+    /// record is from that leader's epoch.
     pub(super) fn begin_comparison(&mut self, leader_epoch: LeaderEpoch) {
         let is_from_leader = self.position().last_epoch == leader_epoch;
         self.matched_end = if is_from_leader { Offset::MAX } else { self.high_watermark };

@@ -1,8 +1,9 @@
 //! The abort markers that a leader writes during the cutover of a mirrored partition (docs/adr/0079).
 //!
-//! Before clients may write, the markers abort the transactions that the source cluster has left open, and
-//! reset the producers whose ids this cluster may have issued too. An election that loses records can also
-//! lose these markers, so each later leader checks for them and writes the missing ones again.
+//! The cutover ends the mirroring and makes the partition writable. Before clients may write, the markers
+//! abort the transactions that the source cluster has left open, and reset the producers whose ids this
+//! cluster may have issued too. An election that loses records can also lose these markers, so each later
+//! leader checks for them and writes the missing ones again.
 
 use ottla_storage_core::{ProducerState, reset_marker_producer};
 use ottla_types::{FinishedCutover, MirrorState, Offset, ProducerEpoch, ProducerId};
@@ -43,6 +44,8 @@ impl Partition {
         Some(markers)
     }
 
+    /// Returns the next markers for the producers that have no records from `end` on. Once none of them needs
+    /// another one, returns the final marker that resets all ids below `old_ids`.
     fn markers_before(
         &self,
         end: Offset,
@@ -129,6 +132,8 @@ fn known_offset(known: &ProducerState) -> Option<Offset> {
 
 /// Returns the epoch of the next marker for a mirrored producer, if it needs one.
 fn marker_epoch(known: &ProducerState, has_old_id: bool) -> Option<ProducerEpoch> {
+    // First abort an open transaction. Then change the epoch of a producer with an old id, which clears its
+    // cached batches, until it has epoch 0, no batches, and no positive coordinator epoch.
     match known.epoch() {
         epoch if known.transaction_start().is_some() => Some(epoch.max(0)),
         _ if !has_old_id => None,

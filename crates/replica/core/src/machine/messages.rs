@@ -132,7 +132,7 @@ pub struct Effects {
     /// them.
     pub keeps_files: bool,
     /// Rewrite the leader epoch of all batches from this offset on to the epoch of this leader, whose log was
-    /// salvaged.
+    /// salvaged and has a [gap](crate::Partition::gap) there.
     pub rewrite_epoch_from: Option<Offset>,
     /// Truncate the log to this end offset, then report [`Event::Truncated`].
     pub truncate_to: Option<Offset>,

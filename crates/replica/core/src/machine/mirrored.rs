@@ -38,7 +38,8 @@ impl Partition {
         self.leader().is_some_and(|leader| leader.is_mirror)
     }
 
-    /// True if this leader must discard the records after a gap, so that its log is a prefix of the source's.
+    /// True if this leader must discard the records after a [gap](Self::gap), so that its log is a prefix of
+    /// the source's.
     pub(super) fn must_be_prefix(&self) -> bool {
         self.leads_mirror() || self.rules.mirror == Some(MirrorState::Stopping)
     }

@@ -67,6 +67,8 @@ impl Partition {
         }
     }
 
+    /// Looks for signs that this log may be behind remote storage, such as a crash, a loss, an unclean
+    /// election, or a log that already has the epoch of `term`.
     fn check_reason(&self, term: &LeaderTerm) -> Option<RemoteCheckReason> {
         if self.leader().is_some_and(|leader| leader.leader_epoch >= term.leader_epoch) {
             return None;

@@ -1,5 +1,8 @@
 //! A replica whose older records are in remote storage (KIP-405, docs/adr/0032).
 //!
+//! A *remote prefix* ([`RemotePrefix`]) describes the part of a log that is only in remote storage: its
+//! offsets, leader epochs and producer state.
+//!
 //! A follower must only adopt a log start that a leader has had, because once it is elected, it deletes the
 //! remote records before its log start.
 
@@ -41,6 +44,7 @@ impl Partition {
         }
     }
 
+    /// Lets a follower continue after the remote prefix `head`, if that prefix ends beyond its log.
     pub(super) fn moved_to_remote(&self, mut head: Box<RemotePrefix>, out: &mut Effects) {
         // The segment may have been uploaded by an earlier leader that had already deleted the records before
         // its first epoch.
@@ -53,6 +57,7 @@ impl Partition {
         }
     }
 
+    /// Records that the local log was emptied, and now continues after the remote prefix `head`.
     pub(super) fn started_from(&mut self, head: RemotePrefix, out: &mut Effects) {
         self.on_log_reset(head.local_start, out);
         self.log_start = head.log_start;

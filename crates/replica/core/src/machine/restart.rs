@@ -2,8 +2,12 @@
 //! elected itself (docs/adr/0081).
 //!
 //! A log that lacks only its newest records is still a prefix of the partition, and simply continues to
-//! fetch. A log with any other [`LogLoss`] may have to be discarded and replicated again, which happens only
-//! after a leader has responded.
+//! fetch. A log with any other [`LogLoss`] may have to be discarded and replicated again (a *resync*), which
+//! happens only after a leader has responded.
+//!
+//! A *closed* log has files that contradict their checkpoint, and an empty log is used in their place. A
+//! *salvage* opens such a log anyway, with empty batches in place of the missing records. The *gap* is the
+//! first offset at which a salvaged log may differ from the other replicas.
 
 use ottla_storage_core::recovery::LogLoss;
 use ottla_types::{Millis, NO_LEADER, Offset};

@@ -54,12 +54,13 @@ impl SourceResponse {
 /// The progress of [`Step::VerifySource`](super::Step::VerifySource).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SourceVerification {
+    /// Offset of the next Fetch.
     next: Offset,
     /// The lowest high watermark of the responses.
     end: Option<Offset>,
     /// True if `next` was out of range. That error has no log start, so another Fetch must find it.
     seeks_start: bool,
-    /// The first offset that this read has fetched.
+    /// The first offset that this verification has fetched.
     first: Option<Offset>,
     /// The log start of the corrupt replica.
     own_start: Offset,

@@ -1,4 +1,7 @@
-//! Repairs the corrupt replicas of one log directory. The rules are in `ottla_replica_core::repair`.
+//! Repairs the corrupt replicas of one log directory, on its scrubber thread.
+//!
+//! A failed read or a scrub reports a suspect segment. If verifying that segment confirms the corruption, a
+//! [`Repair`] state machine decides the steps, and this module carries them out.
 
 mod sources;
 
@@ -99,6 +102,7 @@ impl Repairs {
         }
     }
 
+    /// Starts a repair for a segment that cannot be read at all, if `error` names one.
     fn open_unindexed(&mut self, replica: &Replica, error: &StorageError) {
         let Some(segment) = error.unreadable_segment() else { return };
         if !replica.is_in_service() {
@@ -177,6 +181,7 @@ impl Repairs {
         None
     }
 
+    /// Tries to overwrite all corrupt ranges with copies from `sources`. Returns the worst result.
     fn copy(
         &self,
         replica: &Replica,

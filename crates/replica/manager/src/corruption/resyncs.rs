@@ -1,7 +1,8 @@
 //! Supervises incomplete replicas until they have resynced from a leader (docs/adr/0081).
 //!
-//! Such a replica stays out of the ISR and ineligible for leadership until it has caught up and synced its
-//! log. Its old log is deleted only after that, because the leader may turn out to lack some of its records.
+//! An incomplete replica lacks records that it had synced, and a resync replicates its log again. The replica
+//! stays out of the ISR and ineligible for leadership until it has caught up and synced its log. Its old log
+//! is deleted only after that, because the leader may turn out to lack some of its records.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -60,7 +61,8 @@ fn update_eligibility(parts: &Components, replica: &Replica) -> Option<()> {
     Some(())
 }
 
-/// Syncs the log of a replica, and then the store, which records that its loss is over.
+/// Syncs the log of a replica, and then the directory's RocksDB store, which records that the replica is no
+/// longer incomplete.
 fn sync(replica: &Replica) -> Option<()> {
     let place = Arc::clone(&replica.location());
     replica.on_disk(|| place.reader.sync_up_to(place.reader.log_end()))?;

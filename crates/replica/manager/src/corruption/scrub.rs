@@ -85,6 +85,7 @@ struct ScrubPass {
 /// Verifies the next bytes, or begins a pass if one is due. Returns the time from the start of this step to
 /// the next one.
 fn step(dir: &Dir, registry: &ReplicaRegistry, current: &mut Option<ScrubPass>) -> Duration {
+    // Wait while the disk is unhealthy, or no replicas have been created yet.
     if dir.is_offline() || dir.activity.state() != DiskState::Healthy || registry.generation() == 0 {
         return millis(IDLE_MS);
     }

@@ -50,6 +50,7 @@ impl Failover {
             candidates.extend(others_in_sync(parts, replica).into_iter().map(|node| (replica.clone(), node)));
         });
         let Some((replica, node)) = candidates.iter().cycle().nth(self.witness) else { return false };
+        // This single request is never canceled, so `is_stopped` always returns false.
         if !RepairSources::new(parts, replica, &|| false).has_working_disk(*node) {
             self.witness += 1;
             self.works_since = None;

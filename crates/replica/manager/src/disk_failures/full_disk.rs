@@ -25,6 +25,7 @@ const FEW_INODES: u64 = 16;
 /// Decides which appends to accept. `free` is the disk's free space in bytes, and `reserve` the reserve's
 /// size. `reserved` is true while the reserve is filled.
 fn decide(accepts_all: bool, reserved: bool, free: u64, reserve: u64, lacks_inodes: bool) -> AllowedAppends {
+    // Recovering takes much more free space than staying in service, as the reserve must be filled again.
     let enough = if reserved { reserve / 4 } else { 3 * reserve };
     let may_recover = !reserved && !lacks_inodes;
     match free {
@@ -44,7 +45,8 @@ pub(crate) struct FullDiskUsage {
     lacks_inodes: bool,
 }
 
-/// Checks the free space of a log directory. Returns `None` if its disk is not full.
+/// Checks the free space of a log directory, updates which appends it accepts, and fills or frees the reserve
+/// file. Returns `None` if its disk is not full.
 pub(crate) fn check(dir: &Dir) -> Option<FullDiskUsage> {
     let space = dir.space();
     let accepted_all = space.accepts(false);

@@ -1,5 +1,5 @@
-//! Retries storing the loss state of replicas after the RocksDB store has temporarily refused it, as on a
-//! full disk (docs/adr/0024).
+//! Retries storing the loss state of replicas (whether they lack records that they had synced) after the
+//! RocksDB store has temporarily refused it, as on a full disk (docs/adr/0024).
 //!
 //! An elected replica leads even if that write has failed, because only a leader can delete records and
 //! thereby free space. Later elections rely on the stored state, however, so the leader commits nothing until

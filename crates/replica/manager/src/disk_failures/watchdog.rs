@@ -56,6 +56,7 @@ pub(crate) fn start(worker: &BackgroundThread, parts: Components) -> io::Result<
     })
 }
 
+/// Updates the state of one directory's disk, `passed` ms after the previous check, and reacts to a hang.
 fn watch(parts: &Components, dir: &Arc<Dir>, ages: &mut HangDetector, failover: &mut Failover, passed: i64) {
     if ages.update(&dir.activity, passed) {
         dir.probe();

@@ -43,13 +43,15 @@ impl Hosting {
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             });
         };
-        // A closed log is represented by an empty placeholder, and a move would copy only that.
+        // A log whose files contradict their checkpoint is represented by an empty placeholder, and a move
+        // would copy only that.
         if replica.is_offline() || replica.is_stuck() || replica.peek(|owned| owned.partition.must_resync()) {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         match replica.with(|owned| owned.future.clone()) {
             Some(future) if Arc::ptr_eq(&future.dir, to) => return Ok(()),
             Some(future) if future.dir.hangs() => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            // Cancel the move to another directory, and delete its future log.
             Some(_) => moves.cancel(&replica, true),
             None => {}
         }

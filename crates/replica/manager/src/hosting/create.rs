@@ -143,6 +143,7 @@ impl Hosting {
         Some(LogLoss::End)
     }
 
+    /// Creates an empty log. If a disk hangs or the error is transient, the creation is retried later.
     fn create_log(
         &mut self,
         name: TopicPartition,
@@ -192,6 +193,7 @@ impl Hosting {
         Some(Arc::clone(dir))
     }
 
+    /// Undoes the counting of a log by [`choose_dir`](Self::choose_dir).
     pub(super) fn forget_choice(&mut self, dir: &Dir) {
         self.log_counts[dir.number] -= 1;
     }

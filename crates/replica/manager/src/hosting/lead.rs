@@ -14,6 +14,8 @@ impl Hosting {
         LeaderTerm::of(assigned, self.brokers.clone(), self.rules(settings, replica.name.partition))
     }
 
+    /// Makes an elected replica the leader. If its log may be behind remote storage, it instead becomes a
+    /// pending leader, which serves nothing until [`release`](Self::release) is called.
     pub(super) fn lead_or_await_remote_check(
         &mut self,
         replica: &Arc<Replica>,
@@ -59,6 +61,8 @@ impl Hosting {
         self.report_changes();
     }
 
+    /// Makes a replica the leader, stores the state of its election, and requests a scrub if a reassignment
+    /// needs one.
     fn lead(&mut self, replica: &Arc<Replica>, assigned: &Assigned, term: LeaderTerm) {
         let awaits_scrub = term.awaits_scrub;
         if replica.on(Event::Lead(term)) {

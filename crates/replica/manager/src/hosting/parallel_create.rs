@@ -60,6 +60,7 @@ impl Hosting {
         }
     }
 
+    /// Chooses a directory for each new partition without a log. Returns nothing if there are too few.
     fn plan(&mut self, topic: &Topic, hosted: Option<&HostedTopic>) -> Vec<PlannedLog> {
         let node = self.parts.registry.node;
         let is_new = |number, assigned: &Assigned| {

@@ -1,5 +1,5 @@
-//! Work that replicas leave to the upkeep thread: syncs for `flush.ms`, checkpoints, and retries of writes
-//! that the store has refused.
+//! Work that replicas leave to the upkeep thread, which runs the periodic jobs of their log directory: syncs
+//! for `flush.ms`, checkpoints, and retries of writes that the RocksDB store has refused.
 
 use std::{
     collections::BTreeMap,
@@ -82,7 +82,8 @@ impl<T: ?Sized> UpkeepSchedule<T> {
     }
 }
 
-/// A flag that is set while the store of a log directory may lack the current loss state of a replica.
+/// A flag that is set while the RocksDB store of a log directory may not record correctly whether a replica
+/// has lost records.
 #[derive(Default)]
 pub(crate) struct StoreRetryFlag(AtomicBool);
 

@@ -40,7 +40,7 @@ pub(crate) struct Dir {
     pub(crate) storage: LogDir,
     pub(crate) syncer: Syncer,
     pub(crate) acks_all_fsync: AcksAllFsync,
-    /// Work that appends leave to the upkeep thread.
+    /// Work that appends leave to the upkeep thread, which runs the directory's periodic jobs.
     pub(crate) agenda: UpkeepSchedule<dyn SyncTarget>,
     pub(crate) activity: DiskActivity,
     pub(crate) threads: Threads,
@@ -145,7 +145,8 @@ impl Dir {
         self.activity.state() > DiskState::Stalled
     }
 
-    /// Begins a probe of the disk, and returns its number. `None` if no thread can be started.
+    /// Begins a probe of the disk (a small write and sync on a separate thread), and returns its number.
+    /// `None` if no thread can be started.
     pub(crate) fn probe(self: &Arc<Self>) -> Option<u64> {
         let dir = Arc::clone(self);
         let worker = &self.threads.probe;

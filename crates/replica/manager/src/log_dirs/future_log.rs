@@ -135,6 +135,8 @@ impl FutureLog {
     }
 }
 
+/// Appends about `max_bytes` of the next batches of `source` to the future log, and adopts the log start of
+/// `source`. Returns the number of copied bytes.
 fn copy(log: &mut Log, source: &Arc<LogReader>, max_bytes: usize) -> Result<usize, FutureLogError> {
     let start = source.log_start();
     let end = source.log_end();

@@ -87,6 +87,7 @@ impl DiskActivity {
         self.awaited(DiskCall::Sync, || block_in_place(work))
     }
 
+    /// Counts `work` as a running operation, so that the watchdog sees how long it takes.
     fn awaited<R>(&self, call: DiskCall, work: impl FnOnce() -> R) -> R {
         let running = &self.running[self.generation.load(Ordering::Relaxed)];
         running.fetch_add(1, Ordering::Relaxed);

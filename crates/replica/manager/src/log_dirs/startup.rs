@@ -110,7 +110,8 @@ pub(crate) fn load(
     Ok((dirs, logs))
 }
 
-/// Salvages a closed log, which opens it without its missing records, and logs what is discarded.
+/// Salvages a closed log, whose files contradict their checkpoint: opens it without its missing records, and
+/// logs what is discarded.
 pub(crate) fn salvage(closed: &Log, dir: &Dir) -> Result<Option<LoadedLog>, StorageError> {
     let finder =
         LogCollector::new(Arc::clone(closed.config()), &dir.producer_memory.for_loading(), &Arc::default());
@@ -187,6 +188,7 @@ impl Loader for LogCollector {
     }
 }
 
+/// Rebuilds the producer state of one log from its snapshot and the later batches, while the log is loaded.
 struct ProducerStateLoader {
     config: Arc<LogConfig>,
     producers: ProducerTable,

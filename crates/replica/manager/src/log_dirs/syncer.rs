@@ -154,6 +154,7 @@ impl SyncState {
         threads_for(queue.last_sync, self.max_threads)
     }
 
+    /// The loop of a sync thread. A log that has received new jobs during its sync is queued again.
     fn work(self: &Arc<Self>) {
         let mut next = self.next(&mut self.queue.lock());
         while let Some((log, jobs)) = next {

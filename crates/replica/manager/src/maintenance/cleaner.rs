@@ -72,6 +72,7 @@ struct FailedCleaning {
 }
 
 impl FailedCleaning {
+    /// True if the log is still skipped, because the retry time has not come and the cause has not changed.
     fn blocks_retry(&self, place: &LogLocation, now: Millis) -> bool {
         let dir = &place.dir;
         let free = place.dir.space().measured().map_or(0, |(_, free)| free);
@@ -117,6 +118,7 @@ impl LogToClean {
     }
 }
 
+/// True if the log is neither being cleaned nor moved, and its producer state is complete.
 fn is_free(owned: &ReplicaState) -> bool {
     owned.cleaning.is_none() && owned.future.is_none() && !owned.producer_state_incomplete
 }
@@ -169,6 +171,7 @@ impl Cleaner {
         Ok(())
     }
 
+    /// The loop of the cleaner thread with this `number`.
     fn run(self: &Arc<Self>, number: usize, alarm: &Arc<Alarm>) {
         let mut busy_since = None;
         loop {
@@ -234,6 +237,7 @@ impl Cleaner {
         true
     }
 
+    /// Claims the dirtiest log that is due. Refills the list of due logs if it is empty or old.
     fn take_dirtiest(&self) -> Option<(Arc<Replica>, LogToClean)> {
         let now = self.registry.clock.ticks();
         let wall = self.registry.clock.earliest();

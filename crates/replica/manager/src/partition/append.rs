@@ -86,6 +86,7 @@ impl FrameRef {
         Self { bytes, pins: Mutex::default() }
     }
 
+    /// Returns the pin that charges this buffer to the tail cache of `dir`, creating it on first use.
     pub(crate) fn pin(&self, dir: &Dir) -> BufferPin {
         let mut pins = self.pins.lock();
         if let Some((_, pin)) = pins.iter().find(|(number, _)| *number == dir.number) {
@@ -230,6 +231,8 @@ impl Replica {
             .map_err(|refusal| refusal.code)
     }
 
+    /// Validates, admits and writes one batch. If `log_end` is set, the batch is refused unless the log ends
+    /// there.
     fn append_if_at(
         self: &Arc<Self>,
         records: &Bytes,
@@ -262,6 +265,8 @@ impl Replica {
                 return Err(ProduceRefusal::code(ErrorCode::OFFSET_OUT_OF_RANGE));
             }
             let admitted = owned.admit(&batch_info, options, &settings, client, now);
+            // The inspector's rejection applies only if the batch is not a retry of one that the log may
+            // already have, see `inspect`.
             if let Some(refusal) = unless_stored
                 && !may_be_stored(&admitted)
             {
@@ -383,6 +388,7 @@ impl Replica {
             AcksAllFsync::Never => false,
         };
         let sync = sync && place.reader.recovery_point() < end;
+        // The acknowledgement waits for up to two steps: replication and the local sync.
         let steps = u8::from(!replicated) + u8::from(sync);
         if steps == 0 {
             return PendingAck::DONE;
@@ -434,6 +440,8 @@ impl Replica {
         Some(())
     }
 
+    /// Assigns the base offset and leader epoch to the batch, and writes it to the log. A recompressed batch
+    /// has its own buffer, so it does not pin the request's.
     fn write(
         &self,
         log: &mut Log,
@@ -510,6 +518,7 @@ impl Replica {
         })
     }
 
+    /// Returns the validation rules for an append to this topic.
     fn rules<'a>(
         &'a self,
         settings: &TopicConfig,

@@ -32,6 +32,7 @@ impl Replica {
             let settings = self.settings.load();
             let only_compacts = settings.cleanup_compact && !settings.cleanup_delete;
             let is_refused = only_compacts || owned.partition.check_writable().is_err();
+            // A broker that does not lead returns that error instead, so that the client goes to the leader.
             if is_refused && to != Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) {
                 return Err(ErrorCode::POLICY_VIOLATION);
             }

@@ -1,5 +1,5 @@
 //! Drives the partition's core: passes events to it, applies the resulting effects to the log, and publishes
-//! the new offsets.
+//! the new offsets in the replica's view ([`PartitionView`]).
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -114,6 +114,7 @@ impl Replica {
         owned.partition.perform(&mut log, effects);
         if !log.is_stored {
             owned.partition.await_store();
+            // Schedule another attempt to write the data loss flag.
             self.location().dir.unstored.retry_unless(false);
         }
     }
@@ -148,6 +149,7 @@ impl Replica {
         wakeup
     }
 
+    /// Completes the replication step of the acks=all appends that the high watermark has passed.
     fn acknowledge(&self, owned: &mut ReplicaState) {
         while let Some((end, pending)) = owned.acks.take_replicated(&owned.partition) {
             pending.set_replicated();
@@ -168,7 +170,9 @@ struct DiskLog<'a> {
     replica: &'a Replica,
     log: &'a mut Log,
     future: Option<&'a FutureLog>,
+    /// See [`ReplicaState::producer_state_incomplete`].
     lacks_producers: &'a mut bool,
+    /// See [`ReplicaState::lacks_resync_space`].
     lacks_room: &'a mut bool,
     /// False if the data loss flag could not be written to the RocksDB store.
     is_stored: bool,
@@ -188,6 +192,7 @@ impl ReplicaLog for DiskLog<'_> {
                 return Some(());
             }
             Err(error) if !error.is_disk_full() => self.replica.handle_storage_error(&error),
+            // A full disk is logged only the first time.
             Err(_) if std::mem::replace(self.lacks_room, true) => {}
             Err(error) => tracing::error!(
                 "{name} cannot resync while keeping its old log: {error}. Free disk space. If the other \
@@ -214,8 +219,8 @@ impl ReplicaLog for DiskLog<'_> {
         let before = partition.log_end();
         let high_watermark = partition.high_watermark();
         if partition.gap().is_some() && end < before {
-            // Only a mirror truncates a salvaged log. The records are preserved, because its source may have
-            // deleted them.
+            // A salvaged log has a gap where the salvage discarded offsets. Only a mirror truncates such a
+            // log, and the records are preserved because its source may have deleted them.
             let dir = &self.replica.location().dir;
             let kept = dir.activity.run_long(|| self.log.keep_segments(end..Offset::MAX));
             let path = kept.inspect_err(|error| self.replica.handle_storage_error(error)).ok()?;
@@ -234,6 +239,8 @@ impl ReplicaLog for DiskLog<'_> {
         let truncated = self.replica.on_disk(|| self.log.truncate_to(end));
         self.future.iter().for_each(|future| future.truncate_to(end));
         truncated?;
+        // The producer state is rebuilt from the log, unless no records were removed or it is known to be
+        // empty.
         let known = partition.producers();
         let is_same = end >= before || (known.is_blank() && !*self.lacks_producers);
         Some(if is_same { known.clone() } else { self.replica.replay(self.log, self.lacks_producers) })

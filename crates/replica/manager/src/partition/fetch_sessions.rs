@@ -2,9 +2,9 @@
 //!
 //! A session may hold thousands of partitions, few of which change between two requests. A request therefore
 //! subscribes the session's [`SessionChanges`] to each replica that it reads, and the replica reports there
-//! whenever it has published a new view. Once a replica has reported new records and no request is waiting
-//! anymore, it drops the subscription, so an append costs nothing for sessions that have not read the
-//! previous one.
+//! whenever it has published a new view (its offsets and leader). Once a replica has reported new records and
+//! no request is waiting anymore, it drops the subscription, so an append costs nothing for sessions that
+//! have not read the previous one.
 //!
 //! Changes to ISRs, brokers and log directories do not show in a view. They increase
 //! [`ReplicaManager::generation`] instead, which makes each session read all its partitions once.
@@ -180,6 +180,8 @@ impl SessionSubscribers {
         self.count.store(list.len(), Ordering::Relaxed);
     }
 
+    /// Subscribes a session's `slot` to `replica`, unless it is already subscribed or `mark` is from an
+    /// earlier read of the session.
     pub(crate) fn add(
         &self,
         replica: &Arc<Replica>,

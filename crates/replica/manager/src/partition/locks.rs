@@ -82,6 +82,7 @@ impl Replica {
         }
     }
 
+    /// Returns the number that identifies this replica's log to [`disk_writers`].
     fn address(&self) -> usize {
         std::ptr::from_ref(self).addr()
     }

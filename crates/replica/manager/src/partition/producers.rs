@@ -145,6 +145,7 @@ impl Replica {
         self.with_stored_aborted(offsets, newest)
     }
 
+    /// Collects the aborted transactions in `offsets` that the RocksDB store does not have.
     fn newest_aborted(&self, owned: &ReplicaState, offsets: &Range<Offset>) -> InMemoryAborted {
         let place = Arc::clone(&self.location());
         let end = place.reader.aborted_end();
@@ -152,6 +153,7 @@ impl Replica {
         InMemoryAborted { place, end, newest }
     }
 
+    /// Prepends the older aborted transactions from the RocksDB store to `newest`.
     fn with_stored_aborted(
         &self,
         offsets: Range<Offset>,

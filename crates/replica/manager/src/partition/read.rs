@@ -1,4 +1,6 @@
-//! Reads for Fetch. They use the published view, and take no lock that writers hold during disk I/O.
+//! Reads for Fetch. They use the replica's published offsets ([`PartitionView`]), and take no lock that
+//! writers hold during disk I/O. A consumer's backlog read, which is a read of records that were not written
+//! recently, is throttled so that it does not slow down producers.
 //!
 //! `remote` continues here for offsets in tiered storage. The other child modules serve other readers:
 //! `list_offsets` answers ListOffsets, `batches` reads for share groups, `repair` for replicas with corrupt
@@ -150,6 +152,7 @@ impl Replica {
             Ok(slice) => self.fetched(view, request, slice),
             Err(code) => refuse(code),
         };
+        // If the last offsets of the log have no batch, a follower needs an empty one to reach the log end.
         let has_no_batch = request.at_least_one_batch && fetched.bytes == 0 && !fetched.is_final();
         if has_no_batch
             && matches!(request.reader, FetchIsolation::Follower(_))
@@ -163,6 +166,7 @@ impl Replica {
         if may_be_wrong && self.is_offloaded(from, &view) {
             return self.read(request);
         }
+        // The first batch exceeded the limit, in which case Kafka returns no list of aborted transactions.
         if fetched.bytes == 0 && from < bound && request.max_bytes > 0 && !request.at_least_one_batch {
             fetched.aborted = None;
         }
@@ -182,6 +186,7 @@ impl Replica {
         self.peek(|owned| owned.partition.divergence(position))
     }
 
+    /// Builds the result for the batches in `slice`, adding the aborted transactions for `read_committed`.
     fn fetched(&self, view: PartitionView, request: &ReadRequest, slice: LogSlice) -> ReadResult {
         let aborted = (request.reader == FetchIsolation::Committed).then(|| {
             // Most logs have no aborted transactions, and then no lock is needed.
@@ -211,8 +216,8 @@ impl Replica {
     }
 }
 
-/// Holds the lease of a backlog read until the records have been sent. It is appended to them as an empty
-/// part, which the connection drops after sending.
+/// Holds the [`Lease`] of a backlog read, which is its share of the read-ahead budget, until the records have
+/// been sent. It is appended to them as an empty part, which the connection drops after sending.
 struct UntilSent {
     _lease: Arc<Lease>,
 }

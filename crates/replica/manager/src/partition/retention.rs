@@ -1,4 +1,5 @@
-//! Applies retention to one log: finds the segments that have expired or can be offloaded, and detaches them.
+//! Applies retention to one log: finds the segments that have expired or can be offloaded (deleted locally,
+//! because remote storage has them), and detaches them from the log so that their files can be removed.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -167,6 +168,7 @@ impl Replica {
     }
 }
 
+/// Returns the topic's retention limits, which apply only if its `cleanup.policy` includes `delete`.
 pub(crate) fn limits(topic: &TopicConfig) -> RetentionLimits {
     if topic.cleanup_delete {
         RetentionLimits { ms: topic.retention_ms, bytes: topic.retention_bytes }

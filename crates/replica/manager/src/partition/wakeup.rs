@@ -1,4 +1,8 @@
-//! Requests and fetch sessions that wait for a change of a replica.
+//! Wakes the requests and fetch sessions that wait for a change of a replica.
+//!
+//! Under the replica's lock, [`Wakeup::between`] compares the old and the new view (the published offsets and
+//! leader) to find out what has changed for followers and for consumers. The caller delivers the result with
+//! [`Replica::wake`] after it has released the lock.
 
 use std::sync::{
     Arc,

@@ -219,6 +219,7 @@ impl Assignments {
                 let id =
                     TopicPartitionId { topic: TopicId(topic.topic_id), partition: partition.partition_index };
                 match ErrorCode(partition.error_code) {
+                    // Ignore a result for an assignment that this request did not contain.
                     _ if sent.get(&id) != Some(&dir) => {}
                     ErrorCode::NONE => {
                         sent.remove(&id);

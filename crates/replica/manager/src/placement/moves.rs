@@ -109,6 +109,7 @@ impl ReplicaMover {
         self.replicas.lock().retain(|replica| replica.with(|owned| owned.future.is_some()));
     }
 
+    /// Copies one chunk of each moving log in turn, and pauses after each to keep the rate limit.
     fn run(&self) {
         loop {
             let moving = self.list();
@@ -144,6 +145,7 @@ impl ReplicaMover {
         let place = Arc::clone(&replica.location());
         if future.dir.is_offline() || place.dir.is_offline() {
             tracing::info!("{}: the move is cancelled, because a log dir is offline", replica.name);
+            // `false` leaves the future log on disk.
             self.cancel(replica, false);
             return Step::Finished;
         }
@@ -161,6 +163,8 @@ impl ReplicaMover {
             return Step::Waiting;
         }
         match future.copy(&place.reader, chunk) {
+            // A full chunk means that there may be more to copy. After a shorter one, try to complete the
+            // move.
             Ok(bytes) if bytes >= chunk => return Step::Copied(bytes),
             Ok(_) if self.is_assigned(replica, &future) && replace(replica, &future) => {
                 return Step::Finished;

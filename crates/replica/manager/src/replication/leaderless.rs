@@ -29,7 +29,8 @@ pub struct WaitingReplica {
     pub log: String,
 }
 
-/// This broker's partitions without a leader, if they have other replicas or a closed log.
+/// This broker's partitions without a leader, if they have other replicas or a closed log, which is one whose
+/// segment files contradict their checkpoint ([`LogLoss::Closed`]).
 pub(crate) struct LeaderlessPartitions {
     registry: Arc<ReplicaRegistry>,
     waiting: Mutex<LeaderlessState>,

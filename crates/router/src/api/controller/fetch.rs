@@ -203,6 +203,7 @@ impl MetadataFetchContext {
             FetchValidation::Valid if wanted.from < end => match self.log.read(wanted.from, wanted.max_bytes)
             {
                 Ok(records) => partition.records = records,
+                // Send a snapshot that covers the unreadable offset, or request one for the next fetch.
                 Err(e) => {
                     warn_once!(
                         self.warnings,
@@ -222,6 +223,8 @@ impl MetadataFetchContext {
         (self.reply(wanted, partition), is_final)
     }
 
+    /// Reads again after each change of the quorum's status, until there is something to send or the deadline
+    /// has passed. Fails if this controller is no longer active.
     async fn wait(
         &self,
         wanted: ObserverFetch,

@@ -24,6 +24,8 @@ const PARTITION_BYTES: usize = 60;
 const MAX_ABSENT: usize = 4096;
 
 impl FetchContext {
+    /// Builds the response from `found`, which has one result for each partition of `wanted`. An incremental
+    /// response includes only the partitions that the session selects, and a full one may create a session.
     pub(super) fn reply(
         &self,
         wanted: Vec<PartitionRequest>,
@@ -92,6 +94,7 @@ impl FetchContext {
         }
     }
 
+    /// Adds one partition to the response, with its current leader if the reader must go elsewhere.
     pub(super) fn add(
         &self,
         reply: &mut FetchReply,
@@ -133,6 +136,8 @@ fn response_bytes(found: &[PartitionRead], terms: &FetchParams) -> usize {
     HEAD_BYTES + found.iter().filter(is_sent).map(|found| PARTITION_BYTES + bytes(found)).sum::<usize>()
 }
 
+/// Returns what the session needs to know about a read, to decide whether to send the partition and whether
+/// to read it again.
 fn session_update(found: &PartitionRead) -> ReadSummary {
     match &found.fetched {
         Err(_) => {

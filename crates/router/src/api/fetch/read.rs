@@ -1,4 +1,6 @@
-//! Reads the partitions of a request.
+//! Reads the partitions of a request within its size limits, and decides whether the request must wait for
+//! more records. Consumers' backlog reads, which are reads of records that were not written recently, delay
+//! the response so that they do not slow down producers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -92,6 +94,9 @@ impl FetchContext {
         found
     }
 
+    /// Reads one partition, and reports a follower's progress to the leader. `left` is the number of bytes
+    /// left in the response. `first` is true if the response has no records yet, so that a batch may exceed
+    /// the limits.
     pub(super) fn read_one(
         &self,
         replica: &Arc<Replica>,
@@ -263,6 +268,7 @@ pub(super) fn is_loading(found: &PartitionRead) -> bool {
 
 /// True if the request must not wait any longer.
 pub(super) fn can_complete(found: &[PartitionRead], terms: &FetchParams) -> bool {
+    // While a download runs, wait for at least one byte even if `min_bytes` is 0.
     let min_bytes = terms.min_bytes.max(found.iter().any(is_loading).into());
     let have: usize = found.iter().map(bytes).sum();
     // A read stops where the remote records end, and waiting would not add the local ones.

@@ -275,6 +275,8 @@ impl Encoder {
         }
         self.gather.records(partition.records);
         if self.shape.flexible {
+            // Each tagged field is written as its tag, its size and its value. Kafka's three are structs,
+            // which end with a 0 for their own number of tagged fields.
             let tags = u32::from(partition.diverging.is_some())
                 + u32::from(partition.current_leader.is_some())
                 + u32::from(partition.snapshot.is_some())

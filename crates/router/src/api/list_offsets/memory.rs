@@ -23,12 +23,15 @@ pub(super) const CONSOLE_MAX_BYTES: usize = 18 << 20;
 /// Interval at which a waiting search checks whether searches on hung disks are holding memory.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The memory that all searches share, as a semaphore with one permit per byte.
 pub(super) struct SearchMemory {
     free: Arc<Semaphore>,
     total: usize,
     holders: Mutex<Vec<Weak<ReservedPermits>>>,
 }
 
+/// The permits of one reservation. [`SearchMemory`] keeps a weak reference to them, so that it can take them
+/// back if the search's disk hangs.
 struct ReservedPermits {
     permits: Mutex<Vec<OwnedSemaphorePermit>>,
     hangs: Box<dyn Fn() -> bool + Send + Sync>,

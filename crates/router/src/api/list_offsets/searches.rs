@@ -30,6 +30,7 @@ pub(super) struct Search {
 }
 
 impl Search {
+    /// Returns an empty reservation, which can be taken back while the replica's disk is offline or stalled.
     fn claim<'a>(&self, memory: &'a SearchMemory) -> SearchReservation<'a> {
         let replica = self.replica.clone();
         SearchReservation::new(memory, move || {
@@ -40,7 +41,9 @@ impl Search {
 
 /// What a search has to wait for.
 enum Wait {
+    /// A download from remote storage.
     Download,
+    /// This many bytes of search memory.
     Memory(u32),
 }
 
@@ -53,6 +56,8 @@ pub(super) struct Searches {
 }
 
 impl Searches {
+    /// Attempts the searches in the handler for up to [`INLINE_SEARCH_TIME`], and leaves the unfinished ones
+    /// to the reply's future.
     pub(super) fn run(
         mut self,
         mut open: Vec<Search>,
@@ -88,8 +93,8 @@ impl Searches {
             let mut slice = TimeSlice::begin();
             for search in std::mem::take(&mut open) {
                 slice.yield_if_over().await;
-                // The result can be ignored, because the search below sees any change that has happened in
-                // the meantime.
+                // Watch as a consumer (`false`). The result can be ignored, because the search below sees any
+                // change that has happened in the meantime.
                 let _ = poll.watch(&search.replica, &search.replica.view(), false);
                 if self.attempt_waiting_for_memory(&search, &memory).await.is_some() {
                     open.push(search);
@@ -121,6 +126,7 @@ impl Searches {
     /// Puts the result of a search into the response, unless the search must wait.
     fn attempt(&mut self, search: &Search, mut claim: SearchReservation<'_>) -> Option<Wait> {
         let Search { response_index, ref replica, query, isolation, leader_epoch } = *search;
+        // Only connections of the console act for a user.
         let limit = if self.ctx.client.user.get().is_some() { CONSOLE_MAX_BYTES } else { usize::MAX };
         let mut room = |bytes| bytes <= limit && claim.try_grow_to(bytes);
         let found = replica.list_offset_within(query, isolation, leader_epoch, &mut room);

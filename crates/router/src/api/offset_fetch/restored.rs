@@ -27,7 +27,9 @@ type Outcomes = Vec<Outcome<OffsetFetchResult>>;
 /// Selects the fetched offsets that must be raised to the log start offset.
 pub(super) struct RestoredOffsets {
     image: Arc<Image>,
+    /// Time of the restore, which is the commit time of every restored offset.
     at: Millis,
+    /// True if partitions without a committed offset also get the log start offset.
     includes_unknown: bool,
 }
 
@@ -60,6 +62,8 @@ impl RestoredOffsets {
         })
     }
 
+    /// Raises the selected offsets of one group to `starts`. If a log start offset is unknown, the group gets
+    /// a retriable error.
     fn raise_to(&self, starts: &PartitionOffsets, answer: &mut OffsetFetchResult) {
         let mut error = answer.error;
         for (id, found) in self.chosen(answer) {
@@ -78,6 +82,8 @@ impl RestoredOffsets {
         answer.error = error;
     }
 
+    /// Returns the partitions whose offset was restored, and with `includes_unknown` also those without an
+    /// offset.
     fn chosen<'a>(
         &self,
         answer: &'a mut OffsetFetchResult,

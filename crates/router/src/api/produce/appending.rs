@@ -1,6 +1,8 @@
 //! The loop over the partitions of a Produce request.
 //!
 //! Each batch is checked and then appended, refused or postponed. Its outcome becomes part of the response.
+//! Internally, OPERATION_NOT_ATTEMPTED means that the batch is postponed until a schema is known or a hung
+//! disk responds.
 
 use std::{collections::HashSet, sync::atomic::Ordering};
 
@@ -112,6 +114,8 @@ impl Appending<'_> {
         }
     }
 
+    /// Ends a pass over the batches: adds leader hints to the errors, and releases what only postponed
+    /// batches would need.
     pub(super) fn finish(self) -> ProduceProgress {
         let Self { handler, ctx, mut written, .. } = self;
         if written.failed {
@@ -135,6 +139,7 @@ impl Appending<'_> {
         topic: (TopicId, &TopicName),
         partition: &PartitionProduceData,
     ) -> Result<AppendResult, ProduceRefusal> {
+        // `ClientFromZero` makes the partition refuse an unknown producer that does not start at sequence 0.
         // Producers without acks=all tolerate lost batches, so a sequence gap does not matter for them.
         let origin = if self.written.acks == -1 { Origin::ClientFromZero } else { Origin::Client };
         let refusal = match self.append(hosted, topic, partition, origin) {
@@ -157,6 +162,7 @@ impl Appending<'_> {
         if self.ctx.now.0 < self.ctx.client.unknown_refusals_until.load(Ordering::Relaxed) {
             return Err(ProduceRefusal::no_memory());
         }
+        // Nothing shows that a batch is missing, so accept any first sequence number.
         self.append(hosted, topic, partition, Origin::Client)
             .map_err(|refusal| self.resolve_refusal(refusal, topic, partition))
     }
@@ -239,6 +245,7 @@ impl Appending<'_> {
             leader_epoch: None,
         };
         self.append_checked(replica, records, &options).map_err(|refusal| {
+            // Postpone the batch, at most once, if the disk hangs and the producer has nowhere else to write.
             if refusal.code == ErrorCode::KAFKA_STORAGE_ERROR
                 && self.waited.is_none()
                 && replica.awaits_disk()

@@ -36,6 +36,8 @@ impl Appender {
         while replicas.iter().any(|it| it.awaits_disk()) && began.elapsed() < written.timeout {
             sleep(DISK_CHECK_INTERVAL).await;
         }
+        // Wait for schemas only if a topic validates them. `refuses` is true if any of these topics rejects
+        // invalid records.
         let waited = match replicas.iter().filter_map(|it| Some(it.schema_validation()?.refuses)).max() {
             Some(refuses) => Some(self.schemas.wait(refuses).await),
             None => Some(Ok(())),

@@ -55,6 +55,7 @@ impl Appending<'_> {
         if !replica.view().is_leader {
             return Err(ProduceRefusal::code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         }
+        // Once a batch is postponed, so are all later ones that need validation.
         if !self.written.postponed.batches.is_empty() {
             return Err(ProduceRefusal::code(ErrorCode::OPERATION_NOT_ATTEMPTED));
         }

@@ -27,7 +27,9 @@ pub(super) type VerifiedPartitions = HashMap<TopicPartition, Result<Verification
 /// A request that has to wait for the transaction coordinator.
 pub(super) struct PendingVerification {
     producer: Producer,
+    /// One for each partition that is new to the transaction.
     new: Vec<Verification>,
+    /// True if the coordinator adds the partitions, false if it only verifies that the client has added them.
     adds: bool,
     /// False if the coordinator is skipped, because `transaction.partition.verification.enable` is off and
     /// the client adds the partitions itself.

@@ -22,6 +22,7 @@ impl RequestContext<'_> {
         self.rights.allows(Operation::Describe, Resource::Topic(&topic_of(subject)))
     }
 
+    /// Fails with status 403 unless the ACLs of the subject's topic allow the operation.
     pub(super) fn require(&self, operation: Operation, subject: &str) -> ApiResult<()> {
         let topic = topic_of(subject);
         if self.rights.allows(operation, Resource::Topic(&topic)) {

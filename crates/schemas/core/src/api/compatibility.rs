@@ -21,6 +21,8 @@ const TOO_MUCH_WORK: &str = "The check of all versions needs too much work. Dele
                              level that is not transitive.";
 
 impl RequestContext<'_> {
+    /// Handles `POST /compatibility/...`: checks the schema in the request (the [`Draft`]) against the
+    /// selected version or, without one, against the versions that a registration would check.
     pub(super) fn check(
         &self,
         subject: &str,
@@ -81,6 +83,8 @@ impl RequestContext<'_> {
         Ok(all)
     }
 
+    /// Compares the new schema with one version, in the directions that the level requires, and adds the
+    /// problems and warnings to `all`.
     fn compare_with(&self, new: &ParsedSchema, version: &Version, config: &Config, all: &mut Comparison) {
         let number = version.number;
         let old = match self.parse(version) {

@@ -165,7 +165,8 @@ impl RequestContext<'_> {
         self.change(records, body, audit)
     }
 
-    /// Returns a new id marker, unless the current one is already above the ids of these versions.
+    /// Returns a new id marker, unless the current one is already above the ids of these versions. An id
+    /// marker is a record that keeps deleted ids from being assigned again (see `state/maintenance.rs`).
     fn mark_before_removal(&self, versions: &[Arc<Version>]) -> Option<Record> {
         let context = versions.first()?.context();
         let state = self.registry.state();

@@ -141,6 +141,8 @@ impl RequestContext<'_> {
         Ok(draft.parsed.get_or_init(|| parsed))
     }
 
+    /// Handles `POST /subjects/NAME`: returns the version that has the schema in the request, preferring a
+    /// live one.
     pub(super) fn look_up(&self, subject: &str, versions: &[Arc<Version>]) -> ApiResult<String> {
         let mut candidates = visible(subject, versions, self.query.deleted)?;
         candidates.sort_by_key(|version| version.is_deleted);
@@ -193,6 +195,8 @@ impl RequestContext<'_> {
         Ok(None)
     }
 
+    /// Returns the hashes of a version's printed forms, computing them on first use. `None` if the version
+    /// cannot be parsed.
     fn fingerprints(&self, version: &Version) -> ApiResult<Option<Fingerprints>> {
         if let Some(known) = version.fingerprints.get() {
             return Ok(*known);

@@ -41,6 +41,8 @@ fn versions_with_guid(state: &State, guid: Guid, max: usize) -> Vec<Arc<Version>
 }
 
 impl RequestContext<'_> {
+    /// Serves a lookup on the fast path, which neither catches up with the log nor parses a schema. Returns
+    /// `None` if the lookup must take the slow path.
     pub(super) fn schema_quickly(&self, wanted: SchemaSelector, shape: ResponseFormat) -> Option<String> {
         let state = self.registry.state();
         let mut users = match wanted {
@@ -132,12 +134,15 @@ impl RequestContext<'_> {
         self.registry.state().versions.versions_with_id(context, id).cloned().collect()
     }
 
+    /// Returns the versions with this id that the query selects and the user may read.
     fn listed_versions(&self, id: i32) -> ApiResult<Vec<Arc<Version>>> {
         let mut users = self.versions_with_id(self.find_id(id)?.context(), id);
         users.retain(|user| self.query.lists(user.is_deleted) && self.may_read(&user.subject));
         Ok(users)
     }
 
+    /// Returns a version whose subject the user may read, preferring a live one. If there is none, returns
+    /// one that is referenced by a schema that the user may read.
     fn first_readable(&self, mut users: Vec<Arc<Version>>) -> Option<Arc<Version>> {
         users.sort_by_key(|user| user.is_deleted);
         let direct = users.iter().find(|user| self.may_read(&user.subject));

@@ -58,6 +58,8 @@ impl RequestContext<'_> {
         Ok(body + "]")
     }
 
+    /// Lists the contexts. Apart from the default context, a user without `DESCRIBE` on the cluster sees only
+    /// those that have a subject which the user may read.
     pub(super) fn list_contexts(&self) -> String {
         let state = self.registry.state();
         let existing = state
@@ -85,6 +87,7 @@ impl RequestContext<'_> {
         self.scan_all(prefix, &|versions, found| found.extend(latest(versions))).any(|it| !it.is_deleted)
     }
 
+    /// Like `scan_all`, but leaves out the subjects that the user may not read.
     fn scan<'s>(&'s self, prefix: &'s str, pick: VersionSelector<'s>) -> impl Iterator<Item = Arc<Version>> {
         self.scan_all(prefix, pick).filter(|version| self.may_read(&version.subject))
     }

@@ -126,6 +126,7 @@ impl Registry {
         target.cloned().ok_or_else(|| missing(reference))
     }
 
+    /// Adds the direct and indirect references of a schema to `walk`, each after its own dependencies.
     fn walk(&self, context: &str, content: &SchemaContent, walk: &mut Walk) -> Result<(), Invalid> {
         let exceeded = |limit: String| Err(Invalid(format!("The references exceed the limit of {limit}.")));
         for reference in &content.references {

@@ -1,4 +1,7 @@
 //! Registers a schema, or imports it with its id and version.
+//!
+//! The schema in the request is called a [`Draft`]. Each new id is [reserved](crate::reservation) in the
+//! cluster metadata before its record is appended.
 
 use std::sync::Arc;
 
@@ -32,6 +35,8 @@ fn next_number(versions: &[Arc<Version>]) -> ApiResult<i32> {
 }
 
 impl RequestContext<'_> {
+    /// Handles `POST /subjects/NAME/versions`: returns the live version that already has this schema, or else
+    /// adds or imports one, depending on the subject's mode.
     pub(super) fn register(
         &self,
         subject: &str,
@@ -78,6 +83,7 @@ impl RequestContext<'_> {
         }))
     }
 
+    /// Checks the draft's compatibility, and stores it as the subject's next version.
     fn add(
         &self,
         subject: &str,
@@ -141,6 +147,8 @@ impl RequestContext<'_> {
         })
     }
 
+    /// Stores the draft under the id that the client has chosen, without a compatibility check. Fails if that
+    /// id belongs to another schema, or may have in the past.
     fn import(
         &self,
         subject: &str,
@@ -170,8 +178,9 @@ impl RequestContext<'_> {
         };
         let append = self.store(&Version::new(subject, number, id, content), "import", reservations)?;
         let Some(awaited) = append.awaited_id else { return Ok(append) };
-        // Skipping the missing id would write an id marker, which rules out importing any lower id and would
-        // make it impossible to finish a migration. Refuse this import instead.
+        // Skipping the missing id would write an id marker (a record that retires all free ids up to its
+        // own), which rules out importing any lower id and would make it impossible to finish a migration.
+        // Refuse this import instead.
         let refusal = not_permitted(&format!(
             "The schema with the id {awaited} is missing, because its write has failed or is lost. Send that \
              schema again first. To abandon it, register a new schema in this context without IMPORT mode."
@@ -184,6 +193,7 @@ impl RequestContext<'_> {
     fn imported_content(&self, draft: &Draft<'_>) -> ApiResult<Arc<SchemaContent>> {
         let parsed = self.parse_draft(draft)?;
         let sent = &draft.sent;
+        // A base64-encoded descriptor is converted to `.proto` text.
         let is_descriptor = sent.format == PROTOBUF && !sent.text.contains([';', '{']);
         if draft.form == Form::Stored && !is_descriptor {
             return Ok(sent.clone());

@@ -1,4 +1,5 @@
-//! Reads and changes the config and the mode of a subject, of a context, or of the whole registry.
+//! Reads and changes the config and the mode of a *scope*: a subject, a context, or the whole registry, whose
+//! name is empty.
 
 use super::{RequestContext, respond};
 use crate::{
@@ -55,7 +56,8 @@ impl RequestContext<'_> {
         Members::parse(&value).ok()?.take("mode").ok()?
     }
 
-    /// Returns the mode that is in effect.
+    /// Returns the mode that is in effect: `READONLY_OVERRIDE` if any scope in the inheritance chain has it,
+    /// and otherwise the nearest scope's mode.
     pub(super) fn mode(&self, scope: &str) -> String {
         let modes = inheritance_chain(scope).into_iter().filter_map(|scope| self.own_mode(&scope));
         modes.min_by_key(|mode| mode != READONLY_OVERRIDE).unwrap_or_else(|| READWRITE.into())
@@ -103,6 +105,8 @@ impl RequestContext<'_> {
         self.shown_config(scope, self.query.default_to_global)
     }
 
+    /// Returns the response body with a scope's config: the effective one if `inherits` is true or the scope
+    /// is the registry, and otherwise the scope's own, which must exist.
     fn shown_config(&self, scope: &str, inherits: bool) -> ApiResult<String> {
         let effective = self.config(scope);
         let shown = match self.own_config(scope) {
@@ -210,6 +214,7 @@ impl RequestContext<'_> {
         self.change(records, body, audit)
     }
 
+    /// Deletes a config or mode with tombstones, or just responds if none is stored.
     fn reset(&self, key: &Key, body: String, audit: String) -> ApiResult<Decision> {
         let records = self.registry.state().tombstones(key);
         if records.is_empty() { Ok(respond(body)) } else { self.change(records, body, audit) }

@@ -1,6 +1,7 @@
 //! Limits the work of one search for a schema, or of one compatibility check.
 //!
-//! Both bytes and steps are counted, because even two small schemas can take millions of steps to compare.
+//! Both bytes and steps are counted, because even two small schemas can take millions of steps to compare. A
+//! step visits one field, branch or value.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! Tracks the exact bytes ("spellings") of each key that has a value in the log.
+//! Tracks the exact bytes (the *encodings*) of each key that has a value in the log.
 //!
 //! Registry implementations encode the same key differently, for example with its JSON members in another
 //! order, and log compaction compares keys byte by byte. A deletion therefore needs a tombstone for each
@@ -29,7 +29,8 @@ impl KeyEncodings {
         }
     }
 
-    /// Tracks a record that has a value.
+    /// Tracks a record that has a value. `has_version` is true if the state holds it as a version, in which
+    /// case its encoding may stay implicit.
     pub(super) fn add(&mut self, key: Key, bytes: &[u8], has_version: bool) {
         self.needs_tombstones.remove(&key);
         let is_alone = self.known.get(&key).is_none_or(|all| all.len() == 1 && all.contains(bytes));
@@ -55,6 +56,8 @@ impl KeyEncodings {
         }
     }
 
+    /// Returns a tombstone for each encoding of a key. `has_version` tells whether the key may have an
+    /// implicit one.
     pub(super) fn tombstones(&self, key: &Key, has_version: bool) -> Vec<Record> {
         match self.known.get(key) {
             Some(all) => all.iter().map(|bytes| tombstone(bytes)).collect(),

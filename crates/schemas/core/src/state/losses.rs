@@ -1,5 +1,7 @@
 //! Detects lost records by comparing the topic with the [id reservations](crate::reservation), and skips the
 //! lost ids so that they are never assigned to another schema.
+//!
+//! Ids are skipped by appending an [id marker](super::maintenance) above them.
 
 use std::collections::BTreeSet;
 
@@ -25,6 +27,8 @@ enum ReservationStatus {
 }
 
 impl State {
+    /// Checks whether the topic has all ids that a context's reservation covers, by comparing the id marker,
+    /// the number of ids above it, and the highest id.
     fn compare(&self, context: &str, noted: &IdReservation) -> ReservationStatus {
         let now = self.versions.context(context).map_or_else(IdReservation::default, |ids| IdReservation {
             highest: ids.highest,

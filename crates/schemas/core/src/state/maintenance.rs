@@ -1,10 +1,10 @@
 //! Maintenance records, which keep ids from being assigned twice and deleted values from reappearing.
 //!
 //! A registry assigns the id after the highest one in the log. After a hard deletion, compaction can remove
-//! the record with that id, so it would be assigned again. To prevent this, Ottla writes an *id marker*
-//! (`mark` in the code): a soft-deleted schema under a reserved subject, which takes the next id. Other
-//! registry implementations continue after the marker too. It has an id of its own so that they never serve
-//! it in place of a deleted schema.
+//! the record with that id, so it would be assigned again. To prevent this, Ottla writes an *id marker*: a
+//! soft-deleted schema under a reserved subject, which takes the next id. Other registry implementations
+//! continue after the marker too. It has an id of its own so that they never serve it in place of a deleted
+//! schema.
 //!
 //! The marker is above all ids that were permanently deleted or lost, so an import may not use any free id up
 //! to and including the marker's.
@@ -39,6 +39,7 @@ impl State {
 
     /// Returns the id markers and tombstones that are missing from a log written by another registry.
     fn complete_takeover(&self) -> Option<Append> {
+        // A context needs a marker if no version has its highest id anymore, and no marker covers that id.
         let unmarked = self.versions.contexts().iter().filter(|(_, context)| {
             context.highest > context.mark.max(0)
                 && context.versions_with_id(context.highest, "").next().is_none()
@@ -49,6 +50,7 @@ impl State {
         (!records.is_empty()).then(|| self.own_append(records, audit.into()))
     }
 
+    /// Returns an append that the registry makes on its own initiative, and that therefore has no response.
     pub(super) fn own_append(&self, records: Vec<Record>, audit: String) -> Append {
         Append { expected_offset: self.end_offset, records, audit, ..Append::default() }
     }

@@ -1,4 +1,7 @@
 //! Limits the work of validating one batch. A step is roughly the work for one byte of a payload.
+//!
+//! A *pass* is one attempt to validate the batch: a quick one on the connection's thread, or a long one on
+//! another thread.
 
 /// Maximum steps on a thread that serves connections. If they run out, validation restarts on another thread.
 pub(super) const QUICK_STEPS: usize = 128 << 10;

@@ -1,5 +1,7 @@
 //! Finds the schema that a record refers to, and checks that it is registered under the right subject.
 //! Soft-deleted versions are accepted.
+//!
+//! Lookups use this node's copy of `_schemas`, and charge their work in steps to the batch's [`Budget`].
 
 use std::sync::Arc;
 

@@ -29,6 +29,7 @@ impl<'a> Check {
         let guesses = self.guesses;
         self.evaluate(part, value, &mut own)?;
         seen.fill(true);
+        // After a guess about an unchecked pattern, it is unknown what was evaluated, so the value passes.
         if self.guesses != guesses {
             return Ok(());
         }
@@ -39,6 +40,8 @@ impl<'a> Check {
         })
     }
 
+    /// Applies all subschemas except those of `unevaluated…`: first to the items or members, and then to the
+    /// value itself.
     fn evaluate(
         &mut self,
         part: Subschema<'a>,
@@ -56,6 +59,7 @@ impl<'a> Check {
         self.in_place(part, value, seen)
     }
 
+    /// Checks an item or a member, and adds `segment` to the path of a failure.
     fn within(
         &mut self,
         part: Subschema<'a>,
@@ -68,6 +72,7 @@ impl<'a> Check {
         })
     }
 
+    /// Checks `prefixItems`, `items` and `contains`.
     fn array(
         &mut self,
         part: Subschema<'a>,
@@ -106,6 +111,7 @@ impl<'a> Check {
         repeated.map_or(Ok(()), |index| Rule::Unique(index).broken())
     }
 
+    /// Checks `propertyNames`, `properties`, `patternProperties` and `additionalProperties`.
     fn object(
         &mut self,
         part: Subschema<'a>,

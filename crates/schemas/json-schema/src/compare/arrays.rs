@@ -22,6 +22,8 @@ fn matches_wanted(part: Subschema<'_>) -> (f64, f64) {
 }
 
 impl<'a> Comparer<'a> {
+    /// Proves that the reader accepts the items and the length of the case's arrays, and that its
+    /// `uniqueItems` and `contains` hold.
     pub(super) fn array(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let tuples = case.parts.iter().chain([&reader]).map(|part| part.edges(Keyword::Prefix).len());
         // The first item after the longest tuple represents all later items.
@@ -50,6 +52,7 @@ impl<'a> Comparer<'a> {
         self.contains(reader, case)
     }
 
+    /// Proves the reader's `contains`, with its minimum and maximum, from the writer's `contains` and length.
     fn contains(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let Some(wanted) = reader.child(Keyword::Contains) else { return Ok(()) };
         let (least, most) = matches_wanted(reader);

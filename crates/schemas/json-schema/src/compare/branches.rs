@@ -39,6 +39,7 @@ impl<'a> Comparer<'a> {
         )
     }
 
+    /// True if the writer has the same keyword with identical branches in the same order.
     fn has_same_branches(
         &mut self,
         branches: &[Subschema<'a>],
@@ -91,6 +92,7 @@ impl<'a> Comparer<'a> {
         Ok(nearest)
     }
 
+    /// Proves that no value of the case matches the reader's `not`.
     pub(super) fn negation(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let Some(refused) = reader.child(Keyword::Not) else { return Ok(()) };
         for written in case.children(Keyword::Not) {
@@ -106,6 +108,8 @@ impl<'a> Comparer<'a> {
         self.problem("\"not\" in the reader's schema refuses data that the writer's schema allows")
     }
 
+    /// Proves the reader's `then` and `else`: each must either never apply to the case, or accept all values
+    /// to which it applies. If the writer has the same `if`, its `then` and `else` narrow those values.
     pub(super) fn condition(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let Some(test) = reader.child(Keyword::If) else { return Ok(()) };
         let mut if_true = vec![test];
@@ -159,6 +163,7 @@ impl<'a> Comparer<'a> {
         })
     }
 
+    /// True if the reader's keywords without subschemas, such as `type` and `enum`, rule out the whole case.
     fn excludes_by_rules(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome<bool> {
         if let Some(constant) = &case.value {
             return self.any_refuses(&[reader], constant);

@@ -53,7 +53,7 @@ impl<'a> Case<'a> {
         }
     }
 
-    /// Returns the children with this role of all the case's subschemas.
+    /// Returns the children under this keyword of all the case's subschemas.
     pub(super) fn children(&self, role: Keyword) -> Vec<Subschema<'a>> {
         self.parts.iter().filter_map(|part| part.child(role)).collect()
     }
@@ -149,8 +149,8 @@ impl<'a> Comparer<'a> {
         Ok(Vec::new())
     }
 
-    /// Returns `start` and all in-place subschemas that are reachable from it through roles that `follows`
-    /// accepts, without duplicates.
+    /// Returns `start` and all in-place subschemas (those that apply to the same value) that are reachable
+    /// from it through keywords that `follows` accepts, without duplicates.
     pub(super) fn closure(
         &mut self,
         start: &[Subschema<'a>],

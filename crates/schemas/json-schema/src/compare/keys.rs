@@ -19,7 +19,7 @@ pub(super) enum Key<'a> {
 /// A subschema that applies to a key, and the keyword that it comes from.
 pub(super) struct KeySubschema<'a> {
     pub(super) role: Keyword,
-    /// The property or the pattern, for the roles that have one.
+    /// The property or the pattern, for the keywords that have one.
     pub(super) name: &'a str,
     pub(super) part: Subschema<'a>,
     /// False if the subschema may apply to only some of the values.
@@ -72,7 +72,7 @@ impl<'a> Comparer<'a> {
         Ok(found)
     }
 
-    /// Returns whether the key is evaluated by `owner` or by a subschema reachable through roles that
+    /// Returns whether the key is evaluated by `owner` or by a subschema reachable through keywords that
     /// `follows` accepts, or `None` if that is uncertain.
     fn evaluates(
         &mut self,

@@ -13,6 +13,7 @@ use crate::{
 };
 
 impl<'a> Comparer<'a> {
+    /// Proves that the reader accepts the objects of a case: their properties, size, names and dependencies.
     pub(super) fn object(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         self.required(reader, case)?;
         let mut possible = Vec::new();
@@ -30,6 +31,7 @@ impl<'a> Comparer<'a> {
         self.dependencies(reader, case)
     }
 
+    /// Reports the properties that only the reader requires. One with a default is just a warning.
     fn required(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         self.take(reader.weight * (1 + case.parts.len()))?;
         for name in reader.rules.required.iter().filter(|name| !case.requires(name)) {
@@ -107,6 +109,7 @@ impl<'a> Comparer<'a> {
         Ok(())
     }
 
+    /// Proves that the reader's `propertyNames` accepts every name that the case's objects can have.
     fn names(&mut self, reader: Subschema<'a>, case: &Case<'a>, possible: &[Key<'a>]) -> Outcome {
         let Some(wanted) = reader.child(Keyword::Names) else { return Ok(()) };
         let written = case.children(Keyword::Names);
@@ -123,6 +126,8 @@ impl<'a> Comparer<'a> {
         self.problem("the writer's schema allows names that \"propertyNames\" in the reader's schema refuses")
     }
 
+    /// Proves the reader's `dependentRequired` and `dependentSchemas` for each property that the case can
+    /// have.
     fn dependencies(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         const ROLES: [Keyword; 2] = [Keyword::DependentRequired, Keyword::Dependent];
         for edge in ROLES.into_iter().flat_map(|role| reader.node().edges(role)) {

@@ -47,6 +47,7 @@ impl Case<'_> {
 }
 
 impl<'a> Comparer<'a> {
+    /// Proves the reader's `enum` and `const`, and its keywords for numbers and strings.
     pub(super) fn rules(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let text = case.value.as_ref().map(|constant| &constant.text);
         self.take(reader.rules.limits.len() + text.map_or(0, String::len) / BYTES_PER_STEP)?;
@@ -105,6 +106,8 @@ impl<'a> Comparer<'a> {
         ))
     }
 
+    /// Proves the reader's `pattern`. This succeeds only if the writer has the same pattern, or if the case
+    /// is a single string that matches it.
     fn pattern(&mut self, reader: Subschema<'a>, case: &Case<'a>) -> Outcome {
         let Some(pattern) = &reader.rules.pattern else { return Ok(()) };
         self.take(case.parts.len() * pattern.len() / BYTES_PER_STEP)?;
@@ -122,7 +125,8 @@ impl<'a> Comparer<'a> {
         ))
     }
 
-    /// Matches a pattern of `owner`. Returns `None` if the pattern is unchecked.
+    /// Matches a pattern of `owner`. Returns `None` if the pattern is unchecked, because the regex engine
+    /// does not support it or it exceeds a limit.
     pub(super) fn matches(
         &mut self,
         owner: Subschema<'a>,

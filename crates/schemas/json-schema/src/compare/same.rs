@@ -43,6 +43,8 @@ impl<'a> Comparer<'a> {
                 different.push(pair);
             }
         }
+        // Each pair was provisionally cached as identical, so that recursive schemas terminate. Now propagate
+        // each difference to the pairs that contain it.
         while let Some(pair) = different.pop() {
             self.sameness.insert(pair, false);
             different.extend(parents.remove(&pair).unwrap_or_default());
@@ -50,6 +52,7 @@ impl<'a> Comparer<'a> {
         Ok(self.sameness.get(&[a.identity(), b.identity()]) == Some(&true))
     }
 
+    /// True if two nodes have the same rules and edge labels, without following the edges.
     fn looks_alike(&mut self, a: &Node, b: &Node) -> Outcome<bool> {
         if a.weight != b.weight || a.edges.len() != b.edges.len() {
             return Ok(false);

@@ -17,8 +17,8 @@ use tokio::sync::Notify;
 
 use super::Validator;
 
-/// After a batch has waited for the copy, a topic in `count` mode trusts the copy for this many milliseconds
-/// instead of waiting again.
+/// After a batch has waited for the node's copy of `_schemas`, a topic in `count` mode (which accepts invalid
+/// records) trusts the copy for this many milliseconds instead of waiting again.
 const WAIT_PAUSE_MS: i64 = 5000;
 
 /// The checked topics. Each has a replica on this broker, or had one a moment ago.

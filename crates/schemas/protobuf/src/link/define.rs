@@ -118,6 +118,8 @@ impl<'a> Definer<'a> {
         Ok(())
     }
 
+    /// Resolves and validates the fields of a declared message. All of the file's type names must be declared
+    /// first.
     fn define(&mut self, index: usize, message: &Message) -> Result<(), Invalid> {
         let scope = &self.types.messages[index].name;
         let fields = message.fields.iter().chain(&message.extensions).map(|field| &field.name);
@@ -143,6 +145,8 @@ impl<'a> Definer<'a> {
         Ok(())
     }
 
+    /// Resolves and validates one field. `oneofs` is the number of oneofs in its message, or 0 for an
+    /// extension.
     fn field(&self, scope: &str, field: &Field, oneofs: usize) -> Result<FieldType, Invalid> {
         let name = || join(scope, &field.name);
         self.names.charge_steps(1 + scope.len() / 16)?;

@@ -17,12 +17,14 @@ use crate::{
 };
 
 impl Options<'_> {
+    /// Returns the names and values of the interpreted (binary) options in `bytes`.
     pub(super) fn decode(&self, bytes: &[u8]) -> Result<Vec<OptionEntry>, Invalid> {
         let entries = self.entries(self.linker.options_type(self.kind), bytes, MAX_LEVELS)?;
         let setting = |(key, value): (String, Value)| {
             let Some(name) = key.strip_prefix('[').and_then(|key| key.strip_suffix(']')) else {
                 return OptionEntry { path: vec![key], value };
             };
+            // If the name would resolve to another extension in this scope, it needs a leading dot.
             let is_hidden =
                 self.linker.names.extension(self.scope, name).is_some_and(|found| found.0 != name);
             OptionEntry { path: vec![format!("({}{name})", if is_hidden { "." } else { "" })], value }

@@ -12,6 +12,8 @@ use crate::{
 };
 
 impl Options<'_> {
+    /// Returns the bytes of one option. For a name such as `(a).b`, the value is wrapped in each enclosing
+    /// message.
     pub(super) fn encode(&self, setting: &OptionEntry) -> Option<Vec<u8>> {
         let mut fields = Vec::new();
         let mut message = Some(self.linker.options_type(self.kind));
@@ -56,6 +58,7 @@ impl Options<'_> {
         }
     }
 
+    /// Appends a value in the wire format of its field.
     fn put(&self, out: &mut Vec<u8>, field: &FieldType, value: &Value) -> Option<()> {
         let mut inner = Vec::new();
         let raw = match (field.kind, value) {

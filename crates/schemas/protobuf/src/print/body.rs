@@ -58,6 +58,7 @@ impl Printer<'_> {
         }
         self.open(head)?;
         self.option_lines(outer, "MessageOptions", &message.options)?;
+        // The argument 1, here and to `span` below, says that the ends of a message's ranges are exclusive.
         self.reserved(&message.reserved_ranges, 1, MAX_NUMBER, &message.reserved_names)?;
         for range in self.ordered(&message.extension_ranges, |range| (range.start.into(), "")) {
             let options = list(Vec::new(), &self.settings(outer, "ExtensionRangeOptions", &range.options)?);
@@ -74,6 +75,7 @@ impl Printer<'_> {
         self.close()
     }
 
+    /// Prints the fields, extensions, messages and enums of a file or a message.
     pub(super) fn body(&mut self, body: &Body<'_>) -> Result<(), Invalid> {
         let mut unclaimed = body.messages.iter().map(|message| (message.name.as_str(), message)).collect();
         let fields = self.members(body.scope, body.fields, &mut unclaimed)?;

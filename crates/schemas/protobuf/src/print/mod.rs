@@ -32,6 +32,7 @@ pub(crate) fn text(linker: &Linker<'_>, file: &File, form: Form) -> Result<Strin
         wants_gap: false,
     };
     printer.file(file)?;
+    // Charges nothing, but fails if the step budget ran out in a lookup that does not report that.
     linker.names.charge_steps(0)?;
     Ok(printer.out)
 }
@@ -135,6 +136,7 @@ impl Printer<'_> {
         self.close()
     }
 
+    /// Returns a type's name as it was written, or fully qualified for the normalized form.
     fn type_name(&self, kind: Kind, written: &str) -> String {
         match kind {
             Kind::Scalar(_) => self.linker.types.name(kind),

@@ -145,7 +145,8 @@ impl Authorizer {
     /// True if a principal may perform the operation on at least one resource of this type, whether or not
     /// that resource exists.
     ///
-    /// Instead of scanning all ACLs, this starts from the ALLOW ACLs of the principal.
+    /// Instead of scanning all ACLs, this starts from the ALLOW ACLs of the principal, and looks for one
+    /// whose pattern is not entirely covered by a DENY ACL.
     pub fn allows_any(
         &self,
         principal: &Principal,

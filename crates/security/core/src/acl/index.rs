@@ -86,6 +86,8 @@ impl Prefixes {
     fn of(&self, name: &str) -> impl Iterator<Item = &PatternAcls> {
         let all = &self.patterns;
         let start = start_of(name);
+        // Find the greatest pattern at or before the name. Strings are compared only among the patterns whose
+        // first eight bytes equal the name's.
         let smaller = self.starts.partition_point(|other| *other < start);
         let same = match self.starts.get(smaller) {
             Some(other) if *other == start => self.starts[smaller..].partition_point(|other| *other == start),

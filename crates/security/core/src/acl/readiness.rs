@@ -12,7 +12,7 @@ const CONTROLLER_REGISTRATION: i16 = 15;
 /// Tracks whether a node has loaded all ACLs since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AclReadiness {
-    /// `None` before the first image.
+    /// True once the node's images contain all ACLs. `None` before the first image.
     knows_acls: Option<bool>,
 }
 
@@ -25,6 +25,7 @@ impl AclReadiness {
         // Old metadata versions have no controller registration to wait for, so their first record has to
         // suffice.
         let is_old = (1..CONTROLLER_REGISTRATION).contains(&level);
+        // If the very first image already has a metadata version, the node has restarted with its own log.
         self.knows_acls = Some(self.knows_acls.unwrap_or(level > 0) || is_old || is_registered);
     }
 

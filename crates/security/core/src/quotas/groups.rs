@@ -76,6 +76,8 @@ impl<T: LastUsed> QuotaGroupMap<T> {
         self.keep(|state| now.since(state.last_used()) < EXPIRY_MS)
     }
 
+    /// Prepares an insertion: deletes idle groups if a scan is due or the map is full, and evicts the least
+    /// recently used half if it is still full. Returns true if any group was deleted.
     fn make_room(&mut self, now: Millis) -> bool {
         let is_full = |groups: &Self| groups.held.len() >= MAX_GROUPS || groups.name_bytes >= MAX_NAME_BYTES;
         if !is_full(self) && now.since(self.searched) < SEARCH_MS {

@@ -71,6 +71,8 @@ impl Limits {
                 let part = record.entity.iter().find(|part| part.entity_type.as_str() == kind);
                 part.map(|part| part.entity_name.as_deref())
             };
+            // `None` means that the entity lacks this component, and `Some(None)` stands for the default
+            // name.
             let user = part("user");
             let client_id = part("client-id");
             let of_user = match user {
@@ -115,6 +117,7 @@ impl Limits {
         }
     }
 
+    /// Returns whether the client's quota group is restricted by user, and whether by client id.
     fn scope(&self, user: &str, client_id: &str) -> (bool, bool) {
         match self.levels {
             Levels { pairs: false, users: false, .. } => return (false, true),

@@ -209,6 +209,7 @@ impl Authentication {
         }
     }
 
+    /// Starts the authenticated session. Fails if a re-authentication would change the principal.
     fn succeed(
         &mut self,
         mechanism: SaslMechanism,

@@ -102,6 +102,8 @@ impl Client {
         }
     }
 
+    /// Responds to the server's first SCRAM message with the proof of the password, and stores the signature
+    /// that the server must return. `bare` is the client's first message without its GS2 header.
     fn prove(
         &mut self,
         hash: Hash,

@@ -77,6 +77,8 @@ impl Server {
         step.map_err(Refusal::LogOnly)
     }
 
+    /// Passes a client token to the Kerberos library. If that establishes the context without a response for
+    /// the client, the security layer is offered at once.
     fn negotiate(&mut self, mut context: Box<dyn SecurityContext>, token: &[u8]) -> Result<Step, String> {
         let answer = context.step(token)?;
         *self = match (context.is_established(), answer.is_empty()) {

@@ -82,6 +82,8 @@ pub(super) fn check(
     Ok(Identity { expires: Some(expires), ..Identity::user(user) })
 }
 
+/// Verifies the signature over `signed`, the encoded header and claims. `keys` is `None` if the identity
+/// provider's keys have not been loaded.
 fn check_signature(
     header: &Map<String, Value>,
     signed: &str,
@@ -188,6 +190,7 @@ pub fn unsigned_token(claims: &BTreeMap<String, Claim>, wall: Millis, seconds: i
 
 /// Returns the expiration time that a token claims, without verifying the token. `None` if it is malformed.
 pub fn expiry(token: &str) -> Option<Millis> {
+    // Parse it like an unsigned token, which tolerates duplicate names.
     let claims = object(token.split('.').nth(1)?, false).ok()?;
     claims.get("exp")?.as_f64().map(|seconds| Millis((seconds * 1000.0) as i64))
 }

@@ -23,6 +23,7 @@ pub(super) fn chains(archive: &Pkcs12Archive) -> Vec<(&[u8], Vec<CertificateDer<
     keys.into_iter().map(|(key, own)| (key.key.as_der(), own.map(chain).unwrap_or_default())).collect()
 }
 
+/// Follows the issuers from the key's own certificate, until one is self-issued or its issuer is missing.
 fn chain_of<'a>(own: &'a Certificate, archive: &'a Pkcs12Archive) -> Vec<&'a Certificate> {
     let mut chain = vec![own];
     let mut last = own;

@@ -46,6 +46,7 @@ impl JavaStore {
             let kind = number(from)?;
             let _alias = text(from)?;
             let _created = take(from, 8)?;
+            // 1 is a private key, 2 a trusted certificate, and 3 a secret key.
             match kind {
                 1 => {
                     let encrypted = data(from)?.to_vec();
@@ -74,6 +75,8 @@ impl KeyEntry {
         let mut protected = element(&mut sequence, 0x04)?;
         let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
         let hash = |more: &[u8]| Sha1::new().chain_update(&password).chain_update(more).finalize();
+        // The octet string holds a salt, the key XORed with a chain of hashes that starts from the salt, and
+        // a hash of the plain key, which shows whether the password is right.
         let salt = take(&mut protected, HASH)?;
         let length = protected.len().checked_sub(HASH)?;
         let encrypted = take(&mut protected, length)?;

@@ -52,6 +52,8 @@ impl<'a> AdaptedCertificate<'a> {
         Self::new(original, false)
     }
 
+    /// Patches a copy in place. The parsers return slices of `original`, so the address of a slice gives the
+    /// position of the byte to change.
     fn new(original: &'a [u8], is_own: bool) -> Self {
         let position = |part: &[u8]| part.as_ptr().addr() - original.as_ptr().addr();
         let signed = signed_part(original).unwrap_or(&original[..0]);

@@ -71,6 +71,7 @@ impl Name {
                 .filter_map(|one| self.is_within(&one.base, if_unclear))
                 .collect()
         };
+        // A URI without a plain host name counts as not permitted and as excluded.
         let permitted = results(constraints.permitted_subtrees.as_deref(), false);
         let excluded = results(constraints.excluded_subtrees.as_deref(), true);
         if (permitted.is_empty() || permitted.contains(&true)) && !excluded.contains(&true) {
@@ -86,7 +87,8 @@ impl Name {
         Err(refusal(&format!("a name constraint of an issuer forbids {kind}. Use another name or issuer")))
     }
 
-    /// True if this name is in the subtree of `base`. `None` if they are of different kinds.
+    /// True if this name is in the subtree of `base`. `None` if they are of different kinds. `if_unclear` is
+    /// the result for a URI without a plain host name.
     fn is_within(&self, base: &GeneralName, if_unclear: bool) -> Option<bool> {
         Some(match (self, base) {
             (Self::Host(host), GeneralName::DnsName(base)) => {

@@ -31,6 +31,7 @@ pub(super) fn take(
              brokers, and add --kafka-is-stopped. To try a restore beside them, add --test"
         ));
     }
+    // Read the heartbeats once more, because the old owner may have come back while the plan was read.
     runtime.block_on(takeover.refuse_live_owner(bucket, Duration::ZERO))?;
     let identity = ClusterIdentity { cluster_id: plan.cluster_id().to_owned(), incarnation };
     runtime.block_on(takeover.fence(bucket, identity, takeover.claims().source(args.from)))?;

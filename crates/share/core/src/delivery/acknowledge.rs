@@ -58,6 +58,7 @@ impl Acknowledgement {
         batches: impl IntoIterator<Item = WireBatch<'a>>,
         may_renew: bool,
     ) -> Result<Vec<Self>, ErrorCode> {
+        // Indexed by the type's id in the protocol. `Renew` is last, so that it can be sliced off.
         const OUTCOMES: [AcknowledgeType; 5] = [
             AcknowledgeType::Gap,
             AcknowledgeType::Accept,
@@ -134,6 +135,8 @@ impl SharePartition {
         Ok(is_changed)
     }
 
+    /// Checks that `member` holds all acknowledged records from the start offset on, and that the group
+    /// allows a renewal if this is one.
     fn check(&self, member: &str, acknowledgement: &Acknowledgement) -> Result<(), ApiError> {
         let refuse = |text| Err(ApiError::new(ErrorCode::INVALID_RECORD_STATE, text));
         let Acknowledgement { offsets, outcome } = acknowledgement;

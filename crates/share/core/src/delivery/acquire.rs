@@ -3,7 +3,11 @@
 //! The driver gets an offset from [`SharePartition::next_batch_request`], reads the batch at that offset from
 //! the log, and passes it to [`SharePartition::offer`]. This way it only reads batches that have deliverable
 //! records, and a record is never acquired unless its batch has been read (KAFKA-19808). Other calls may come
-//! between the two, because the driver reads the log without holding the lock.
+//! between the two, because the driver reads the log without holding the share partition's mutex.
+//!
+//! A *poison record* makes its consumer fail, which also uses up a delivery attempt of every record that was
+//! fetched with it. Fetches are therefore *narrowed* to fewer records as the delivery count approaches the
+//! limit, and a narrowed last attempt contains a single record.
 
 use std::{ops::Range, sync::Arc};
 
@@ -100,6 +104,8 @@ impl Acquisition {
         self.acquired
     }
 
+    /// Adds acquired records, and merges them into the last range if they continue it with the same delivery
+    /// count.
     fn add(&mut self, offsets: Range<Offset>, delivery_count: i16) {
         debug_assert!(
             self.acquired.last().is_none_or(|last| last.offsets.end <= offsets.start),
@@ -164,6 +170,7 @@ impl SharePartition {
     /// Returns the offset at which a new fetch would begin. `None` if the group must finish records first.
     #[must_use]
     pub fn next_offset(&self) -> Option<Offset> {
+        // A new fetch has examined no offsets yet, and its response has no other records.
         self.next_from(0, false)
     }
 
@@ -230,6 +237,9 @@ impl SharePartition {
         is_needed
     }
 
+    /// Returns the next offset from `cursor` on that a fetch should read: the first deliverable record, or
+    /// else the first open record whose key is still unknown, or else the end of the in-flight window if the
+    /// window may grow.
     fn next_from(&self, cursor: Offset, follows_records: bool) -> Option<Offset> {
         if self.stored_start == UNKNOWN_START {
             return None;
@@ -263,6 +273,7 @@ impl SharePartition {
         (limit - limit / 2).max(if narrows_second { 1 } else { 2 })
     }
 
+    /// True if the next delivery is a narrowed last attempt, which must be the only record in its response.
     fn must_be_alone(&self, offset: Offset, count: i16) -> bool {
         count >= self.threshold(offset).max(self.settings.delivery_limit - 1)
     }
@@ -328,6 +339,7 @@ impl SharePartition {
             self.suspected = self.records.at(offset).map_or(0..0, |(offsets, _)| offsets.clone());
         }
         let neighbours = length(&self.suspected).max(batch_length);
+        // Halve the number of records with each delivery from the threshold on.
         let most = if is_last { 1 } else { (neighbours >> (count - threshold + 1).min(62)).max(1) };
         fetch.suspect_delivery_count = suspects;
         fetch.remaining = fetch.remaining.min(most);

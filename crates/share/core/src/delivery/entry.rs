@@ -63,7 +63,7 @@ impl Entry {
         }
     }
 
-    /// Returns the entry with a new state that is not persisted.
+    /// Returns the entry with a new state that does not need to be persisted, such as a renewed lock.
     pub(super) fn with(&self, state: State) -> Self {
         Self {
             state,

@@ -1,5 +1,5 @@
-//! Tracks the keys of open records for groups with per-key ordering, where only the first open record of each
-//! key may be delivered.
+//! Tracks the keys of open (not yet durably finished) records for groups with per-key ordering, where only
+//! the first open record of each key may be delivered.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},

@@ -59,6 +59,8 @@ impl SharePartition {
         self.take_back(ctx.now, (ctx.rng)(), |lock| *lock.member == *member) > 0
     }
 
+    /// Treats the deliveries whose locks match `is_over` as failed, without an acknowledgement. Returns the
+    /// number of records.
     fn take_back(&mut self, now: Millis, random: u64, is_over: impl Fn(&Lock) -> bool) -> i64 {
         let settings = self.settings.clone();
         let unanswered = self.records.active().filter(|(_, entry)| entry.lock().is_some_and(&is_over));
@@ -103,6 +105,7 @@ pub(super) fn retry(entry: &Entry, settings: &DeliverySettings, now: Millis, ran
         ReleaseDelay::Exponential { first_ms, max_ms } => {
             let backoff = ottla_types::Backoff::from_millis(first_ms.into(), max_ms.into());
             let retries = u32::try_from(entry.delivery_count - 1).unwrap_or(0);
+            // Up to 20% of jitter.
             backoff.jittered_ms(retries, 20, random).min(max_ms.into())
         }
     };

@@ -159,6 +159,8 @@ impl Records {
         self.replace(offsets, 0..0, change)
     }
 
+    /// Applies `change` to the given offset range of each map, moves entries that become active or inactive
+    /// to the other map, and keeps `counts`, `waits` and `unstored` up to date.
     fn replace(
         &mut self,
         active: Range<Offset>,

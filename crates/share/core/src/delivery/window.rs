@@ -4,6 +4,10 @@
 //! which can hold only a bounded number of state batches. It needs one batch for each range of finished
 //! records, and at most one for each open record that has been delivered. Only a first delivery can increase
 //! that sum, so checking it there guarantees that the state can always be persisted.
+//!
+//! To *open* a log batch is to add its records to the in-flight window. An open record is *active* unless it
+//! waits for a retry backoff or for an earlier record of its key. A *key run* is a range of consecutive
+//! records with the same key, which per-key ordering tracks as one entry.
 
 use ottla_share_state::state::MAX_BATCHES;
 use ottla_types::Offset;
@@ -144,6 +148,8 @@ impl SharePartition {
         deliveries > 0 && self.settings.lets_records_wait() && self.records.held() >= self.settings.max_locks
     }
 
+    /// Returns the number of further records that may be opened, which can be negative, and the limit that
+    /// determines this number.
     fn tightest_limit(&self) -> (i64, WindowLimit) {
         let numbers = self.stats();
         let max_locks = self.settings.max_locks.min(MAX_ACTIVE_RECORDS);

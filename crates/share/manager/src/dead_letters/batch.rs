@@ -106,6 +106,8 @@ impl<'a> LetterBatchBuilder<'a> {
         }
     }
 
+    /// Adds the dead letters up to the end of `batch`. Transaction markers get none, and offsets whose
+    /// records are missing get one without content.
     fn add_records(&mut self, batch: &Batch) -> Result<(), BatchError> {
         let end = batch.header.next_offset();
         self.add_missing(batch.header.base_offset);

@@ -1,4 +1,4 @@
-//! An LRU cache of unpacked batches, shared by all groups.
+//! An LRU cache of [`UnpackedBatch`]es, shared by all groups.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -19,7 +19,7 @@ use crate::Deliveries;
 const SHARE: &str = "share";
 /// Maximum number of groups in one request.
 const GROUPS: usize = 32;
-/// Timeout for this broker's own coordinators, after which the round counts as incomplete.
+/// Timeout for this broker's own coordinators, after which the list counts as incomplete.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct GroupFinder<'a> {
@@ -29,6 +29,7 @@ pub(super) struct GroupFinder<'a> {
 
 impl<'a> GroupFinder<'a> {
     pub(super) fn new(deliveries: &'a Deliveries) -> Self {
+        // With 0, the connections keep no response buffers between requests.
         Self { deliveries, connections: Connections::new(deliveries.parts.peers.clone(), 0) }
     }
 
@@ -55,6 +56,8 @@ impl<'a> GroupFinder<'a> {
         (keys, answer == Some(true))
     }
 
+    /// Queries this broker's own coordinators. Returns whether the list is complete, or `None` if a query
+    /// failed.
     async fn ask_here(&self, keys: &mut Vec<ShareKey>) -> Option<bool> {
         let groups = &self.deliveries.parts.groups;
         let listing = groups.list(ListGroups::new(iter::empty(), iter::once(SHARE))).await;
@@ -70,6 +73,8 @@ impl<'a> GroupFinder<'a> {
         Some(listing.error.is_ok())
     }
 
+    /// Like [`ask_here`](Self::ask_here), but for another broker, using ListGroups and
+    /// DescribeShareGroupOffsets.
     async fn ask_peer(&self, broker: NodeId, keys: &mut Vec<ShareKey>) -> Option<bool> {
         let replicas = &self.deliveries.parts.replicas;
         let peer =
@@ -96,6 +101,7 @@ impl<'a> GroupFinder<'a> {
         Some(is_complete)
     }
 
+    /// Returns the share partition's key if this broker leads the partition.
     fn led(&self, group: &Arc<str>, topic: TopicId, partition: i32) -> Option<ShareKey> {
         let partition = TopicPartitionId { topic, partition };
         self.deliveries.leader(partition).is_ok().then(|| ShareKey { group: group.clone(), partition })

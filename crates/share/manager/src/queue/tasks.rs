@@ -1,5 +1,6 @@
-//! The background tasks of a queue, which write its state and its dead letters, and check for a replaced
-//! state. Each runs only while it has work, and never twice concurrently.
+//! The background tasks of a loaded share partition, which write its state and its dead letters, and check
+//! whether the share coordinator's state was replaced. Each runs only while it has work, and never twice
+//! concurrently.
 
 use std::sync::Arc;
 
@@ -52,7 +53,8 @@ impl Queue {
                 state.core.written(result.is_ok());
             };
             if self.change(end).is_none() {
-                // The queue was closed, and its successor may have read the state before this write.
+                // The share partition was closed, and its successor may have read the state before this
+                // write.
                 return confirm(confirmations, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
             }
             let Err(error) = result else {
@@ -121,6 +123,7 @@ impl Queue {
         let warnings = WarnOnce::default();
         let counts = &self.deliveries.counts;
         while let Some((letters, settings)) = self.change(next).flatten() {
+            // Without a dead-letter topic, the pending records are archived without dead letters.
             let Some(settings) = settings else {
                 let all = DeadLetter { offsets: 0..Offset::MAX, ..letters[0].clone() };
                 self.archive(&[all], Offset::MAX);
@@ -160,7 +163,7 @@ impl Queue {
         self.change(archive).unwrap_or(0)
     }
 
-    /// Closes the queue if the stored state was replaced or deleted.
+    /// Closes the share partition if the stored state was replaced or deleted.
     async fn compare_state(self: Arc<Self>, before: ConfirmedState) {
         let answer = self.deliveries.parts.state_store.summary(&self.key).await.map_err(|error| error.code);
         if self.change(|state| state.core.is_replaced(before, answer)) == Some(true) {

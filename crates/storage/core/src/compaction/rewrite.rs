@@ -173,8 +173,8 @@ impl Cleaning {
                 room = room && keys.iter().flatten().all(|(key, offset)| map.put(*key, *offset));
                 0
             });
-            // If the batch has a record beyond the limit, `clean` keeps the whole batch, so the map needs no
-            // entries for it.
+            // The closure returns 0 (keep no records), because this pass only reads keys. If the batch has a
+            // record beyond the limit, `clean` keeps the whole batch, so the map needs no entries for it.
             self.params.readable(indexed)?;
         }
         if room {
@@ -249,6 +249,8 @@ impl Cleaning {
         let may_remove = !self.keeps_deletions;
         let epoch = header.partition_leader_epoch;
         let keeps_header = self.epoch.replace(epoch) != Some(epoch) && self.keeps_deletions;
+        // The delete horizon is the time from which a batch's tombstones or marker may be removed. An earlier
+        // cleaning has written it into the header (KIP-534).
         let past_horizon = may_remove && header.delete_horizon().is_some_and(|horizon| horizon <= now);
         let obsolete_marker =
             may_remove && header.is_control() && self.is_obsolete_marker(header, payload)?;
@@ -329,6 +331,7 @@ impl Cleaning {
         let note = |record: &RecordView<'_>| {
             first_key = first_key.or(record.key.and_then(|key| key.first_chunk::<4>().copied()));
         };
+        // Only the first key is needed, so the bit mask keeps all records.
         self.filter.choose(header, payload, self.params.read_limit(), note, |_| u64::MAX)?;
         let Some(marker) = first_key.and_then(|key| TransactionOutcome::from_key(&key)) else {
             return Ok(false);

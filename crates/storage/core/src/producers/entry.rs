@@ -152,6 +152,7 @@ impl ProducerState {
         Ok(())
     }
 
+    /// Checks that a batch continues the producer's sequence, or begins a new epoch with sequence 0.
     pub(super) fn check_sequence(&self, batch: &BatchInfo) -> Result<(), ProducerRefusal> {
         if self.epoch == NO_PRODUCER_EPOCH {
             return Ok(());
@@ -229,6 +230,7 @@ impl ProducerState {
         self.coordinator_epoch >= 0 || self.transaction_start.is_some()
     }
 
+    /// Applies a marker. Returns the first offset of the transaction that it ends, if one was open.
     pub(super) fn end_transaction(
         &mut self,
         epoch: ProducerEpoch,

@@ -134,6 +134,7 @@ impl ProducerMap {
 
     /// Adds or replaces a producer. Returns true if it is new.
     pub(super) fn insert(&mut self, id: ProducerId, state: &ProducerState) -> bool {
+        // An id below all others belongs to the first block, so lower that block's key.
         if let Some(first) = self.blocks.first_entry().filter(|first| *first.key() > id) {
             let block = first.remove();
             self.blocks.insert(id, block);

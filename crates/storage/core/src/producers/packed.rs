@@ -43,6 +43,7 @@ impl Packed {
     pub(super) fn new(base: DeltaBase, id: ProducerId, state: &ProducerState) -> Self {
         let mut out = Self { bytes: [0; MAX_ENTRY], len: 0 };
         out.put(id, base.id);
+        // Reserve two bytes for the length and the flags, which are filled in at the end.
         let head = out.len;
         out.len += 2;
         let mut flags = state.batches().len() as u8;
@@ -74,6 +75,7 @@ impl Packed {
         &self.bytes[..self.len]
     }
 
+    /// Appends the difference between `number` and `similar` as a zigzag varint.
     fn put(&mut self, number: i64, similar: i64) {
         let difference = number.wrapping_sub(similar);
         let mut rest = ((difference << 1) ^ (difference >> 63)) as u64;
@@ -92,6 +94,7 @@ fn before_first(base: DeltaBase, last_append: Millis) -> SentBatch {
     SentBatch { last_offset: base.offset, timestamp: last_append, ..SentBatch::default() }
 }
 
+/// Consumes a number that [`Packed::put`] wrote with the same reference value.
 fn take(from: &mut &[u8], similar: i64) -> Option<i64> {
     let mut zigzag = 0_u64;
     let mut shift = 0;

@@ -16,6 +16,7 @@ use super::{
 };
 
 const VERSION: u8 = 2;
+// Sizes in bytes of one item of each list. For a packed producer, this is the minimum.
 const PACKED_MIN: usize = 4;
 const UNUSED: usize = 16;
 const UNREPLICATED: usize = 16;
@@ -48,6 +49,7 @@ impl ProducerTable {
             out.put_slice(Packed::new(base, id, &producer).as_slice());
             base = DeltaBase::of(id, &producer);
         }
+        // The list of unused entries is always empty.
         put_count(&mut out, 0);
         put_count(&mut out, self.transactions.unreplicated.len());
         for (first, last) in &self.transactions.unreplicated {

@@ -71,6 +71,8 @@ impl Transactions {
         self.open.insert(first_offset, producer);
     }
 
+    /// Ends a transaction whose marker is at `last_offset`, and returns its offsets, even if it was
+    /// committed.
     pub(super) fn end(
         &mut self,
         producer_id: ProducerId,
@@ -112,6 +114,8 @@ impl Transactions {
         self.unreplicated.retain(|_, last| *last >= log_start);
     }
 
+    /// Returns the aborted transactions with records in `from..upper_bound`. The search ends after the first
+    /// one whose last stable offset reaches `upper_bound`, because no later one can begin below that.
     pub(super) fn aborted(
         &self,
         from: Offset,

@@ -65,7 +65,7 @@ impl LogLoss {
         }
     }
 
-    /// Returns the first offset that a salvage has discarded.
+    /// Returns the first offset that a [salvage](Self::Salvaged) has discarded.
     pub fn gap(self) -> Option<Offset> {
         if let Self::Salvaged { gap, .. } = self { Some(gap) } else { None }
     }

@@ -1,4 +1,5 @@
-//! Synthesizes the transaction markers that may have been lost in a gap that a salvage fills (docs/adr/0081).
+//! Synthesizes the transaction markers that may have been lost in a gap, which is a range of lost offsets
+//! that a salvage fills after an operator has accepted the loss (docs/adr/0081).
 //!
 //! Without its commit or abort marker, a transaction would take on the outcome of the producer's next
 //! transaction. A pass through the log therefore finds the transactions that are open at the start of each
@@ -113,6 +114,8 @@ impl OpenTransaction {
             return (aborted.last_offset < gap_end)
                 .then_some((Some(TransactionOutcome::Abort), MarkerReason::Aborted));
         }
+        // The snapshot covers this batch, and has its transaction as neither aborted nor open, so it was
+        // committed.
         let start = known.producers.get(id).and_then(|producer| producer.transaction_start());
         if self.offset < known.end && start.is_none_or(|start| self.offset < start) {
             return Some((Some(TransactionOutcome::Commit), self.need_for_commit()));
@@ -124,6 +127,7 @@ impl OpenTransaction {
             }
             _ => MarkerReason::Unended,
         };
+        // If the snapshot reaches past the gap, the transaction was still open there and has lost no marker.
         (known.end < gap_end).then_some((None, need))
     }
 
@@ -194,6 +198,7 @@ impl LostMarkers {
         }
     }
 
+    /// Saves the currently open transactions for each further gap that begins at or before `offset`.
     fn reach(&mut self, offset: Offset) {
         while self.gaps.get(self.at_gaps.len()).is_some_and(|gap| gap.start <= offset) {
             self.at_gaps.push(self.open.clone());

@@ -1,4 +1,4 @@
-//! Accounts for the buffers that a tail cache and its readers keep in memory.
+//! Accounts for the buffers that a [tail cache](super::tail) and its readers keep in memory.
 //!
 //! Eviction alone does not bound this memory. A response keeps its batches alive after their eviction, for as
 //! long as its client does not read it, and each batch keeps alive the whole buffer of which it is a slice.

@@ -1,4 +1,4 @@
-//! Sizes the tail cache according to how far its readers lag behind the log end.
+//! Sizes the [tail cache](super::tail) according to how far its readers lag behind the log end.
 //!
 //! Cached batches that no consumer reads waste memory, and also displace recently used buffers from the CPU
 //! caches. The cache therefore grows only when a reader falls further behind. Its size is reviewed
@@ -63,6 +63,8 @@ impl CacheSizer {
         }
     }
 
+    /// Grows the cache for a reader that is `distance` bytes behind, unless even the whole budget could not
+    /// serve that reader.
     fn grow_for(&self, distance: usize) {
         if distance > self.budget {
             return;

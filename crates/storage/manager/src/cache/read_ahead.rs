@@ -2,7 +2,8 @@
 //! response is sent (docs/adr/0050).
 //!
 //! Without this limit, the kernel in a small container would evict such pages before they are sent, and would
-//! have to read them from the disk a second time.
+//! have to read them from the disk a second time. Each such read therefore reserves its bytes with a
+//! [`Lease`].
 
 use std::{
     sync::{

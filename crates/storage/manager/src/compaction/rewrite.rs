@@ -145,8 +145,8 @@ impl SegmentRewrite {
     /// each step.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk or the store fails. If that happens halfway, the log accepts no more
-    /// writes, and a restart recovers it.
+    /// [`StorageError`] if the disk or the index store fails. If that happens halfway, the log accepts no
+    /// more writes, and a restart recovers it.
     pub fn replace(mut self, transfers: &impl IoThrottle) -> Result<bool, StorageError> {
         self.out.finish()?;
         self.keep_modification_time()?;
@@ -176,6 +176,8 @@ impl SegmentRewrite {
         fs::rename(path, &swap).map_err(StorageError::io("rename", path))?;
         let old = self.swap_in(&swap, &dir).inspect_err(|_| reader.state.write().broken = true)?;
         drop(locks);
+        // Reporting 0 bytes lets the throttle pause between the steps. If it returns an error, the remaining
+        // space is freed at once.
         old.iter().try_for_each(|segment| segment.remove(&|| transfers.transferred(0).is_ok()))?;
         Ok(true)
     }
@@ -214,8 +216,8 @@ impl SegmentRewrite {
         // through the old handle. The old files are therefore removed by their `.deleted` names.
         let old = self.old.iter().map(|old| OldSegment::new(reader, &old.handle)).collect();
         sync_names()?;
-        // If this checkpoint cannot be written, startup verifies the new segment until a later checkpoint
-        // covers it.
+        // Sync the checkpoint, without rewriting the log start offset. If it cannot be written, startup
+        // verifies the new segment until a later checkpoint covers it.
         checkpoint::write_one(reader, false, true).or_else(StorageError::unless_temporary)?;
         Ok(old)
     }

@@ -1,5 +1,6 @@
-//! Throttles background I/O (the scrub, compaction and backlog reads) while it delays foreground traffic
-//! (docs/adr/0050).
+//! Throttles background I/O while it delays foreground traffic (docs/adr/0050). Background I/O is compaction,
+//! the scrub (periodic checksum verification), and *backlog reads*, which load older data for lagging
+//! readers.
 //!
 //! Foreground traffic reports how long its appends and syncs take. Background work marks the beginning and
 //! end of each transfer, and is told how long to pause afterwards. The caller does the waiting itself, so

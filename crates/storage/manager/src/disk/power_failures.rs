@@ -83,6 +83,9 @@ impl Disk {
         self.open.push(File::open(again).expect("opens"));
     }
 
+    /// Saves a copy of the directory for each state that a power failure could leave now. Each file whose
+    /// name has changed since the last directory sync may have its old or its new name, and the bits of
+    /// `stored` enumerate these combinations.
     fn cut(&mut self) {
         let now = names_in(&self.path);
         let all: BTreeSet<u64> = self.names.keys().chain(now.keys()).copied().collect();

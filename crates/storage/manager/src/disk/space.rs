@@ -4,7 +4,7 @@ use std::{io, path::Path};
 
 use crate::error::StorageError;
 
-/// Maximum size of the reserve in bytes. The store's write-ahead log has up to 8 MiB.
+/// Maximum size of the reserve in bytes. The index store's write-ahead log has up to 8 MiB.
 const MAX_SIZE: u64 = 16 << 20;
 
 /// On a small volume, the reserve is the volume's size divided by this number.

@@ -1,4 +1,5 @@
-//! Decides the outcome of transactions whose markers may have been among the records that a salvage discards.
+//! Decides the outcome of transactions whose markers may have been among the records that a
+//! [salvage](super::salvage) discards. Each range of discarded offsets is a *gap*.
 //!
 //! Without its commit or abort marker, a transaction would take the outcome of its producer's next marker,
 //! which could commit aborted records. The salvage therefore writes synthetic markers into the gap.
@@ -26,7 +27,7 @@ pub(crate) struct GapBatches {
 
 impl Log {
     /// Reads the log and returns the batches that fill `gaps`. The outcomes of transactions are taken from
-    /// the producer `snapshot` and from the store's aborted transactions before `stored_end`.
+    /// the producer `snapshot` and from the index store's aborted transactions before `stored_end`.
     pub(crate) fn gap_batches(
         &self,
         gaps: &[Range<Offset>],

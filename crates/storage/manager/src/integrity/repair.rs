@@ -1,7 +1,8 @@
 //! Overwrites corrupt batches in place with copies from other replicas.
 //!
 //! Another replica may have different bytes at the same offsets, for example after compaction. A copy is
-//! therefore only written if it matches the digest that the local index has for the block.
+//! therefore only written if it matches the digest that the local index has for the [`Block`], which is the
+//! unit in which a segment is verified.
 
 use std::{
     fs::File,
@@ -50,6 +51,8 @@ impl LogReader {
         })
     }
 
+    /// Repairs one block. A partial repair is written too, provided that the block's batch headers are then
+    /// intact.
     fn repair_block(
         &self,
         view: &SegmentView,
@@ -77,6 +80,7 @@ impl LogReader {
         })
     }
 
+    /// Writes and syncs a block. Does nothing if the log's files have changed since `view` was taken.
     fn overwrite(&self, view: &SegmentView, block: &Block, bytes: &[u8]) -> Result<(), StorageError> {
         // Truncations, retention and compaction take this lock.
         let _files = self.syncing.lock();

@@ -74,6 +74,8 @@ impl Log {
         result
     }
 
+    /// Asks for consent, records the loss, writes a segment of placeholder batches for each range of missing
+    /// offsets, and then finishes loading the log. The producer state is rebuilt from the changed log.
     fn fill_gaps(
         mut self,
         mut found: ExaminedLog,
@@ -172,6 +174,7 @@ impl Log {
         epochs::assign(&mut state.epochs, epoch, from);
         state.epochs_changed = true;
         drop(state);
+        // Sync the checkpoint, without rewriting the log start offset.
         Ok(checkpoint::write_one(&self.reader, false, true)?)
     }
 

@@ -1,4 +1,4 @@
-//! Verifies the checksums of segments as they are on the disk.
+//! The scrub, which verifies the checksums of segments as they are on the disk.
 //!
 //! An intact copy in the page cache would hide corruption on the disk, so the scrub reads with `O_DIRECT`. It
 //! works in small steps, and its position is stored so that a pass continues after a restart.
@@ -113,7 +113,7 @@ impl LogDir {
     /// Returns the stored progress of the scrub. `None` before its first pass.
     ///
     /// # Errors
-    /// [`StorageError`] if the store fails.
+    /// [`StorageError`] if the index store fails.
     pub fn scrub_position(&self) -> Result<Option<ScrubPosition>, StorageError> {
         let value = self.shared.store.get(Family::Index, names::SCRUB_KEY)?.unwrap_or_default();
         let mut reader = Reader(&value);
@@ -126,7 +126,7 @@ impl LogDir {
     /// Stores the progress of the scrub, so that it continues after a restart.
     ///
     /// # Errors
-    /// [`StorageError`] if the store fails.
+    /// [`StorageError`] if the index store fails.
     pub fn set_scrub_position(&self, position: &ScrubPosition) -> Result<(), StorageError> {
         let (name, offset) =
             position.next.as_ref().map(|(name, at)| (name.to_string(), *at)).unwrap_or_default();

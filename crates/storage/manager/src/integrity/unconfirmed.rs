@@ -1,4 +1,5 @@
-//! Reads batches that no leader has confirmed, from a closed log or a `-stray` directory (docs/adr/0081).
+//! Reads batches that no leader has confirmed, from a `-stray` directory or from a closed log, whose files
+//! contradict its checkpoint (docs/adr/0081).
 //!
 //! These batches may be the last intact copy for a repair. Serving them is safe because the corrupt replica
 //! verifies them against its own index.

@@ -1,7 +1,7 @@
 //! The index of older aborted transactions, the counterpart of Kafka's `.txnindex` files.
 //!
-//! Each transaction is written to the store once, keyed by the offset of its abort marker, and is deleted
-//! together with the segment that contains the marker.
+//! Each transaction is written to the index store (RocksDB) once, keyed by the offset of its abort marker,
+//! and is deleted together with the segment that contains the marker.
 
 use std::ops::{ControlFlow, Range};
 
@@ -86,6 +86,7 @@ impl LogReader {
         self.shared.store.scan(Family::Index, &from, &to, |key, value| {
             let Some(one) = decode(key, value) else { return ControlFlow::Continue(()) };
             found.extend((one.first_offset < offsets.end).then_some(one));
+            // Transactions that end later have no records below this last stable offset.
             if one.last_stable_offset < offsets.end {
                 ControlFlow::Continue(())
             } else {

@@ -132,6 +132,7 @@ impl Log {
         } else {
             batch.header.max_timestamp.saturating_sub(active.first_timestamp)
         };
+        // The number of entries that Kafka's time index would have, at 12 bytes each.
         let kafka_entries = active.size / u64::from(config.index_interval_bytes.max(1));
         let due = active.size + batch.size_in_bytes() as u64 > u64::from(config.segment_bytes)
             || waited > config.segment_ms.saturating_sub(config.segment_jitter_ms)
@@ -187,7 +188,7 @@ impl Log {
     }
 
     /// Seals the active segment and begins a new one at `base`. The index stays in memory until the next
-    /// checkpoint writes it to the store.
+    /// checkpoint writes it to the index store.
     pub(crate) fn seal_active(&mut self, base: Offset) -> Result<(), StorageError> {
         let now = self.reader.shared.clock.wall().0;
         {
@@ -203,6 +204,8 @@ impl Log {
         Ok(())
     }
 
+    /// Writes batches that all fit into the active segment, and makes them visible to readers. Returns their
+    /// position in the file and their size in bytes.
     fn append_group(
         &mut self,
         batches: &[StampedBatch],

@@ -257,6 +257,8 @@ fn describe_index(reader: &LogReader, state: &LogState, changes: &mut Changes<'_
             stored.entries / CHUNK
         }
         None => {
+            // The stored chunks (key family `a`) cannot be extended, so replace them all. A log with one
+            // segment has no sealed indexes (`s`) either.
             let (from, to) = names::all_of(b'a', partition);
             changes.delete_range(Family::Index, &from, &to);
             if state.segments.len() == 1 {
@@ -391,7 +393,8 @@ pub(crate) fn leave_kafka_snapshot(reader: &LogReader) -> Result<(), StorageErro
     LogStart { offset: start, ..LogStart::default() }.write_kafka_snapshot(reader)
 }
 
-/// Reads one of our producer snapshots from the store.
+/// Reads one of Ottla's own producer snapshots from the index store. Slot 0 has the latest snapshot, and slot
+/// 1 the latest one whose batches are all synced.
 pub(crate) fn read_snapshot(
     store: &Store,
     partition: &TopicPartition,

@@ -66,10 +66,11 @@ impl Log {
     /// always stays, as in Kafka. Readers that use a deleted segment can finish.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk or the store fails.
+    /// [`StorageError`] if the disk or the index store fails.
     pub fn delete_below_start(&mut self) -> Result<DeletionStats, StorageError> {
         let mut head = DetachedSegments::default();
         let detached = self.reader.detach_below_start(&mut head);
+        // Free the space at once instead of gradually, even if detaching failed partway.
         head.remove_files(&|| false).and(detached)?;
         Ok(head.deletion)
     }
@@ -84,7 +85,8 @@ impl Log {
             return Ok(());
         }
         self.seal_active(self.log_end())?;
-        // An empty file shows where the log begins, also to a Kafka broker that takes the directory over.
+        // Create the file now, because even an empty one shows where the log begins, also to a Kafka broker
+        // that takes the directory over.
         let handle = Arc::clone(&self.reader.state.read().active().handle);
         self.reader.shared.files.get(&handle, true, || self.reader.segment_path(handle.base)).map(drop)
     }
@@ -128,7 +130,7 @@ impl LogReader {
     /// nothing if the owner truncates or removes the log in the meantime.
     ///
     /// # Errors
-    /// [`StorageError`] if the disk or the store fails.
+    /// [`StorageError`] if the disk or the index store fails.
     pub fn detach_below_start(self: &Arc<Self>, head: &mut DetachedSegments) -> Result<(), StorageError> {
         // Read the log start before the sync, because the owner may advance it afterwards, and only this
         // value is known to be durable.
@@ -202,6 +204,7 @@ impl LogReader {
             changes.delete_range(Family::Index, &from, &to);
         }
         changes.commit()?;
+        // Neither rewrite the log start offset, which is already durable, nor sync the index store.
         checkpoint::write_one(self, false, false)?;
         Ok(dropped.last().map(|segment| segment.base))
     }

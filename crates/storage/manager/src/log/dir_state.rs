@@ -71,8 +71,9 @@ pub(crate) struct DirState<L> {
     pub(crate) recovery_threads: AtomicUsize,
     pub(crate) previous_broker_epoch: Option<i64>,
     pub(crate) logs: Mutex<BTreeMap<TopicPartition, RegisteredLog<L>>>,
+    /// The indexes of sealed segments that are kept in memory, oldest first.
     pub(crate) sealed: Mutex<VecDeque<Arc<Index>>>,
-    /// True if the store may have unsynced log starts, losses or deletions, from this process or from a
+    /// True if the index store may have unsynced log starts, losses or deletions, from this process or from a
     /// killed one.
     pub(crate) unsynced: Mutex<bool>,
     pub(crate) deleter: Deleter,
@@ -196,6 +197,7 @@ impl<L> DirState<L> {
         Ok(())
     }
 
+    /// Returns the changes that delete all entries of a partition from the index store.
     pub(crate) fn deletions_for(&self, partition: &TopicPartition) -> Changes<'_> {
         let mut changes = self.store.changes();
         changes.delete(Family::Index, &names::checkpoint_key(partition));
@@ -204,6 +206,7 @@ impl<L> DirState<L> {
         for slot in [0, 1] {
             changes.delete(Family::Index, &names::snapshot_key(partition, slot));
         }
+        // The chunks of the active index, the sealed indexes, and the aborted transactions.
         for family in [b'a', b's', b'z'] {
             let (from, to) = names::all_of(family, partition);
             changes.delete_range(Family::Index, &from, &to);

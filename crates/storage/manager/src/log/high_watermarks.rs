@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl SharedDir {
-    /// Writes the file.
+    /// Writes `replication-offset-checkpoint`.
     pub(crate) fn write_high_watermarks(&self) -> Result<(), StorageError> {
         self.high_watermarks_file.writes.changed();
         self.write_changed_high_watermarks()
@@ -59,6 +59,8 @@ impl SharedDir {
         }
     }
 
+    /// Writes the file, unless a concurrent write has already covered all changes. Partitions that are
+    /// lowered again during the write stay in `too_high`.
     fn write_changed_high_watermarks(&self) -> Result<(), StorageError> {
         let HighWatermarksFile { writes, too_high } = &self.high_watermarks_file;
         writes.sync(|| {

@@ -26,7 +26,7 @@ use crate::{
 /// this byte.
 const HAS_REMOTE: u8 = 0xff;
 
-/// The store entry that describes the start of a log.
+/// The entry in the index store (RocksDB) that describes the start of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LogStart {
     pub(crate) offset: Offset,
@@ -108,6 +108,8 @@ impl LogStart {
         Some(Self { offset, remote, producers: Bytes::copy_from_slice(reader.0) })
     }
 
+    /// Adds the encoded entry to `changes`: the topic id, the offset, the optional remote section, and the
+    /// producer snapshot if the disk has space for it.
     pub(crate) fn put(&self, reader: &LogReader, changes: &mut Changes<'_>) {
         let mut value = reader.topic_id().0.as_bytes().to_vec();
         value.extend_from_slice(&self.offset.to_le_bytes());
@@ -126,6 +128,7 @@ impl LogStart {
             // A deletion must work on a full disk, so only the producers with open transactions are stored.
             // After a restart, the others are treated as new producers (KIP-360).
             let mut in_transactions = self.table();
+            // These arguments make every producer without an open transaction count as expired.
             in_transactions.expire(Millis(i64::MAX), i64::MIN);
             value.extend_from_slice(&in_transactions.snapshot());
         }

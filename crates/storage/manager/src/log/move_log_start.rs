@@ -1,4 +1,5 @@
-//! Moves the local or the remote start of a log.
+//! Moves the local or the remote start of a log. [`log_start`](super::log_start) explains the two offsets,
+//! and keeps them in the index store.
 
 use bytes::Bytes;
 use ottla_storage_core::RemotePrefix;
@@ -63,7 +64,7 @@ impl Log {
     /// records copied so far allow.
     ///
     /// # Errors
-    /// The inner [`StorageError`] comes from this log's store, and the outer one from the store of `source`.
+    /// The inner [`StorageError`] comes from this log's index store, and the outer one from that of `source`.
     pub fn follow_start(&mut self, source: &LogReader) -> Result<Result<(), StorageError>, StorageError> {
         let starts = |state: &LogState| (state.log_start, state.remote_start);
         let (start, remote_start) = starts(&source.state.read());
@@ -117,6 +118,7 @@ impl Log {
         state.aborted_end = state.aborted_end.min(start.offset);
         start.apply_remote(&mut state);
         drop(state);
+        // Write the log start together with the checkpoint, and sync both.
         checkpoint::write_one(&self.reader, true, true)?;
         drop(checkpointing);
         self.reader.leave_remote_snapshot()
@@ -133,6 +135,7 @@ impl Log {
     }
 }
 
+/// Returns the start entry of a local log that follows this remote prefix.
 fn start_after(head: &RemotePrefix) -> LogStart {
     let producers = if head.producers.is_blank() { Bytes::new() } else { head.producers.snapshot() };
     let remote = RemoteStart::between(head.log_start, head.local_start, head.epochs.entries());

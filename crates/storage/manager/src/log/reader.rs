@@ -1,7 +1,8 @@
 //! The part of a partition's log that all threads share. Reads are safe during appends, rolls and
 //! truncations.
 //!
-//! A read returns whole batches, either from the tail cache or as verified ranges of segment files.
+//! A read returns whole batches, either from the tail cache (the newest batches, in memory) or as verified
+//! ranges of segment files.
 //!
 //! - `seek` finds batches by offset. Begin reading at [`LogReader::read`].
 //! - `timestamp` finds records by timestamp.

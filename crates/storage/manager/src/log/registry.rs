@@ -1,4 +1,5 @@
-//! Tracks the logs of a log directory, and writes their offsets to Kafka's checkpoint files.
+//! Tracks the logs of a log directory, writes their offsets to Kafka's checkpoint files, and deletes the
+//! entries of removed logs from the directory's RocksDB store.
 
 use std::sync::{Arc, Weak, atomic::Ordering};
 
@@ -16,11 +17,13 @@ use crate::{
 };
 
 impl CheckpointOffsets {
+    /// Returns the offsets that Kafka's checkpoint files should list for a log.
     fn of(reader: &LogReader) -> Self {
         let state = reader.state.read();
         if state.closed.is_some() {
-            // Keep the offsets that the files had at startup. If the log has no checkpoint, the next startup
-            // needs them to detect the loss again.
+            // Recovery has refused to open this log, so keep the offsets that Kafka's checkpoint files had at
+            // startup. If the log has no checkpoint in the store, the next startup needs them to detect the
+            // loss again.
             let KafkaCheckpoints { recovery_points, log_starts, high_watermarks, cleaned } =
                 &reader.shared.kafka_checkpoints;
             let [recovery_point, log_start, high_watermark, cleaned] =
@@ -45,6 +48,8 @@ impl CheckpointOffsets {
 }
 
 impl SharedDir {
+    /// Adds an opened log to the list, and restores its high watermark and cleaner offset from Kafka's
+    /// checkpoint files.
     pub(crate) fn register(&self, reader: &Arc<LogReader>) {
         if let Some(&offset) = self.kafka_checkpoints.high_watermarks.get(reader.partition()) {
             reader.high_watermark.store(offset.min(reader.log_end()), Ordering::Relaxed);
@@ -134,6 +139,7 @@ impl SharedDir {
         Ok(())
     }
 
+    /// Returns the offsets of all logs except the metadata log, one entry for each line of a checkpoint file.
     pub(crate) fn lines(&self) -> Vec<(TopicPartition, CheckpointOffsets)> {
         let logs = self.logs.lock();
         let line = |registered: &RegisteredLog<LogReader>| match registered.reader.upgrade() {
@@ -144,6 +150,8 @@ impl SharedDir {
         logs.iter().filter(|(partition, _)| &*partition.topic != METADATA_TOPIC).filter_map(known).collect()
     }
 
+    /// Durably replaces Kafka's checkpoint file `name`. `keep` selects each partition's offset, or returns
+    /// `None` to leave the partition out.
     pub(crate) fn write_text(
         &self,
         name: &str,

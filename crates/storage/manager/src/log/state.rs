@@ -1,4 +1,7 @@
-//! State of an open log in memory.
+//! State of an open log in memory: its segments, offsets, leader epochs and producer snapshots.
+//!
+//! "The store" is the log directory's RocksDB database ([`crate::store`]), to which checkpoints write this
+//! state.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 

@@ -87,6 +87,7 @@ impl LogReader {
         is_behind && state.recovery_point < state.log_end
     }
 
+    /// Syncs the segment files, and then the directory entries if `names_too` is true.
     fn sync_files(
         &self,
         targets: &[Arc<SegmentHandle>],

@@ -1,4 +1,8 @@
 //! Truncates logs. Followers do this to match their leader.
+//!
+//! A truncation first replaces the state in memory and writes a checkpoint to the log directory's RocksDB
+//! store, and only then changes the files. If the disk is too full for the checkpoint, the old state is
+//! restored and the log stays usable.
 
 use std::{
     fs::File,
@@ -67,6 +71,7 @@ impl Log {
         self.lower_cleaned(offset)?;
         let kept = point.segment + 1;
         let position = point.position;
+        // `false`: this is not a full truncation.
         let old = self.change_state(checkpointing, false, |old| state_after(old, point, offset))?;
         self.change_files(|| {
             self.remove_segments(&old.segments[kept..], false)?;
@@ -113,6 +118,7 @@ impl Log {
         self.truncate_fully(&LogStart { offset, ..LogStart::default() })
     }
 
+    /// Removes all batches, and restarts the log at `start`, with its producer state and remote prefix.
     pub(crate) fn truncate_fully(&mut self, start: &LogStart) -> Result<(), StorageError> {
         self.check_not_broken()?;
         let offset = start.offset;
@@ -179,6 +185,7 @@ impl Log {
             let synced = log_start || state.recovery_point > new.log_end;
             (std::mem::replace(&mut *state, new), log_start, synced)
         };
+        // Write without a sync (`false`), which follows below once the lock is released.
         if let Err(error) = checkpoint::store_one(&self.reader, log_start, false) {
             self.restore_state(old, &error);
             return Err(error);
@@ -230,6 +237,7 @@ impl Log {
         }
     }
 
+    /// Lists Kafka's index and snapshot files that will not fit the truncated log.
     fn leftovers(&self, last_segment: Option<Offset>, log_end: Offset) -> Result<Vec<PathBuf>, StorageError> {
         let dir = self.reader.path();
         self.reader
@@ -249,6 +257,8 @@ impl Log {
         }
     }
 
+    /// Closes and deletes the files of segments, newest first. The directory is only marked as needing a
+    /// sync.
     fn remove_segments(&self, dropped: &[Segment], whole_log: bool) -> Result<(), StorageError> {
         for segment in dropped.iter().rev() {
             segment.handle.close();

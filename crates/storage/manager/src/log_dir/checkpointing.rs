@@ -1,4 +1,5 @@
-//! Writes the checkpoints of changed logs to the store, and their offsets to Kafka's checkpoint files.
+//! Writes the checkpoints of changed logs to the RocksDB store, and their offsets to Kafka's checkpoint
+//! files.
 
 use std::sync::{Arc, Weak};
 
@@ -71,6 +72,7 @@ impl LogDir {
             // expects a checkpoint whenever it finds that file.
             let has_new_epochs = described.iter().any(|(reader, _)| reader.state.read().epochs_changed);
             if let Err(error) = if has_new_epochs { changes.commit_synced() } else { changes.commit() } {
+                // Put these logs back on the dirty list, which was emptied above.
                 for reader in before {
                     reader.clear_dirty();
                     reader.mark_dirty();

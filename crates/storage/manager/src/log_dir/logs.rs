@@ -1,4 +1,5 @@
-//! Creates, renames and removes logs.
+//! Creates, renames and removes the logs of a log directory, together with their entries in its RocksDB
+//! store.
 
 use std::{
     fs,

@@ -1,8 +1,8 @@
 //! Disk space and inodes that each log directory reserves, so that it can recover from a full disk.
 //!
-//! Deleting segments frees space, but the new log start must be written to the store first, so the store must
-//! be able to write on a full disk. A preallocated file reserves that space, and is removed when the disk is
-//! full.
+//! Deleting segments frees space, but the new log start must be written to the RocksDB store first, so the
+//! store must be able to write on a full disk. A preallocated file reserves that space, and is removed when
+//! the disk is full.
 //!
 //! Startup creates files, so a few empty files also reserve inodes. They are only removed at startup, because
 //! new segments would otherwise use up the freed inodes.

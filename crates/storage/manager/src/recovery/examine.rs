@@ -1,7 +1,7 @@
 //! Compares the files of a log with its last checkpoint, to find out whether records are missing.
 //!
 //! The checkpoint is trusted as far as it is valid, and the rest of the log is verified. If there is no valid
-//! checkpoint, because Kafka ran last or the store was lost, the expected offsets come from Kafka's
+//! checkpoint, because Kafka ran last or the RocksDB store was lost, the expected offsets come from Kafka's
 //! checkpoint files instead. No segment is truncated here: those changes are collected in a [`Cleanup`],
 //! which the caller applies only if it opens the log.
 
@@ -256,6 +256,8 @@ fn expected_by_kafka_checkpoints(
     let by_others = if last_run.ours() { None } else { flushed };
     let synced = nameless.map(|known| known.recovery_point).or(by_others);
     let first = listing.segments.first().map_or(0, |&(base, _)| base);
+    // `first` is where the log must begin. Gaps up to the offset `normal`, such as those left by compaction,
+    // do not count as lost records.
     let (first, normal) = match (listing.newest_kafka_index, last_run) {
         _ if &*partition.topic == METADATA_TOPIC => (first, Some(Offset::MAX)),
         // Any gap may be normal, because Kafka's followers also copy the gaps of their leaders.
@@ -309,8 +311,8 @@ fn stored_log_start(
     stored.or_else(|| shared.kafka_checkpoints.log_starts.get(partition).copied()).unwrap_or(0)
 }
 
-/// Restores the remote prefix of a log. Returns the log start entry that must replace the one in the store,
-/// if any.
+/// Restores the remote prefix of a log: the part before its local start that is only in remote storage.
+/// Returns the log start entry that must replace the one in the store, if any.
 fn restore_remote(
     shared: &SharedDir,
     place: &LogLocation,
@@ -354,7 +356,8 @@ fn restore_log_start(shared: &SharedDir, stored: Offset, state: &mut LogState, c
     }
 }
 
-/// Restores the epochs from the checkpoint or Kafka's `file`, and from the verified batches.
+/// Restores the epochs from the checkpoint or Kafka's `file`, and from the verified batches. `last_of` has
+/// the base offset of the last verified batch of each epoch.
 fn restore_epochs(
     shared: &SharedDir,
     file: Option<&Path>,

@@ -56,6 +56,7 @@ pub(crate) fn restore(
     if stored == [0; BatchHeader::LEN] || scanner.may_be_unwritten(position, BatchHeader::CRC_FROM as u64)? {
         return Ok(None);
     }
+    // Make the header parsable: set the magic byte, and if that is not enough, the length (bytes 8 to 11).
     let mut lenient = stored;
     lenient[FORMAT_AT] = 2;
     if BatchHeader::parse(&lenient).is_err() {
@@ -121,6 +122,7 @@ fn true_length(
         at += step as u64;
         crc = crc32c::crc32c_append(crc, &piece[..step]);
         let length = i32::try_from(at - position - BatchHeader::LOG_OVERHEAD as u64);
+        // Give up at the end of the file, where `step` is 0, or beyond the maximum length.
         let (1.., Ok(batch_length @ ..=MAX_LENGTH)) = (step, length) else { return Ok(None) };
         if crc == header.crc && batch_length >= BatchHeader::MIN_LENGTH {
             // A malicious producer can give a prefix of a batch the same checksum as the whole batch, and

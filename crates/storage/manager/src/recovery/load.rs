@@ -1,4 +1,8 @@
-//! Opens logs. A log whose files contradict its checkpoint stays closed and unchanged (docs/adr/0081).
+//! Opens logs at startup.
+//!
+//! For each log, [`load_one`] compares the files with the checkpoint, records any loss of records, applies
+//! the pending file changes, and restores the producer state. A log whose files contradict its checkpoint
+//! stays "closed": its files are left unchanged, and the loader gets an empty placeholder (docs/adr/0081).
 
 use std::{
     fs,
@@ -253,6 +257,7 @@ pub(crate) fn finish(
         // could mistake new batches at the same offsets for the lost ones.
         let _one_at_a_time = shared.checkpointing.lock();
         let is_shorter = checkpoint.is_some_and(|stale| log.log_end() < stale.recovery_point);
+        // The arguments: do not write the log start, and sync only if the log has lost synced records.
         checkpoint::write_one(&reader, false, is_shorter || was_closed)?;
     }
     if found.report.recovered > 0 || checkpoint.is_none() || found.is_stale {

@@ -1,4 +1,4 @@
-//! Records in the store that a log has lost records, and finds logs whose directories are gone.
+//! Records in the RocksDB store that a log has lost records, and finds logs whose directories are gone.
 //!
 //! A checkpoint describes only the current content of a log, so the next checkpoint would hide the loss. The
 //! loss therefore has a separate entry, which is kept until the replica has the records again.

@@ -34,7 +34,7 @@ pub(crate) struct ProducerScanResult {
     pub(crate) has_corruption: bool,
 }
 
-/// Passes the snapshot to the owner, and the batches that came after it.
+/// Passes the newest valid producer snapshot to `loader`, and then the batches that came after it.
 pub(crate) fn restore(
     log: &Log,
     known: Option<&Checkpoint>,
@@ -148,7 +148,7 @@ fn pass(
 }
 
 /// Passes every batch in `offsets` to `visit`. Returns true if one of them came from a producer with an
-/// id.
+/// id. At a corrupt control batch, it continues with [`replay_verified`].
 fn replay(reader: &LogReader, offsets: Range<Offset>, visit: &mut Visit<'_>) -> Result<bool, StorageError> {
     let from = offsets.start;
     let mut seen = false;

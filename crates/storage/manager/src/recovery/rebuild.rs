@@ -274,7 +274,9 @@ impl<'a> Rebuild<'a> {
         Some((place, next.min(checkpoint.log_end)))
     }
 
-    /// Returns the position where the verification of a segment begins.
+    /// Returns the position where the verification of a segment begins: its end if the checkpoint covers it
+    /// and all its batches were synced, the last index entry up to the recovery point if only some were, and
+    /// otherwise its beginning.
     fn start_of_check(
         &mut self,
         base: Offset,
@@ -344,6 +346,8 @@ impl<'a> Rebuild<'a> {
         Ok(from)
     }
 
+    /// Reads a segment's index from the RocksDB store, which has one value for a sealed segment and several
+    /// chunks for the active one. Returns `None` if it is missing or invalid.
     fn stored_index(
         &self,
         checkpoint: &Checkpoint,
@@ -492,6 +496,7 @@ impl<'a> Rebuild<'a> {
         }
     }
 
+    /// Returns a segment's creation time from the checkpoint, or the current time if it is not listed there.
     fn created(&self, base: Offset) -> i64 {
         let known = self.checkpoint.and_then(|c| c.segments.iter().find(|segment| segment.base == base));
         known.map_or_else(|| self.shared.clock.wall().0, |segment| segment.created)

@@ -32,6 +32,7 @@ const FILES_PER_THREAD: usize = 12;
 pub(crate) struct SegmentHandle {
     pub(crate) base: Offset,
     file: Mutex<Option<Arc<File>>>,
+    /// Set when the open file is reused, which saves it from the next eviction.
     used: AtomicBool,
     /// The index of a sealed segment. The active segment's index is in the log's state.
     pub(crate) index: Mutex<SealedIndex>,

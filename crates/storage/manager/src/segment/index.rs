@@ -110,6 +110,7 @@ impl Index {
         };
     }
 
+    /// Removes every second entry, and doubles the interval.
     fn thin(&mut self, interval: u32) {
         let mut keep = false;
         self.entries.retain(|_| {
@@ -148,7 +149,8 @@ impl Index {
         self.end = End { relative, position: position.into(), digest, ..self.end };
     }
 
-    /// Returns the blocks that overlap the byte range, in order. `base` is the segment's base offset.
+    /// Returns the blocks (the batches between two entries) that overlap the byte range, in order. `base` is
+    /// the segment's base offset.
     pub(crate) fn blocks(&self, base: Offset, bytes: Range<u64>) -> impl DoubleEndedIterator<Item = Block> {
         let begun = |at: u64| self.entries.partition_point(|entry| u64::from(entry.position) < at);
         let first = begun(bytes.start + 1).saturating_sub(1);

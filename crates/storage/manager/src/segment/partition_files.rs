@@ -32,6 +32,7 @@ pub(crate) struct Listing {
 pub(crate) fn list(dir: &Path) -> Result<Listing, StorageError> {
     let mut listing = Listing::default();
     let mut swaps = Vec::new();
+    // The lowest base offset of a `.cleaned` file. Only `.swap` files before it count as complete.
     let mut cleaned = Offset::MAX;
     let mut unfinished = Vec::new();
     for entry in fs::read_dir(dir).map_err(StorageError::io("list", dir))? {

@@ -45,6 +45,7 @@ pub(crate) struct Scanner<'a> {
     window: &'a mut Vec<u8>,
     size: usize,
     start: u64,
+    /// True after a large batch in a scan of headers. The next read then fetches only the requested bytes.
     sparse: bool,
 }
 
@@ -78,6 +79,7 @@ impl<'a> Scanner<'a> {
         if left == 0 {
             return Ok(ScanResult::End);
         }
+        // Byte 16 is the magic byte in all formats.
         let format = self.bytes(position, BatchHeader::LEN)?.get(16).copied();
         if matches!(format, Some(0 | 1)) && self.is_old_format(position, left)? {
             return Ok(ScanResult::OldFormat);
@@ -216,6 +218,7 @@ pub(crate) fn read_range(file: &File, offset: u64, len: usize) -> io::Result<Byt
     Ok(bytes.into())
 }
 
+/// Fills `out` from `offset` on. Returns the number of bytes read, which is less only if the file ends.
 pub(crate) fn read_full(file: &File, out: &mut [u8], offset: u64) -> io::Result<usize> {
     fill(out, offset, |out, offset| ottla_service::read_at(file, out, offset))
 }

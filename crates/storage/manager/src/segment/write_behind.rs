@@ -116,6 +116,7 @@ impl WriteBehind {
         }
     }
 
+    /// Takes a full segment from the queue, or else the oldest one if more than `keep` bytes are unwritten.
     fn next(&self, keep: i64) -> Option<Weak<SegmentHandle>> {
         let mut queue = self.queue.lock();
         if queue.is_empty() {

@@ -1,7 +1,7 @@
 //! Detects how the last run ended, and marks the beginning and the end of this one.
 //!
-//! The checkpoints in the store are invalid if a Kafka broker has used the log directory since they were
-//! written. Kafka and Ottla write the same `.kafka_cleanshutdown` marker, so Ottla records the inode and
+//! The checkpoints in the RocksDB store are invalid if a Kafka broker has used the log directory since they
+//! were written. Kafka and Ottla write the same `.kafka_cleanshutdown` marker, so Ottla records the inode and
 //! modification time of its own marker in the store. A marker that does not match that record is treated as
 //! Kafka's.
 
@@ -28,7 +28,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LastShutdown {
     /// Ottla ran last and shut down cleanly. Checkpoints are valid up to their recovery points, which are the
-    /// log ends for closed logs.
+    /// log ends for logs that were closed at shutdown.
     Clean,
     /// Ottla ran last and has crashed. Checkpoints are valid up to their recovery points.
     Unclean,
@@ -150,6 +150,7 @@ pub(crate) fn mark(dir: &Path, broker_epoch: i64) -> Result<Option<(u64, i64)>, 
     marker_of(&path)
 }
 
+/// Returns the marker's inode and its modification time in nanoseconds, or `None` if there is no marker.
 fn marker_of(path: &Path) -> Result<Option<(u64, i64)>, StorageError> {
     match fs::metadata(path) {
         Ok(found) => Ok(Some((

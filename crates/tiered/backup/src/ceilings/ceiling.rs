@@ -1,5 +1,5 @@
-//! Computes the ceilings for the schema registry's id reservations, their object names, and the reservations
-//! that a restored cluster starts with.
+//! Computes the ceilings (upper bounds) for the schema registry's id reservations, their object names, and
+//! the reservations that a restored cluster starts with.
 
 use std::collections::BTreeSet;
 
@@ -52,6 +52,7 @@ impl Ceiling {
         Ok(own.chain([common.clone()]).collect())
     }
 
+    /// Returns the lowest ceiling that is greater than `id`.
     fn above(context: Option<String>, id: i64) -> Self {
         Self { context, below: (id / STEP + 1) * STEP }
     }

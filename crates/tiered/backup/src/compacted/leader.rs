@@ -1,4 +1,8 @@
-//! Backs up one partition during one leader epoch.
+//! Backs up one compacted partition during one leader epoch.
+//!
+//! In each round of the backup task, the leader adds its new batches as chunks (objects) to the current
+//! series, or begins a new series with a copy of the whole log. Some rounds begin with a *check*, which lists
+//! the partition's objects, reads one of them back, and finds those that can be deleted.
 
 use std::sync::Arc;
 
@@ -38,7 +42,7 @@ pub(super) struct PartitionBackup {
     pub(super) replica: Arc<Replica>,
     epoch: LeaderEpoch,
     generation: Generation,
-    /// The series that can be continued.
+    /// The series that can be continued. `None` if the next chunk must begin a new series.
     tip: Option<SeriesSummary>,
     /// Number of the next series.
     next_number: u32,
@@ -128,8 +132,8 @@ impl PartitionBackup {
         Ok(LogState { lineage: log.lineage, last_stable_offset, size: self.replica.size() })
     }
 
-    /// Writes the chunk after the tip, or the first chunk of a new series. Returns true if the chunk reaches
-    /// the last stable offset.
+    /// Writes the next chunk of the open series, or the first chunk of a new series. Returns true if the
+    /// chunk reaches the last stable offset.
     async fn write(
         &mut self,
         parts: &CompactedDependencies,
@@ -148,6 +152,7 @@ impl PartitionBackup {
         // After an outage, the last known time of the object store is stale.
         let latest = now.max(parts.clock.wall());
         let retention_ms = self.replica.settings().delete_retention_ms;
+        // Compaction may have removed tombstones that the series lacks, so the next call begins a new series.
         if contents.is_compacted && self.tip.is_some_and(|tip| tip.may_miss_tombstones(retention_ms, latest))
         {
             self.tip = None;

@@ -1,4 +1,4 @@
-//! Reads the batches of one chunk from a leader's log.
+//! Reads the batches for one chunk, an object of a compacted partition's backup, from the leader's log.
 
 use std::ops::Range;
 

@@ -1,4 +1,7 @@
-//! The task that backs up the compacted partitions that this broker leads, in rounds.
+//! The task that backs up the compacted partitions that this broker leads.
+//!
+//! Once per backup interval, it runs a *round*, in which the partitions take turns writing their new batches
+//! to the bucket as chunks. It then deletes obsolete chunks and unused backups.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -105,7 +108,8 @@ async fn run(parts: CompactedDependencies) {
     }
 }
 
-/// Brings `leaders` up to date, and then their backups. `deadline` is monotonic.
+/// Updates `leaders` to the partitions that this broker now leads, and then brings their backups up to date.
+/// `deadline` is monotonic.
 async fn round(parts: &CompactedDependencies, leaders: &mut Leaders, deadline: Millis) -> Outcome {
     let mut led: Vec<Arc<Replica>> = Vec::new();
     parts.replicas.each(|replica| {

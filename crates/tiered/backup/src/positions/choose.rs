@@ -1,4 +1,7 @@
-//! Chooses the restored positions from their history.
+//! Chooses the positions that consumers get after a restore, from the history of backed-up positions.
+//!
+//! By default, a group gets its newest *covered* positions: those whose output is all restored. The parent
+//! module explains the rule.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,6 +62,7 @@ impl<'a> Chooser<'a> {
     /// Chooses the positions of the groups in the newest object of a history.
     pub(super) fn add_groups(&mut self, history: &History) {
         for (id, newest) in history.iter().take(1).flat_map(|(_, groups)| groups) {
+            // The objects from the newest back to the chosen one. Without any, the group gets the log starts.
             let since_chosen = match self.chosen.choice {
                 OffsetChoice::Earliest => &[],
                 OffsetChoice::Covered => {

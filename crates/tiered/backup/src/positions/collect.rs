@@ -1,4 +1,5 @@
-//! Collects the positions and the log ends of a running broker.
+//! Collects the consumer positions and the log end offsets of a running broker. A *shard* is a partition of
+//! `__consumer_offsets` with its coordinator.
 
 use std::{sync::Arc, time::Duration};
 
@@ -69,6 +70,7 @@ async fn committed(
     Some(group)
 }
 
+/// Returns the start offsets of a share group's partitions, or `None` if a coordinator fails.
 async fn share_starts(parts: &BackupDependencies, shard: i32, id: &Arc<str>) -> Option<Group> {
     let mut starting = parts.groups.first_commits().starting(id);
     let image = parts.replicas.image();

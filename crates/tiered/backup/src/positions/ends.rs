@@ -93,8 +93,8 @@ pub(super) struct LogEndHistory(Vec<LogEnds>);
 
 /// The set of objects with positions that were written before any partition grew beyond its limit.
 pub(super) struct Coverage<'a> {
-    /// For each partition, the newest [`LogEnds`] in which it was within its limit, without duplicates.
-    /// `None` represents the partitions that have no such proof.
+    /// For each partition, its *proof*: the newest [`LogEnds`] in which it was within its limit. The list has
+    /// no duplicates, and `None` represents the partitions that have no proof.
     proofs: Vec<Option<&'a LogEnds>>,
     /// The partition with the oldest proof.
     pub(super) limited_by: Option<TopicPartitionId>,

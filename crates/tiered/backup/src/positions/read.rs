@@ -49,6 +49,7 @@ impl BackupObjects<'_> {
         let ends = LogEndHistory::new(ends.into_iter().rev().map(|(_, ends)| ends).collect());
         let shards = image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
         let shards: Vec<BackupSection> = (0..shards).map(BackupSection::Offsets).collect();
+        // The chooser first needs the ids of all groups, to assign the repartition topics to them.
         let mut groups = BTreeSet::new();
         for some in shards.chunks(PARALLEL_READS) {
             let newest = try_join_all(some.iter().map(|shard| self.newest_groups(*shard))).await?;

@@ -1,4 +1,7 @@
 //! Chooses a backup in the bucket, and reads the newest intact objects of its parts.
+//!
+//! The bucket has one backup for each *incarnation*, which is a cluster's lifetime from a format or a restore
+//! on. The *owner* is the incarnation that may currently write to the bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,6 +80,7 @@ impl Backup {
         let mut found =
             found.or_else(|| Self::from_descriptions(descriptions, &incarnations, catalog_partitions));
         if from.is_none() {
+            // Read the other backups too, because the operator must choose if one is of an unrelated cluster.
             let mut others = Vec::new();
             for (incarnation, names) in all {
                 let mut ignored = Vec::new();
@@ -134,6 +138,8 @@ impl Backup {
         Ok(Self { incarnation, cluster_id, image, settings, ..Self::default() })
     }
 
+    /// Builds a minimal backup from the newest topic description that one of the incarnations `lives` has
+    /// written.
     fn from_descriptions(
         all: &[TopicDescription],
         lives: &[TopicId],
@@ -192,6 +198,7 @@ impl Backup {
         Ok(())
     }
 
+    /// Merges one broker's object: its log starts, or its confirmation that the metadata was still current.
     fn add(&mut self, name: BackupObjectName, entries: &[Bytes]) -> Result<(), String> {
         if matches!(name.part, BackupSection::Starts(_)) {
             for (id, remote) in contents::decode_starts(entries)? {

@@ -225,6 +225,7 @@ impl Plan {
         })
     }
 
+    /// Returns all partitions of the new cluster, with their new topic ids and leader epochs.
     fn placed(&self, target: &Target) -> Vec<PlacedPartition<'_>> {
         let mut placed = Vec::new();
         for topic in self.topics() {
@@ -278,6 +279,7 @@ fn abort_markers(head: &RemotePrefix, now: Millis) -> Vec<Bytes> {
         .collect()
 }
 
+/// Packs records into batches of about [`BATCH_BYTES`].
 fn batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
     let mut batches = Vec::new();
     let mut batch = BatchBuilder::new(0);
@@ -290,6 +292,7 @@ fn batches(entries: &[Entry], now: Millis) -> Vec<Bytes> {
     batches
 }
 
+/// Starts a new log after its remote prefix `head`, if it has one, appends the batches, and closes the log.
 fn write_log(
     mut log: Log,
     placed: &PlacedPartition<'_>,

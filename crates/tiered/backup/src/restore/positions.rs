@@ -51,6 +51,7 @@ impl Plan {
         })
     }
 
+    /// Returns the offsets of each restored log, without the remote records that have expired by `now`.
     fn restored_logs(&self, now: Millis) -> RestoredLogs {
         let mut logs = RestoredLogs::new();
         for topic in self.topics() {

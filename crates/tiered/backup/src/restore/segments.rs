@@ -36,7 +36,9 @@ struct PartitionToScan {
 struct ScannedPartition {
     chain: RecoveredLog,
     deleted: Vec<RemoteSegment>,
+    /// Placeholders for the segments that are neither restored nor marked as deleted, and are discarded.
     given_up: Vec<RemoteSegment>,
+    /// Number of segments that another cluster has written.
     foreign: usize,
     last_unowned_copy: Option<Millis>,
     corruption: Vec<String>,
@@ -149,6 +151,8 @@ impl Plan {
 }
 
 impl PartitionToScan {
+    /// Lists the partition's segments and joins the intact ones into a log. `with_deleted` also includes
+    /// those that are marked as deleted.
     async fn read(
         &self,
         bucket: &Bucket,

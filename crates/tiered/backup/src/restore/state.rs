@@ -1,5 +1,6 @@
 //! The state that a restore writes to the new cluster's metadata, where nodes can read it without the bucket:
-//! the guards, the time of the restore, and the schema ids to skip.
+//! the guards (the settings that protect data, such as the authorizer), the time of the restore, and the
+//! schema ids to skip.
 
 use futures::future::LocalBoxFuture;
 use ottla_bucket::Bucket;
@@ -75,6 +76,7 @@ impl Plan {
     }
 }
 
+/// Returns the writes that store the guards as JSON, split over numbered keys.
 fn guard_writes(guards: &Values) -> Vec<StateWrite> {
     let characters: Vec<char> = serde_json::to_string(guards).expect("all keys are texts").chars().collect();
     let pieces = characters.chunks(PIECE_CHARS).map(String::from_iter).enumerate();

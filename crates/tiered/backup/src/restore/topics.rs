@@ -1,7 +1,7 @@
 //! Decides which topics the new cluster has, and with which settings.
 //!
 //! The bucket has two sources for a topic, which were written at different times: the metadata backup, and
-//! the topic's own description. The newer one wins.
+//! the topic's own object with its name and configs, its [`TopicDescription`]. The newer one wins.
 
 use std::{
     cmp::Reverse,
@@ -84,6 +84,8 @@ impl Plan {
         own.sort_by_key(|one| (deleted.contains(&one.id), Reverse(at(one))));
         let mut newer: BTreeMap<TopicId, &TopicDescription> = BTreeMap::new();
         for one in own.into_iter().filter(|one| with_deleted || !deleted.contains(&one.id)) {
+            // A description gets its name if the name is free, if it is newer than the metadata backup, or if
+            // the topic with that name is deleted. A deleted topic never displaces another, live one.
             let wins = self.image().topic(&one.name).is_none_or(|holder| {
                 let is_newer = at(one) > backup_at && (holder.id == one.id || !deleted.contains(&one.id));
                 let is_gone = holder.id != one.id && deleted.contains(&holder.id);

@@ -1,4 +1,7 @@
-//! Stores the objects of a round, verifies them by reading them back, and deletes their old generations.
+//! Stores the objects of a backup round, verifies them by reading them back, and deletes old generations.
+//!
+//! A part of the backup ([`BackupSection`]) is never overwritten. Each write creates a new object, a
+//! *generation*, and the one with the greatest name is current.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -59,7 +62,8 @@ impl Round<'_> {
         }
     }
 
-    /// Returns the epoch for the name of a part. See [`WriterEpoch`].
+    /// Returns the epoch for the name of a part's next object. If the bucket already has a higher epoch, this
+    /// broker adopts it, unless another live broker may still be writing the part. See [`WriterEpoch`].
     async fn winning_epoch(&self, part: BackupSection, epoch: LeaderEpoch) -> Result<LeaderEpoch, String> {
         let own = self.before.get(&part).map(|(name, _)| *name);
         let higher = match self.listed.claim(part, epoch, own) {

@@ -18,7 +18,8 @@ pub const TRAILER_BYTES: usize = 5;
 /// Greatest offset in a name. Objects with greater ones are ignored, so that no sum overflows.
 const MAX_OFFSET: Offset = Offset::MAX / 2;
 
-/// Identifies a series of a partition. Later series have greater ids.
+/// Identifies a [`Series`](super::series::Series) of a partition: a copy of its whole log, followed by chunks
+/// with the later records. Later series have greater ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeriesId {
     /// Generation of the bucket's owner.

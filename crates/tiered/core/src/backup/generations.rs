@@ -1,4 +1,4 @@
-//! Decides which object of a backup part is current when several brokers have written it, and which older
+//! Decides which object of a backup section is current when several brokers have written it, and which older
 //! objects can be deleted.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use super::{
     object::{BackupObjectName, BackupSection},
 };
 
-/// Number of objects that a part without a history keeps. Older ones are deleted.
+/// Number of objects that a section without a history keeps. Older ones are deleted.
 const GENERATIONS: usize = 3;
 
 /// The objects of a backup, from one listing.
@@ -22,25 +22,25 @@ pub struct Generations(pub Vec<BackupObjectName>);
 pub enum WriterEpoch {
     /// The writer uses this epoch.
     Certain(LeaderEpoch),
-    /// An existing object has this epoch, which is higher than the writer's. If another live broker
-    /// [`may_maintain`] that object up to date, this writer has been deposed and keeps using its own leader
-    /// epoch. Otherwise the metadata was rolled back, and the writer adopts this epoch.
+    /// An existing object has this epoch, which is higher than the writer's. If another live broker may still
+    /// be updating that section (see [`may_maintain`]), this writer has been deposed and keeps using its own
+    /// leader epoch. Otherwise the metadata was rolled back, and the writer adopts this epoch.
     Contested(LeaderEpoch),
 }
 
 impl Generations {
-    /// Returns the current object of a part, which is the one with the greatest name.
+    /// Returns the current object of a section, which is the one with the greatest name.
     pub fn newest(&self, part: BackupSection) -> Option<BackupObjectName> {
         self.0.iter().copied().filter(|name| name.part == part).max()
     }
 
-    /// Returns the last object of a part with this epoch.
+    /// Returns the last object of a section with this epoch.
     pub fn newest_in(&self, part: BackupSection, epoch: LeaderEpoch) -> Option<BackupObjectName> {
         self.0.iter().copied().filter(|name| name.part == part && name.epoch == epoch).max()
     }
 
-    /// Returns the name for a new object. It is greater than the part's earlier names in this epoch, even if
-    /// the wall clock `at` was set back.
+    /// Returns the name for a new object. It is greater than the section's earlier names in this epoch, even
+    /// if the wall clock `at` was set back.
     pub fn next_name(&self, part: BackupSection, epoch: LeaderEpoch, at: Millis) -> BackupObjectName {
         BackupObjectName {
             part,
@@ -63,8 +63,8 @@ impl Generations {
         }
     }
 
-    /// Returns the objects that can be deleted. A part's old objects are considered only if `written` returns
-    /// a newer object that is known to be intact.
+    /// Returns the objects that can be deleted. A section's old objects are considered only if `written`
+    /// returns a newer object that is known to be intact.
     pub fn replaced(
         &self,
         written: &dyn Fn(BackupSection) -> Option<BackupObjectName>,
@@ -89,7 +89,7 @@ impl Generations {
     }
 }
 
-/// True if a broker may still be keeping a part up to date. `valid` holds the entries of that broker's
+/// True if a broker may still be keeping a section up to date. `valid` holds the entries of that broker's
 /// [`BackupSection::Valid`] object, or is `None` if the object is unreadable.
 pub fn may_maintain(valid: Option<&[Bytes]>, part: BackupSection) -> bool {
     let parse = |entry: &Bytes| BackupObjectName::parse(str::from_utf8(entry).ok()?);

@@ -1,10 +1,9 @@
 //! Thins out the history of consumer positions in a backup (ADR 0044).
 //!
 //! A restore may need positions that are older than the newest ones, but keeping every object would cost too
-//! much. Time is therefore divided into cells that get wider with age, and each cell keeps only its last
-//! object. A year of changes every minute leaves about 80 objects. At worst, a wrong clock makes consumers
-//! reprocess more input after a restore.
-//! changes every minute leaves about 80 objects. A wrong clock can only make a restore repeat more input.
+//! much. Time is therefore divided into intervals, called cells, that get wider with age, and each cell keeps
+//! only its last object. A year of changes every minute leaves about 80 objects. At worst, a wrong clock
+//! makes consumers reprocess more input after a restore.
 
 use super::object::{BackupObjectName, BackupSection};
 
@@ -14,12 +13,12 @@ const NEWEST_KEPT: usize = 3;
 /// reprocessed.
 const AGE_PER_WIDTH: u64 = 4;
 
-/// True if the backup keeps a history of the part.
+/// True if the backup keeps a history of the section.
 pub(super) fn has_history(part: BackupSection) -> bool {
     matches!(part, BackupSection::Offsets(_) | BackupSection::Sources(_) | BackupSection::Ends(_))
 }
 
-/// Returns the objects to delete. `names` are those of one part, in ascending order. The oldest one stays.
+/// Returns the objects to delete. `names` are those of one section, in ascending order. The oldest one stays.
 pub(super) fn thinned_out(names: &[BackupObjectName]) -> Vec<BackupObjectName> {
     debug_assert!(names.is_sorted(), "the names ascend");
     let Some(newest) = names.last() else { return Vec::new() };

@@ -1,7 +1,7 @@
 //! Names and framing of a backup's objects.
 //!
 //! An object is never overwritten. Each write creates a new one, and the object with the greatest name is the
-//! current one for its part, so a delayed write cannot replace newer data.
+//! current one for its section, so a delayed write cannot replace newer data.
 //!
 //! An object consists of a version byte, length-prefixed entries, and a checksum. Lengths and the checksum
 //! are four-byte big-endian numbers. The checksum is the CRC-32C of the name, followed by all preceding
@@ -19,7 +19,7 @@ pub const MAX_OBJECT_BYTES: u64 = 1 << 30;
 
 const VERSION: u8 = 1;
 
-/// A part of a backup. It has one writer at a time.
+/// A section of a backup. It has one writer at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum BackupSection {
     /// The cluster's metadata, written by the leader of `__remote_log_metadata-0`.
@@ -43,18 +43,18 @@ pub enum BackupSection {
 }
 
 impl BackupSection {
-    /// True if the part has the cluster's metadata.
+    /// True if the section has the cluster's metadata.
     pub fn is_metadata(self) -> bool {
         matches!(self, Self::Metadata | Self::MetadataCopy)
     }
 }
 
-/// Name of an object within its backup. Newer objects of a part have greater names.
+/// Name of an object within its backup. Newer objects of a section have greater names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupObjectName {
-    /// The part that the object belongs to.
+    /// The section that the object belongs to.
     pub part: BackupSection,
-    /// Leader epoch of the writer. 0 for parts that belong to one broker.
+    /// Leader epoch of the writer. 0 for sections that belong to one broker.
     pub epoch: LeaderEpoch,
     /// Wall clock before the contents were collected.
     pub at: Millis,

@@ -70,19 +70,21 @@ pub enum BackupStep {
 pub struct SeriesSummary {
     /// The newest chunk.
     pub last: ChunkName,
+    /// Total size of the chunks in bytes, plus [`CHUNK_WEIGHT`] for each.
     weight: u64,
+    /// Modification time of the first chunk.
     begun: Millis,
     /// Modification time of the last chunk that reached the last stable offset.
     whole_at: Option<Millis>,
 }
 
 impl SeriesSummary {
-    /// Returns the tip of a chain. `None` if the chain is empty.
+    /// Summarizes the consecutive chunks of a series. `None` if there are none.
     pub fn of(chain: &[StoredChunk]) -> Option<Self> {
         chain.iter().fold(None, |tip, stored| Some(Self::after(tip, stored)))
     }
 
-    /// Returns the tip after one more chunk.
+    /// Returns the summary after one more chunk.
     pub fn after(before: Option<Self>, stored: &StoredChunk) -> Self {
         let StoredChunk { chunk, size, modified } = *stored;
         let before = before.unwrap_or(Self { last: chunk, weight: 0, begun: modified, whole_at: None });
@@ -102,6 +104,7 @@ impl SeriesSummary {
         if has_new_start && log_start >= last.end {
             return BackupStep::Renew;
         }
+        // The log no longer has the last record of the backup: it is shorter, or has another epoch there.
         if last.end > log_end || log.epoch_before(last.end) != last.last_epoch {
             return if log_end == 0 { BackupStep::Preserve } else { BackupStep::RenewAfterLoss };
         }

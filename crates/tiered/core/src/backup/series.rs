@@ -1,4 +1,7 @@
-//! Finds the series of a partition in a listing, and decides which of them can be deleted.
+//! Finds the series of a partition in a listing of the bucket, and decides which of them can be deleted.
+//!
+//! A series is one backup of a compacted partition. Its first chunks copy the whole log, and the later ones
+//! add the records that were written since.
 
 use std::collections::HashMap;
 
@@ -55,6 +58,7 @@ impl Series {
     fn link(all: &[StoredChunk], is_kept: bool) -> Self {
         debug_assert!(all.is_sorted_by_key(|stored| stored.chunk), "the chunks are sorted");
         debug_assert!(all.iter().all(|it| it.chunk.series == all[0].chunk.series), "there is one series");
+        // The chunks that can be reached from a first chunk, by their index and end offset.
         let mut reached: HashMap<(u32, Offset), StoredChunk> = HashMap::new();
         let before = |chunk: &ChunkName| chunk.index.checked_sub(1).map(|index| (index, chunk.from));
         let mut has_gap = false;

@@ -1,4 +1,4 @@
-//! A sorted list of packed segments.
+//! A sorted list of remote segments in their compact form, [`Entry`].
 
 use std::collections::VecDeque;
 

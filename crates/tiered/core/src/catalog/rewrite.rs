@@ -104,6 +104,8 @@ impl Rewrite {
         let mut records = Vec::new();
         for (partition, item) in self.0.iter().take(count) {
             let segments = catalog.of(*partition);
+            // `Added` alone leaves a segment in `CopyStarted`, so only later states need a record of their
+            // own.
             let (segment, states) = match *item {
                 RewriteItem::Segment(id) => match segments.get(id) {
                     Some((segment, CopyStarted)) => (Arc::unwrap_or_clone(segment), Vec::new()),

@@ -22,7 +22,7 @@ pub struct SegmentRange {
     pub offsets: Range<Offset>,
 }
 
-/// The packed form of [`SegmentRange`].
+/// A [`SegmentRange`] that borrows the catalog's compact [`Entry`] instead of allocating a segment.
 pub(crate) struct EntryRange<'a> {
     pub(crate) entry: &'a Entry,
     pub(crate) offsets: Range<Offset>,
@@ -38,6 +38,7 @@ impl PartitionSegments {
         self.entries_after(offset).map(|entry| self.unpack(entry))
     }
 
+    /// Like [`find`](Self::find), but without an allocation.
     fn link_at(&self, log: &Lineage, offset: Offset) -> Option<EntryRange<'_>> {
         self.entries_after(offset).filter(|entry| entry.usable_start(log) <= offset).find_map(|entry| {
             let offsets = offset..entry.shared_end(log);

@@ -94,8 +94,10 @@ pub enum CloneStatus {
 #[derive(Clone, Copy, Debug)]
 pub struct CloneWatch {
     process: u64,
+    /// The heartbeat that another process had left before the first write of this one.
     previous: Option<Heartbeat>,
     clones: CloneStatus,
+    /// Time from which a read that finds no write of another process shows that there is no clone.
     until: Millis,
 }
 

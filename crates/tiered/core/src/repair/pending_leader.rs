@@ -1,5 +1,6 @@
 //! Decides whether a pending leader keeps its local log, or discards it and continues after the remote
-//! segments.
+//! segments. A pending leader is an elected replica that serves no clients until its log has been compared
+//! with the bucket.
 
 use std::{collections::HashSet, ops::Range, sync::Arc};
 
@@ -103,8 +104,8 @@ pub fn plan<'a>(
     }
 }
 
-/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`]. `known` is the
-/// catalog.
+/// Returns the remote prefix that replaces `log` in [`PendingLeaderStep::ContinueAfter`]. `known` has the
+/// partition's segments in the catalog.
 ///
 /// # Errors
 /// A gap in the remote segments for which the local log has the only copy of the records.

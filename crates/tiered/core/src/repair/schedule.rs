@@ -1,4 +1,6 @@
-//! Decides when a leader scrubs its partition. All times are monotonic.
+//! Decides when a leader scrubs its partition, which means comparing the catalog with the objects in the
+//! bucket. A new gap, a range of offsets before the local log that no remote segment holds, makes a scrub due
+//! at once. All times are monotonic.
 
 use ottla_types::{LeaderEpoch, Millis};
 
@@ -32,7 +34,7 @@ impl ScrubSchedule {
         Self { basis: None, has_new_gap: false, missing: 0, since: now, jitter: Some(random) }
     }
 
-    /// Checks for a gap, but only if the basis has changed, because `has_gap` iterates over all segments.
+    /// Checks for a gap, but only if `basis` has changed, because `has_gap` iterates over all segments.
     pub fn check_for_gap(&mut self, basis: GapCheckKey, has_gap: impl FnOnce() -> bool) {
         if self.basis.replace(basis) != Some(basis) {
             self.has_new_gap = has_gap();
@@ -60,8 +62,8 @@ impl ScrubSchedule {
         self.has_new_gap || now.since(self.since) >= pause_ms
     }
 
-    /// Records the end of a scrub that began on `basis`. If the basis has changed since then, the scrub does
-    /// not count.
+    /// Records the end of a scrub that began under the conditions `basis`. If they have changed since then,
+    /// the scrub does not count.
     pub fn scrubbed(&mut self, basis: GapCheckKey, missing: usize, now: Millis) {
         if self.basis == Some(basis) {
             *self = Self { basis: self.basis, has_new_gap: false, missing, since: now, jitter: None };

@@ -1,4 +1,7 @@
-//! Decides which remote segments make up the log of a partition.
+//! Decides which of the segments found in the bucket make up the log of a partition.
+//!
+//! Segments of different leaders can overlap or contradict each other. The newest segment therefore ends the
+//! log, and its leader epochs decide which of the others belong to it.
 
 use std::ops::Range;
 

@@ -89,8 +89,8 @@ impl Sweep<'_> {
     }
 }
 
-/// Returns the records that must precede the deletion of `obsolete`. Without them, a later leader would
-/// move its log start past segments that have not expired.
+/// Returns the [retirement](SegmentRecord::retirement) records that must precede the deletion of `obsolete`.
+/// Without them, a later leader would move its log start past segments that have not expired.
 pub fn retirements(obsolete: &[Arc<RemoteSegment>], log_start: Offset, wall: Millis) -> Vec<SegmentRecord> {
     let unpassed = obsolete.iter().filter(|segment| segment.offsets.end > log_start);
     unpassed.map(|segment| SegmentRecord::retirement(segment, wall)).collect()

@@ -1,4 +1,5 @@
-//! The driver's state of one tiered partition.
+//! The driver's state of one tiered partition, from which it decides when a segment roll, an upload, expiry
+//! or a scrub is due.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -204,6 +205,7 @@ impl TrackedPartition {
         self.next_check =
             deadline.filter(|at| *at > now).map_or(self.next_check, |at| at.min(self.next_check));
         let lag = CopyLag { ms: tiering.copy_lag_ms, bytes: tiering.copy_lag_bytes };
+        // An explicitly set `ottla.remote.copy.max.delay.ms` overrides the topic's copy lag.
         let lag = if is_overdue && config.remote.copy_max_delay_is_set { CopyLag::default() } else { lag };
         let copy = match uncopied {
             [] => None,

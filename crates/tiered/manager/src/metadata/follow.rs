@@ -91,12 +91,14 @@ impl RemoteMetadataLog {
         *self.followed.write() = followed;
     }
 
+    /// Wakes the readers of all tiered replicas, which may have been waiting for a catalog.
     fn wake_replicas(&self) {
         let (topics, _) = self.replicas.traffic();
         let replicas = topics.iter().flat_map(|topic| topic.replicas());
         replicas.filter(|replica| replica.tiering().is_some()).for_each(|replica| replica.downloaded());
     }
 
+    /// Applies the result of reading one partition to its catalog.
     fn apply(
         &self,
         followed: &TopicCatalogs,

@@ -72,6 +72,7 @@ impl RemoteMetadataLog {
         view.is_leader.then(|| (Rewrite::new(&part.catalog, &mut new_id), start))
     }
 
+    /// Writes all batches of the rewrite, and then deletes the records before `start`.
     async fn rewrite(
         &self,
         led: &LeaderPartition<'_>,
@@ -97,7 +98,8 @@ impl RemoteMetadataLog {
         let mut changes = self.changes();
         loop {
             match block_in_place(|| self.append_step(led, rewrite)) {
-                // The sender lives as long as `self`.
+                // The log has records that the catalog has not applied yet. The wait cannot fail, because the
+                // channel's sender lives as long as `self`.
                 Err(ErrorCode::OFFSET_OUT_OF_RANGE) => _ = changes.changed().await,
                 appended => {
                     let codes = PendingAck::wait_all(appended?.as_slice(), BATCH_TIMEOUT).await;

@@ -59,6 +59,8 @@ impl RemoteMetadataLog {
         TopicCatalogs { topic, parts: parts.into_iter().map(RwLock::new).collect() }
     }
 
+    /// Loads the snapshot of one partition. `None` if it is missing or unusable, or was made for another
+    /// topic id or partition count.
     fn load(&self, source: TopicPartitionId, partitions: i32) -> Option<PartitionCatalog> {
         let path = self.snapshot_path(source.partition)?;
         let read = match read_file(&path) {

@@ -77,6 +77,7 @@ impl Source {
         }
     }
 
+    /// Reads from this broker's own replicas.
     async fn read_here(&self, wanted: &[FetchTarget], wait_ms: u16) -> Vec<Outcome> {
         let positions: Option<Vec<_>> =
             wanted.iter().map(|one| Some((self.replica(one)?, one.from))).collect();
@@ -114,6 +115,7 @@ impl Source {
         }
     }
 
+    /// Reads from another broker with a Fetch request.
     async fn fetch(&self, wanted: &[FetchTarget], wait_ms: i32) -> Result<Vec<Outcome>, Error> {
         let position = |one: &FetchTarget| ottla_client::Position {
             at: TopicPartition::new(REMOTE_METADATA_TOPIC, one.index),
@@ -137,6 +139,8 @@ impl Source {
         Ok(reads)
     }
 
+    /// Converts one partition of a Fetch response. A diverging epoch or an offset out of range means that the
+    /// leader's log does not continue the applied records, so reading restarts at its log start.
     async fn fetched(&self, one: &FetchTarget, answer: Option<PartitionData>) -> Outcome {
         let failed = |error| explain(self.leader, one.index, error);
         let answer = answer.ok_or_else(|| failed(ErrorCode::UNKNOWN_SERVER_ERROR))?;

@@ -1,4 +1,5 @@
-//! The task that writes this broker's heartbeats, and reads the claims.
+//! The task that checks who owns the bucket. In each round, it writes this broker's heartbeat object if one
+//! is due, reads the claims, and publishes the result to the [`Owner`].
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -126,6 +127,8 @@ impl Rounds<'_> {
         })
     }
 
+    /// Returns the status when the newest claim is this cluster's and this broker has written its heartbeat.
+    /// Also takes the object store's time from that heartbeat.
     fn owns(&mut self, generation: Generation, watch: &CloneWatch) -> OwnershipStatus {
         let object = OwnerObject::Heartbeat(generation, self.parts.replicas.node());
         let Some(listed) = self.directory.find(object) else {
@@ -143,8 +146,8 @@ impl Rounds<'_> {
         }
     }
 
-    /// Writes the first claim of a bucket that has no owner. Returns a verdict instead if this may not be the
-    /// store that holds the catalog's segments.
+    /// Writes the first claim of a bucket that has no owner. Returns the status of the round instead if the
+    /// catalog is not ready, or if this may not be the bucket that holds the catalog's segments.
     async fn claim_unowned(
         &mut self,
         identity: &ClusterIdentity,
@@ -190,6 +193,7 @@ impl Rounds<'_> {
         has_loss
     }
 
+    /// Returns the name of the last uploaded manifest of up to [`SAMPLES`] partitions.
     fn sample_manifests(&self) -> Vec<String> {
         let RoundContext { bucket, metadata, .. } = *self.parts;
         let manifest = |id| {

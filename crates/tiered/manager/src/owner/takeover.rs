@@ -129,6 +129,7 @@ impl Takeover {
     }
 }
 
+/// Reads the heartbeat objects of the generation `of`, by broker.
 async fn heartbeats(bucket: &Bucket, of: Option<Generation>) -> Result<BTreeMap<NodeId, Bytes>, String> {
     let listing =
         bucket.list(&OwnerObject::directory(bucket.prefix())).await.map_err(|error| error.to_string())?;

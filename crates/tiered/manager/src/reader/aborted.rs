@@ -1,8 +1,8 @@
 //! Finds the aborted transactions that overlap a read of remote records.
 //!
 //! A segment lists an aborted transaction only if it contains the abort marker, which may come many segments
-//! after the records. If transactions are still open at the end of a read, a *walk* therefore goes through
-//! the indexes of later segments until their outcome is known or the local log begins.
+//! after the records. If transactions are still open at the end of a read, an [`AbortScan`] therefore goes
+//! through the indexes of later segments until their outcome is known or the local log begins.
 
 use std::{
     ops::Range,
@@ -58,8 +58,8 @@ pub(super) fn has_later_aborts(layout: &SegmentLayout, offsets: &Range<Offset>) 
 }
 
 impl Caches {
-    /// Continues the walk that a read is waiting for, if any. Until the walk is complete, the read must not
-    /// demand its own layout, because that could evict the layout that the walk needs.
+    /// Continues the scan that a read is waiting for, if any. Until the scan is complete, the read must not
+    /// demand its own [`SegmentLayout`], because that could evict the layout that the scan needs.
     pub(super) fn resume_walk(
         &mut self,
         segments: &PartitionSegments,
@@ -72,7 +72,7 @@ impl Caches {
         {
             let walked = self.walk(segments, log, &mut walk, key.2, now);
             self.walks.insert(key, walk, now);
-            // An error can be ignored here, because a read that still needs the walk runs into it again.
+            // An error can be ignored here, because a read that still needs the scan runs into it again.
             if walked.is_pending() {
                 return Poll::Pending;
             }
@@ -95,7 +95,7 @@ impl Caches {
         let is_complete =
             read.segments.iter().any(|(layout, offsets)| collect(layout, offsets, end, &mut aborted));
         if !is_complete && let Some((layout, offsets)) = read.segments.last() {
-            // All reads of the segment share one walk.
+            // All reads of the segment share one scan.
             let key = (layout.segment.id, latest_epoch(log), offsets.end);
             let known = self.walks.get(key, now).cloned();
             let mut walk = known.unwrap_or(AbortScan { aborted: Vec::new(), next: offsets.end });
@@ -118,7 +118,7 @@ impl Caches {
         Poll::Ready(Ok(aborted))
     }
 
-    /// Continues the walk for the transactions that began before `end`. It stops at the local log start at
+    /// Continues the scan for the transactions that began before `end`. It stops at the local log start at
     /// the latest.
     fn walk(
         &mut self,

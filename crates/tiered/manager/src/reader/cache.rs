@@ -168,6 +168,7 @@ impl<K: Copy + Ord, V: Clone, J: Clone> Cache<K, V, J> {
             entry.used = now;
             match &entry.state {
                 State::Ready { value, .. } => return Poll::Ready(Ok(value.clone())),
+                // The backoff is over, so the download is queued again.
                 State::Failed { until, .. } if *until <= now => {}
                 State::Failed { failure: DownloadFailure::Corruption, .. } => {
                     return Poll::Ready(Err(Corrupt));

@@ -1,5 +1,8 @@
 //! The reader's caches, which hold downloaded objects and request missing ones. They neither read a clock nor
 //! spawn tasks.
+//!
+//! One cache holds layouts, the parsed manifests and indexes of segments. The other holds [`Span`]s,
+//! consecutive chunks of a segment that are downloaded together.
 
 use std::{
     ops::Range,
@@ -61,8 +64,8 @@ pub(super) fn latest_epoch(log: &Lineage) -> LeaderEpoch {
     log.epochs.latest().map_or(-1, |(epoch, _)| epoch)
 }
 
-/// Identifies a walk by its first segment, the log's [`latest_epoch`], and the end of the offsets that the
-/// log shares with that segment.
+/// Identifies an [`AbortScan`] by its first segment, the log's [`latest_epoch`], and the end of the offsets
+/// that the log shares with that segment.
 pub(super) type AbortScanId = (SegmentId, LeaderEpoch, Offset);
 
 /// A search through later segments for the abort markers of transactions that began before some offset.
@@ -82,7 +85,8 @@ pub(super) struct GatheredBatches {
     pub(super) is_transactional: bool,
     /// The segments that the read has visited, each with the offsets that the log shares with it.
     pub(super) segments: Vec<(Arc<SegmentLayout>, Range<Offset>)>,
-    /// The spans that the batches come from, each with a flag that is true if the span is spent.
+    /// The spans that the batches come from, each with a flag that is true if the span is spent, which means
+    /// that the reader no longer needs it.
     pub(super) spans: Vec<(Span, bool)>,
 }
 
@@ -101,7 +105,7 @@ pub(super) struct Caches {
     /// Searches for the markers of transactions that are still open at the end of the offsets that the log
     /// shares with a segment.
     pub(super) walks: Memo<AbortScanId, AbortScan>,
-    /// The unfinished walk that each read waits for.
+    /// The unfinished scan that each read waits for.
     pub(super) awaited: Memo<ReadId, AbortScanId>,
     pub(super) streams: Streams,
 }

@@ -115,7 +115,8 @@ impl Reader {
         DownloadError(failure, text): DownloadError,
     ) -> DownloadFailure {
         if self.has_expired(segment) {
-            // The reader retries, and then sees the new log start offset.
+            // Readers wait after this kind of failure instead of getting an error. They retry, and then see
+            // the new log start offset.
             return DownloadFailure::Store;
         }
         self.counts.of(&segment.topic).fetch_errors.add(1);

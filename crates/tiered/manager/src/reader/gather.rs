@@ -1,4 +1,7 @@
 //! Serves a read from the cached batches, and schedules read-ahead for it.
+//!
+//! Batches are downloaded and cached in spans of consecutive chunks. A span is marked as spent once its
+//! reader is done with it, so that it is evicted first, and as protected if the reader will come back for it.
 
 use std::{
     ops::Range,

@@ -1,5 +1,5 @@
 //! Restores a pending leader of a compacted topic from the topic's backup, if the backup has newer records
-//! (docs/adr/0042).
+//! (docs/adr/0042). A pending leader is an elected replica that serves no clients until this check is done.
 
 use futures::future::BoxFuture;
 use ottla_bucket::Bucket;

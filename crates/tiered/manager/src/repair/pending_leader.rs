@@ -1,9 +1,10 @@
 //! Lets pending leaders serve once their logs are known not to be behind the bucket (docs/adr/0041).
 //!
 //! An elected replica may lack records that are already in the bucket, for example after an unclean election
-//! or because its disk is an old snapshot. If it accepted writes, it would reuse their offsets. Each pending
-//! leader therefore gets a task that compares its log with the bucket, repairs the log if necessary, and then
-//! releases the replica. Without signs of data loss, one short listing is normally enough.
+//! or because its disk is an old snapshot. If it accepted writes, it would reuse their offsets, so it starts
+//! as a pending leader, which serves no clients. Each pending leader gets a task that compares its log with
+//! the bucket, repairs the log if necessary, and then releases the replica. Without signs of data loss, one
+//! short listing is normally enough.
 
 use std::{sync::Arc, time::Duration};
 
@@ -82,6 +83,8 @@ pub(crate) async fn run(shared: Arc<JobContext>, backups: Box<dyn CompactedBacku
 }
 
 impl PendingLeaderChecks {
+    /// Compares the log with the bucket, and then activates the replica, retrying until it is no longer
+    /// pending.
     async fn check_and_release(self: Arc<Self>, pending_leader: PendingLeader) {
         // A restore test must not pick up segments that the live cluster has uploaded since.
         if !self.shared.owner.is_restore_test() {
@@ -192,6 +195,7 @@ impl PendingLeaderChecks {
             };
             match result {
                 Ok(true) => return,
+                // The replica must wait for its next leader epoch.
                 Ok(false) => {}
                 Err(reason) => self.warn(pending_leader, &reason),
             }
@@ -227,6 +231,8 @@ impl PendingLeaderChecks {
         Ok(())
     }
 
+    /// Waits until the partition's remote segments are known. Returns at once if `__remote_log_metadata` does
+    /// not exist.
     async fn wait_for_catalog(&self, pending_leader: &PendingLeader) {
         let JobContext { metadata, replicas, .. } = &*self.shared;
         let exists = replicas.image().topic(REMOTE_METADATA_TOPIC).is_some();

@@ -1,5 +1,5 @@
-//! Compares a pending leader's log with the bucket. If the log is behind, it continues after the last
-//! uploaded segment.
+//! Compares the log of a pending leader, an elected replica that serves no clients yet, with the bucket. If
+//! the log is behind, it continues after the last uploaded segment.
 
 use bytes::Bytes;
 use ottla_codec::messages::{

@@ -1,7 +1,8 @@
 //! The scrub, in which a leader compares the catalog of its partition with the objects in the bucket.
 //!
-//! It runs periodically, and immediately when the catalog has a new gap. It adds segments that the catalog
-//! has lost, uploads segments again whose objects are missing, and logs the offsets that it cannot recover.
+//! It runs periodically, and immediately when the catalog has a new gap, a range of offsets before the local
+//! log that no remote segment holds. It adds segments that the catalog has lost, uploads segments again whose
+//! objects are missing, and logs the offsets that it cannot recover.
 
 use std::sync::Arc;
 
@@ -98,6 +99,7 @@ fn decide<T>(
     shared.metadata.with(replica.id(), |segments| rule(segments, &log)).ok_or_else(|| NOT_READY.to_owned())
 }
 
+/// Writes records to `__remote_log_metadata` in batches, without resending one that has failed.
 async fn write(leadership: &Leadership, records: &[SegmentRecord]) -> Result<(), String> {
     for batch in records.chunks(RECORDS_PER_WRITE) {
         leadership.shared.metadata.write(batch, &|| false).await?;

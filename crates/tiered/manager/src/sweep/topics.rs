@@ -1,8 +1,9 @@
 //! Handles topics that have objects in the bucket, but are missing from the metadata.
 //!
 //! The objects are only purged if there is evidence that the topic was deleted, and only after the grace
-//! period. Otherwise the topic counts as orphaned and waits for an operator. One broker is responsible for
-//! each topic: the leader of the `__remote_log_metadata` partition to which the topic's partition 0 maps.
+//! period. Otherwise the topic counts as orphaned and waits for an operator. The progress of a deletion is
+//! recorded in small objects called [`notices`]. One broker is responsible for each topic: the leader of the
+//! `__remote_log_metadata` partition to which the topic's partition 0 maps.
 
 use std::collections::BTreeMap;
 
@@ -103,6 +104,8 @@ impl MissingTopicSweep {
         let mut result = Ok(());
         let mut doubtful = Vec::new();
         for id in ids {
+            // First try without confirming the image, which is slow and which an applied deletion does not
+            // need.
             match self.advance(shared, id, false).await {
                 Ok(true) => {}
                 Ok(false) => doubtful.push(id),
@@ -212,6 +215,7 @@ fn occasion(shared: &JobContext) -> ListingTrigger {
     ListingTrigger { removals: image.removed_topics.removals(), leaders, missing }
 }
 
+/// True if this broker leads the partition of `__remote_log_metadata` to which the topic's partition 0 maps.
 fn is_responsible(shared: &JobContext, topic: TopicId) -> bool {
     let image = shared.image.load();
     let catalog = image.topic(REMOTE_METADATA_TOPIC).filter(|catalog| !catalog.partitions.is_empty());

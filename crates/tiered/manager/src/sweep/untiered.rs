@@ -71,6 +71,7 @@ impl UntieredSweep {
         run_all(shared, deletions.into_iter().map(|one| delete(shared, one).boxed()).collect()).await
     }
 
+    /// Returns the deletion that is due in one partition, if any, and updates `kept` and `has_work`.
     fn plan(
         &mut self,
         shared: &JobContext,
@@ -107,6 +108,7 @@ fn led_untiered(shared: &JobContext, id: TopicPartitionId) -> Option<(Arc<Replic
         .then_some((replica, settings.deletes_remote_on_disable))
 }
 
+/// Persists the log start, and deletes the segments unless the leader or the topic's settings have changed.
 async fn delete(shared: &JobContext, deletion: Deletion) -> Result<(), String> {
     let Deletion { replica, is_by_consent, mut segments } = deletion;
     let is_wanted =

@@ -79,6 +79,7 @@ pub(super) async fn announce(sender: Weak<Inner>, quorum: Handle<Controller>) {
         let mut requests = Vec::new();
         for address in addresses {
             let peer = connections.at(address.clone(), &address.0, address.1);
+            // The recipient is -1, because only its address is known.
             let request = sender.identity.request(quorum.raft_id(), -1, Vec::new());
             // A leader reacts by sending raft messages. The response itself only shows whether this node is
             // refused.

@@ -83,6 +83,8 @@ impl Backlog {
         self.sizes.insert(payload, entries + snapshot).is_none().then_some(lane)
     }
 
+    /// Chooses the lane. Appends and snapshots must stay in order, so they never take the bypass, and are
+    /// returned in polls only after an outgoing request has failed.
     fn lane(&self, message: &Message) -> Lane {
         let keeps_order = message.msg_type == MessageType::MsgAppend as i32 || payload(message).is_some();
         let may_overtake = !keeps_order && self.link != LinkState::Stuck;
@@ -95,6 +97,7 @@ impl Backlog {
         }
     }
 
+    /// True if so many bytes are pending that small messages should overtake them.
     fn is_long(&self) -> bool {
         self.sizes.values().sum::<usize>() > MAX_BYTES_AHEAD
     }

@@ -45,6 +45,7 @@ impl Sender {
     pub fn accepted(&self, request: &OttlaRaftRequest, response: &mut OttlaRaftResponse) {
         let Self(sender) = self;
         let from = request.sender_raft_id.cast_unsigned();
+        // Ignore a raft id that the sender's node id and directory id cannot produce.
         let names =
             [Uuid::nil(), request.from_directory_id].map(|directory| raft_id(request.from, directory));
         if !names.contains(&from) {

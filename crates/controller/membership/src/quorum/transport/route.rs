@@ -1,4 +1,7 @@
 //! The message queues for one member of the quorum, and the tasks that drain them.
+//!
+//! There is one queue for each [`Lane`], which is a path to the member: the main connection, a second one
+//! that bypasses long transfers, or the responses to the member's polls.
 
 use std::{
     collections::HashMap,
@@ -81,6 +84,7 @@ impl Route {
         let _ = self.queue(sender, Lane::Main).try_send(None);
     }
 
+    /// Returns a lane's queue. Creates the queue and starts its task on first use.
     fn queue(&mut self, sender: &Arc<Inner>, lane: Lane) -> &mpsc::Sender<Item> {
         self.queues.entry(lane).or_insert_with(|| {
             let (queue, waiting) = mpsc::channel(QUEUE);
@@ -92,6 +96,8 @@ impl Route {
 }
 
 impl Member {
+    /// The task of one lane: sends the queued messages, one request at a time, and reports whether they were
+    /// delivered.
     async fn send_queued(self: Arc<Self>, sender: Weak<Inner>, lane: Lane, mut queue: mpsc::Receiver<Item>) {
         let node = node_of(self.raft_id).unwrap_or(-1);
         while let Some(first) = queue.recv().await {

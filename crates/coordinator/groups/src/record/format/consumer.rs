@@ -1,4 +1,4 @@
-//! Records of consumer groups.
+//! Converts the records of consumer groups to and from Kafka's schemas for `__consumer_offsets`.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,6 +25,7 @@ use crate::{
     },
 };
 
+/// Returns the key and the value of a record, the latter in schema version 0.
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encoded {
     let stored = match record {
         ModernRecord::Epoch(value) => OffsetsTopicRecord::ConsumerGroupMetadata(
@@ -48,6 +49,7 @@ pub(super) fn encode(group: StrBytes, record: &ModernRecord<Consumer>) -> Encode
         ModernRecord::Target(id, value) => OffsetsTopicRecord::ConsumerGroupTargetAssignmentMember(
             ConsumerGroupTargetAssignmentMemberKey::default().with_group_id(group).with_member_id(wire(id)),
             value.as_ref().map(|tps| {
+                // A target assignment has no epochs, so 0 is only a placeholder.
                 let topics = by_topic(tps.iter().map(|tp| (tp, &0))).into_iter();
                 let topics = topics.map(|it| {
                     TopicPartition::default().with_topic_id(it.topic_id).with_partitions(it.partitions)

@@ -1,4 +1,4 @@
-//! Records of share groups.
+//! Converts the records of share groups to and from Kafka's schemas for `__consumer_offsets`.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,6 +25,7 @@ use crate::{
     },
 };
 
+/// Returns the key and the value of a record, the latter in schema version 0.
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Share>) -> Encoded {
     let stored = match record {
         ModernRecord::Epoch(value) => OffsetsTopicRecord::ShareGroupMetadata(

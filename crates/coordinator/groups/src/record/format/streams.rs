@@ -1,4 +1,4 @@
-//! Records of Streams groups.
+//! Converts the records of Streams groups to and from Kafka's schemas for `__consumer_offsets`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,6 +34,7 @@ const FIRST_STATE: i8 = 1;
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 
+/// Returns the key and the value of a record, the latter in schema version 0.
 pub(super) fn encode(group: StrBytes, record: &ModernRecord<Streams>) -> Encoded {
     let stored = match record {
         ModernRecord::Epoch(value) => OffsetsTopicRecord::StreamsGroupMetadata(
@@ -189,6 +190,7 @@ fn of_role<'a>(tasks: impl Iterator<Item = (&'a Task, &'a i32)>, role: Role) -> 
 
 fn encode_target(tasks: &BTreeSet<Task>) -> StreamsGroupTargetAssignmentMemberValue {
     let [active, standby, warmup] = ROLES.map(|role| {
+        // A target assignment has no epochs, so 0 is only a placeholder.
         let ids = of_role(tasks.iter().map(|task| (task, &0)), role).into_iter();
         ids.map(|it| {
             target::TaskIds::default().with_subtopology_id(it.subtopology_id).with_partitions(it.partitions)

@@ -43,7 +43,7 @@ impl Standbys<'_, '_> {
         self.loads.add_task(member);
     }
 
-    /// Gives copies to the members whose hint has this `source`, until each task has `copies` copies.
+    /// Gives copies to the previous holders of the kind `source`, until each task has `copies` copies.
     fn follow_hints(&mut self, source: HolderKind, copies: usize) {
         for task in 0..self.tasks.len() {
             for at in 0..self.tasks[task].hints.len() {

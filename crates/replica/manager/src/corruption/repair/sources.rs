@@ -62,6 +62,7 @@ impl<'a> RepairSources<'a> {
         self.copy_from_replica(offset, bytes).or_else(|| self.download(offset, bytes))
     }
 
+    /// Asks the other replicas in turn, and returns the first usable copy.
     fn copy_from_replica(&mut self, offset: Offset, bytes: usize) -> Option<Bytes> {
         let image = self.parts.registry.image();
         let id = self.replica.id();

@@ -129,11 +129,13 @@ impl CleanerRun<'_> {
         Ok(CleanedSizes { before, after })
     }
 
+    /// Updates this cleaning's share of the gauge `maps` to `bytes`.
     fn count_map(&self, bytes: usize) {
         let bytes = bytes as i64;
         self.maps.add(bytes - self.map_bytes.replace(bytes));
     }
 
+    /// Creates an offset map with this thread's share of `log.cleaner.dedupe.buffer.size`.
     fn new_map(&self) -> OffsetMap {
         let DirtyRange { first_dirty, end, .. } = self.log.dirtiness;
         let config = self.registry.config();

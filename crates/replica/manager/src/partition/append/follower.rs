@@ -91,6 +91,7 @@ pub(crate) enum InvalidLeaderBatch {
     },
 }
 
+/// Parsed batches, each with the transaction's outcome if it is a marker.
 type Batches = SmallVec<[(StampedBatch, BatchInfo, Option<TransactionEnd>); 4]>;
 
 /// Reads the batches from a leader of `epoch`. Stops at a batch of a later epoch, because this broker does
@@ -261,6 +262,8 @@ impl Replica {
         if self.is_offline() { Err(FollowError::Offline) } else { position }
     }
 
+    /// Writes the batches to the log. The first one may begin before the log end if DeleteRecords has moved
+    /// the leader's log start offset into it, in which case the log is cleared first.
     fn write_batches(
         &self,
         owned: &mut Locked<'_>,
@@ -284,6 +287,7 @@ impl Replica {
                 return Err(FollowError::OutOfDate);
             }
         }
+        // `true`: followers may still append when the disk is too full for producers.
         if !self.location().dir.space().accepts(true) {
             return Err(FollowError::DiskFull);
         }

@@ -1,5 +1,6 @@
 //! The changes that a mirror makes to the leader's log of a mirrored partition: appends of the source's
-//! batches, truncations, and the markers of a cutover (docs/adr/0079).
+//! batches, truncations, and the abort markers of a cutover, which is when the topic stops following its
+//! source and becomes writable (docs/adr/0079).
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -66,6 +67,7 @@ impl Replica {
         batches: &[Batch],
         frame: &FrameRef,
     ) -> Result<(), MirrorWriteError> {
+        // `false`: a mirror has the same disk space limit as producers.
         if !self.location().dir.space().accepts(false) {
             return Err(MirrorWriteError::Disk);
         }
@@ -73,6 +75,7 @@ impl Replica {
             if !owned.partition.accepts_mirrored(seen.leader_epoch, seen.offset) {
                 return Err(MirrorWriteError::OutOfDate);
             }
+            // With 0 bytes, this fails only if the pool is over its limit and this replica over its share.
             if !owned.producer_memory.has_room_for(0) {
                 return Err(MirrorWriteError::Memory);
             }
@@ -99,8 +102,8 @@ impl Replica {
         });
     }
 
-    /// Truncates the log at `offset`, which must not be [settled](Self::is_unsafe_to_truncate). Returns the
-    /// directory in which the removed segments are preserved.
+    /// Truncates the log at `offset`, which must not be [unsafe to truncate](Self::is_unsafe_to_truncate).
+    /// Returns the directory in which the removed segments are preserved.
     ///
     /// # Errors
     /// [`MirrorWriteError`].
@@ -218,6 +221,7 @@ impl Replica {
         result
     }
 
+    /// Writes the batches unchanged, and reports those that reached the log to the core.
     fn write_copied(
         self: &Arc<Self>,
         owned: &mut Locked<'_>,

@@ -45,6 +45,7 @@ impl Replica {
                     let mut run = run.clone();
                     while !run.is_empty() {
                         let header = BatchHeader::parse(&run).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+                        // A batch that does not end in this part continues in the next one.
                         let head = run.split_to(header.size_in_bytes().min(run.len()));
                         let rest = if head.len() < header.size_in_bytes() { parts.next() } else { None };
                         let parts = [FramePart::Bytes(head)].into_iter().chain(rest).collect();

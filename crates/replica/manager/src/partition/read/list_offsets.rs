@@ -98,6 +98,7 @@ impl Replica {
         known.or((view.log_start == view.local_start).then_some(view.log_start))
     }
 
+    /// Finds a record by timestamp. [`OffsetQuery::At`] searches remote storage before the local log.
     fn search(
         &self,
         query: OffsetQuery,

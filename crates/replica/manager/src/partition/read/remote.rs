@@ -27,13 +27,17 @@ impl Replica {
         let RemoteRecords { parts, end, mut aborted } = match records {
             Some(Poll::Ready(Ok(records))) => records,
             None | Some(Poll::Pending) => return ReadResult { is_loading: true, ..nothing },
+            // The records were deleted in the meantime, so a new read reports that the offset is out of
+            // range.
             Some(Poll::Ready(Err(_))) if self.view().log_start > from => return self.read(request),
             Some(Poll::Ready(Err(code))) => return ReadResult::empty(view, code),
         };
+        // If compaction has left no records in the range, continue after it.
         if parts.is_empty() {
             let position = FetchPosition { from: end, ..position };
             return if end > from { self.read(&ReadRequest { position, ..*request }) } else { nothing };
         }
+        // A transaction with remote records may have its abort marker in the local log, so merge both lists.
         if wants_aborted {
             let Some(mut later) = self.aborted(from..end) else {
                 return ReadResult::empty(view, ErrorCode::KAFKA_STORAGE_ERROR);

@@ -1,4 +1,5 @@
-//! Restores the backup of a compacted partition into the log of its pending leader (docs/adr/0042).
+//! Restores the backup of a compacted partition into the log of its [`PendingLeader`], the replica that is
+//! elected but does not serve yet (docs/adr/0042).
 //!
 //! Each step blocks on the disk, and returns `None` if the replica is no longer pending, or if the disk fails
 //! or is full.
@@ -35,6 +36,7 @@ impl PendingLeader {
     #[must_use]
     pub fn append_restored(&self, batches: &[StampedBatch]) -> Option<()> {
         let replica = &*self.replica;
+        // `true`: like replication, a restore may still append when the disk is too full for producers.
         if !replica.location().dir.space().accepts(true) {
             return None;
         }

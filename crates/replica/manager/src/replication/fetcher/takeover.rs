@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::Replica;
 
+/// The task is not in a call to any disk.
 const ELSEWHERE: usize = usize::MAX;
+/// A new task has taken over.
 const REPLACED: usize = usize::MAX - 1;
 
 /// The number of the log directory that a task is currently using, or `ELSEWHERE` or `REPLACED`.

@@ -1,4 +1,8 @@
-//! The task of one fetcher: sends requests, passes responses to the replicas, and waits.
+//! The task of one fetcher, which performs the I/O for its [`FetcherCore`].
+//!
+//! In a loop, the task asks the core for the next [`Step`]: send a Fetch, look up the leader's offsets, sync
+//! logs, or wait. It applies the responses to the replicas and reports the results to the core. Calls that
+//! may block on a disk run under a [`TaskDiskUse`], so that a new task can take over if that disk stalls.
 
 mod appenders;
 mod out_of_range;
@@ -51,6 +55,7 @@ pub(super) struct FetcherDriver {
     /// Notified after changes of the core or the link.
     changed: Notify,
     stopped: AtomicBool,
+    /// The log directory that the current task is using.
     turn: Mutex<Arc<TaskDiskUse>>,
 }
 
@@ -165,6 +170,7 @@ impl FetcherDriver {
         Ok(())
     }
 
+    /// Updates the core's size limits and throttled partitions, and asks it what to do next.
     fn next_step(&self, registry: &ReplicaRegistry, now: Millis) -> Step {
         let mut core = self.core.lock();
         core.set_limits(self.limits(&registry.config()));
@@ -197,6 +203,7 @@ impl FetcherDriver {
         }
     }
 
+    /// Waits for the syncs, and reports to the core those that fail or whose disk hangs.
     async fn await_syncs(&self, pending_acks: Vec<(Weak<Replica>, TopicPartitionId, PendingAck)>) {
         // The last sync completes last, so waiting in reverse order wakes the task about once.
         for (replica, key, pending_ack) in pending_acks.iter().rev() {
@@ -254,6 +261,8 @@ impl FetcherDriver {
         }
     }
 
+    /// Applies a Fetch response. Records are appended by this task or queued for the [`appenders`], diverging
+    /// logs are truncated together, and new log start offsets are synced.
     fn apply(&self, turn: &TaskDiskUse, response: FetchResponse, now: Millis) -> Result<(), Replaced> {
         let Some(registry) = self.registry.upgrade() else { return Ok(()) };
         let error = ErrorCode(response.error_code);
@@ -377,6 +386,8 @@ impl FetcherDriver {
         Ok(())
     }
 
+    /// Reports to the core that a response could not be applied. Most errors make it fetch again from the
+    /// replica's current position.
     fn handle_error(&self, replica: &Replica, epoch: LeaderEpoch, error: &FollowError, now: Millis) {
         let key = replica.id();
         match error {

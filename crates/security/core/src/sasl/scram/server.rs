@@ -65,6 +65,8 @@ impl Server {
         }
     }
 
+    /// Responds to the client's first message with the nonce, salt and iteration count, and stores what is
+    /// needed to verify its proof.
     fn first(
         &mut self,
         token: &[u8],
@@ -115,6 +117,7 @@ impl ExpectedProof {
         nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce)
     }
 
+    /// Verifies the proof in the client's last message, and responds with the server's signature.
     fn check(self, hash: Hash, token: &[u8]) -> Result<Step, Refusal> {
         let hidden = |text: &str| Refusal::LogOnly(text.into());
         let message =

@@ -42,8 +42,9 @@ pub(super) struct ThrottleState {
     usual_sync: Option<Duration>,
     last_sync: Option<Duration>,
     last_delay: Option<Duration>,
-    /// Time at which a backlog read last missed the page cache.
+    /// Time at which a backlog read (of older data, for a lagging reader) last missed the page cache.
     last_disk_read: Option<Duration>,
+    /// Pause time that background work has incurred, and that is not scheduled yet.
     owed: Duration,
     /// Time at which the scheduled pauses end.
     resume: Duration,
@@ -124,10 +125,12 @@ impl ThrottleState {
         self.total
     }
 
+    /// True if a background transfer ran during an operation that took `took` and ends at `now`.
     fn overlaps(&self, took: Duration, now: Duration) -> bool {
         self.running > 0 || self.counted + took > now
     }
 
+    /// Blames background work for a delay of foreground traffic, which adds to the pause that it owes.
     fn delayed(&mut self, delay: Duration, now: Duration) {
         if delay.is_zero() {
             return;

@@ -1,8 +1,9 @@
 //! Loads and verifies older data for lagging readers, within limits on memory and disk use (docs/adr/0050).
 //!
-//! Bytes that were not written or verified recently are a backlog, and may have to come from the disk. Each
-//! read of a backlog takes a lease from the shared read-ahead budget, which may shorten it. It also reports
-//! how long it kept the disk busy, so that the caller can throttle it in favor of current traffic.
+//! Bytes that were not written or verified recently are a *backlog*, and may have to come from the disk. Each
+//! read of a backlog reserves its bytes with a [`Lease`] from the shared read-ahead budget, which may shorten
+//! the read. The read also reports how long it kept the disk busy, so that the caller can throttle it in
+//! favor of current traffic.
 
 use std::{num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 

@@ -32,7 +32,9 @@ pub struct Batches {
 const STEP: usize = 1 << 20;
 
 impl Batches {
+    /// Reads the next batches into `ready`. Returns false at the log end.
     fn refill(&mut self) -> Result<bool, ReadError> {
+        // No upper bound, and at least one batch whatever its size.
         let slice = self.reader.read(self.next, STEP, Offset::MAX, true)?;
         if slice.is_empty() {
             return Ok(false);

@@ -1,4 +1,8 @@
 //! Finds batches by offset, and ends reads at batch boundaries.
+//!
+//! A read first tries the [tail cache](crate::cache::tail), which holds the newest batches. Otherwise it
+//! finds its position through the segment's index, verifies the bytes (see [`backlog`](super::backlog)), and
+//! returns them as a range of the file.
 
 use std::{fs::File, sync::Arc};
 
@@ -144,12 +148,15 @@ impl LogReader {
         }
         slice.parts = parts_of(state.tail.range(first..first + count));
         let Some(SliceChunk::Memory(last)) = slice.parts.last_mut() else { return Some(slice) };
+        // Keep the buffers counted until the response is dropped, including the one into which small batches
+        // were joined.
         let loans = &self.shared.tail.loans;
         let joined = (count > UNJOINED_BATCHES).then(|| loans.count(slice.bytes));
         let buffers = state.tail.range(first..first + count).flat_map(|batch| &batch.buffers);
         loans.lend(last, buffers.flatten().chain(&joined)).then_some(slice)
     }
 
+    /// Reads from the file of one segment. The caller must retry if the log's files change meanwhile.
     fn read_files(&self, args: &ReadArgs) -> Result<LogSlice, StorageError> {
         let Some(found) = self.locate(args.from)? else { return Ok(LogSlice::default()) };
         if found.offset >= args.upper_bound {
@@ -265,6 +272,8 @@ impl LogReader {
     }
 
     fn locate_in(&self, view: &SegmentView, offset: Offset) -> Result<Option<BatchLocation>, StorageError> {
+        // Without an index entry, scan from position 0. `NO_TIMESTAMP` only serves as a value that matches no
+        // offset.
         let (start, first) = self.start_for(view, offset)?.unwrap_or((0, NO_TIMESTAMP));
         if first == offset {
             return Ok(Some(BatchLocation { view: view.clone(), position: start, offset }));

@@ -1,4 +1,7 @@
-//! Finds records by timestamp.
+//! Finds records by timestamp, for ListOffsets.
+//!
+//! Looking inside a batch takes memory, which a search requests through a [`ReserveMemory`] callback. If that
+//! refuses, the result is approximated from the batch header.
 
 use ottla_records::{BatchHeader, ReserveMemory};
 use ottla_types::Offset;
@@ -114,6 +117,7 @@ impl LogReader {
         }
     }
 
+    /// Returns a segment's first record from `log_start` on whose timestamp is at least `timestamp`.
     fn search(
         &self,
         view: &SegmentView,

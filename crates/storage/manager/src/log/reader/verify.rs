@@ -1,9 +1,10 @@
 //! Verifies stored batches before they are read, and remembers corruption until it is repaired
 //! (docs/adr/0027).
 //!
-//! A read returns ranges of segment files, which are sent without being parsed, so their blocks are checked
-//! against the index first. Bytes that were written or verified recently are skipped. Corrupt ranges are kept
-//! in the log's state: a read ends before such a range, and fails if it begins in one.
+//! A read returns ranges of segment files, which are sent without being parsed, so their blocks (the batches
+//! between two index entries; see [`Block`]) are checked against the index first. Bytes that were written or
+//! verified recently are skipped. Corrupt ranges are kept in the log's state: a read ends before such a
+//! range, and fails if it begins in one.
 
 use std::{cell::RefCell, ops::Range, time::Duration};
 
@@ -160,6 +161,7 @@ impl LogReader {
         Ok(())
     }
 
+    /// Reads and verifies a run of adjacent blocks, and records any corruption.
     fn verify_run(&self, view: &SegmentView, run: &[Block]) -> Result<(), StorageError> {
         thread_local! {
             static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };

@@ -91,6 +91,7 @@ impl LogReader {
         Ok(Batch { header, bytes })
     }
 
+    /// Returns the file of a segment from the file cache. Does not create a missing file.
     pub(crate) fn open_segment(&self, handle: &Arc<SegmentHandle>) -> Result<Arc<File>, StorageError> {
         let path = || self.segment_path(handle.base);
         let file = self.shared.files.get(handle, false, path)?;
@@ -113,8 +114,8 @@ impl LogReader {
         Ok(ask(&*self.sealed_index(view)?))
     }
 
-    /// Returns the index of a sealed segment from memory or from the store, or rebuilds it from batch
-    /// headers.
+    /// Returns the index of a sealed (no longer active) segment from memory or from the RocksDB store, or
+    /// rebuilds it from batch headers.
     pub(crate) fn sealed_index(&self, view: &SegmentView) -> Result<Arc<Index>, StorageError> {
         let mut slot = view.handle.index.lock();
         match &*slot {
@@ -150,6 +151,8 @@ impl LogReader {
         }
     }
 
+    /// Builds a segment's index from its batch headers, with an entry about every 4096 bytes. Fails if the
+    /// offsets are out of order or outside the segment.
     fn rebuild_index(&self, view: &SegmentView) -> Result<Index, StorageError> {
         let file = self.open_segment(&view.handle)?;
         let mut window = Vec::new();

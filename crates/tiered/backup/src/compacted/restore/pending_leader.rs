@@ -1,7 +1,8 @@
-//! Restores a pending leader of a compacted partition from the backup if it has lost records (ADR 0042).
+//! Restores a pending leader of a compacted partition from the backup if it has lost records (ADR 0042). A
+//! pending leader is elected, but does not serve clients until it has compared its log with remote storage.
 //!
-//! Without this step, the leader's first new record would start a new series that displaces the better
-//! backup.
+//! Without this step, the leader's first new record would start a new series of backup objects, which would
+//! displace the more complete backup.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;

@@ -68,6 +68,8 @@ impl VerifiedBackup {
                     .push(format!("an object of series {} in {directory} is missing", series.id.number));
             }
             log.add_intact(bucket, id, restorable(&series.chain)).await?;
+            // One usable chain is enough, except for Connect's source offsets, which the restore may have to
+            // rewind to a point before the newest series.
             if !log.chains.is_empty() && log.connectors.with_offsets.is_empty() {
                 break;
             }

@@ -109,6 +109,8 @@ impl<'a> PartitionCounts<'a> {
             for sink in &subtopology.repartition_sink_topics {
                 self.derived.entry(&**sink).or_insert(count);
                 for reader in readers.remove(&**sink).unwrap_or_default() {
+                    // The queue holds (pass, index). A reader at or before this index is visited in the next
+                    // pass.
                     queue.insert((round + usize::from(reader <= index), reader));
                 }
             }
@@ -187,6 +189,7 @@ impl<'a> PartitionCounts<'a> {
 /// order and must match the internal topics that Kafka has already created.
 fn in_kafka_order(topology: &Topology) -> Vec<(&Arc<str>, &Subtopology)> {
     let mut ordered: Vec<_> = topology.subtopologies.iter().collect();
+    // A `HashMap` has at least 16 buckets and a load factor of 0.75.
     let buckets = (ordered.len() * 4).div_ceil(3).next_power_of_two().max(16);
     ordered.sort_by_cached_key(|&(id, _)| {
         let hash = java_string_hash(id).cast_unsigned();

@@ -92,6 +92,8 @@ impl FetcherDriver {
         self.start_appenders(runtime);
     }
 
+    /// Appends queued partitions until none is left or the job is replaced. Wakes the fetcher's task once its
+    /// next request no longer waits for an append.
     async fn run_appender(&self, turn: &Arc<TaskDiskUse>) {
         let mut slice = TimeSlice::begin();
         while let Some(append) = self.next_append(turn) {

@@ -89,6 +89,8 @@ impl FetcherDriver {
             let key = replica.id();
             match turn.with(replica, || skip_remote(replica, turn, *leader, range, result?))? {
                 Ok(Some(position)) => self.core.lock().range_adjusted(&key, leader.epoch, position, now),
+                // Remote storage is not ready. `true` keeps the partition out of range, so that this step is
+                // repeated.
                 Ok(None) => self.core.lock().pause(&key, true, now),
                 Err(FollowError::Offline) => self.core.lock().failed(&key),
                 Err(_) => self.core.lock().pause(&key, false, now),
@@ -152,6 +154,8 @@ async fn ranges(
         if let Some(known) = &mut range
             && one.may_be_remote
         {
+            // The follower skips the records between the leader's log start and this offset, which are in
+            // remote storage. If a lookup has failed, the range is unknown.
             match local.max(uncopied) {
                 Some((offset, _)) if offset <= known.start => {}
                 Some((offset, epoch)) => match epoch_before(link, node, one, offset, epoch).await? {
